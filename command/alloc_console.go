@@ -75,10 +75,10 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 		defer func() { _ = term.Restore(int(in.Fd()), before) }()
 		// In raw mode, lines need a carriage return.
 		fmt.Fprintf(a.Err, "Attached to the console of %s. Press Ctrl-] to detach.\r\n", name)
-		input := &escapeReader{from: a.In, leave: cancel, fresh: true}
+		input := &escapeReader{from: a.In, detach: cancel, atLineStart: true}
 		err = attach(ctx, input)
 		switch {
-		case input.hasLeft():
+		case input.hasDetached():
 			fmt.Fprintf(a.Err, "\r\nDetached from the console of %s. The %s keeps running.\r\n", name, kind)
 			return nil
 		case err == nil:
@@ -86,9 +86,9 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 		}
 		return err
 	}
-	ended := &eofReader{from: a.In, ended: func() { time.AfterFunc(linger, cancel) }}
-	err := attach(ctx, ended)
-	if ended.is() && ctx.Err() != nil {
+	exited := &eofReader{from: a.In, onEOF: func() { time.AfterFunc(linger, cancel) }}
+	err := attach(ctx, exited)
+	if exited.reachedEOF() && ctx.Err() != nil {
 		return nil
 	}
 	return err
@@ -96,31 +96,31 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 
 // escapeReader passes on typed input until it sees Ctrl-], or ~. at the start of a line.
 type escapeReader struct {
-	from  io.Reader
-	leave func()
-	// fresh is set at the start of a line, and tilde while a leading ~ is held back.
-	fresh, tilde bool
-	ready        []byte // input not yet returned
-	mu           sync.Mutex
-	left         bool
+	from   io.Reader
+	detach func()
+	// atLineStart is set at the start of a line, and tilde while a leading ~ is held back.
+	atLineStart, tilde bool
+	ready              []byte // input not yet returned
+	mu                 sync.Mutex
+	detached           bool
 }
 
 const ctrlBracket = 0x1d
 
-func (k *escapeReader) hasLeft() bool {
+func (k *escapeReader) hasDetached() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.left
+	return k.detached
 }
 
 // Read returns io.EOF after the escape sequence.
 func (k *escapeReader) Read(p []byte) (int, error) {
 	for len(k.ready) == 0 {
-		if k.hasLeft() {
+		if k.hasDetached() {
 			return 0, io.EOF
 		}
 		n, err := k.from.Read(p)
-		k.take(p[:n])
+		k.scan(p[:n])
 		if err != nil && len(k.ready) == 0 {
 			return 0, err
 		}
@@ -130,17 +130,17 @@ func (k *escapeReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// take scans typed input for the escape sequence.
-func (k *escapeReader) take(typed []byte) {
+// scan scans typed input for the escape sequence.
+func (k *escapeReader) scan(typed []byte) {
 	for _, b := range typed {
 		switch {
 		case b == ctrlBracket, k.tilde && b == '.':
 			k.mu.Lock()
-			k.left = true
+			k.detached = true
 			k.mu.Unlock()
-			k.leave()
+			k.detach()
 			return
-		case k.fresh && !k.tilde && b == '~':
+		case k.atLineStart && !k.tilde && b == '~':
 			k.tilde = true
 			continue
 		case k.tilde && b != '~': // ~~ sends one ~
@@ -148,14 +148,14 @@ func (k *escapeReader) take(typed []byte) {
 		}
 		k.tilde = false
 		k.ready = append(k.ready, b)
-		k.fresh = b == '\r' || b == '\n'
+		k.atLineStart = b == '\r' || b == '\n'
 	}
 }
 
-// eofReader calls ended when its reader is exhausted.
+// eofReader calls onEOF when its reader is exhausted.
 type eofReader struct {
 	from  io.Reader
-	ended func()
+	onEOF func()
 	mu    sync.Mutex
 	done  bool
 }
@@ -168,13 +168,13 @@ func (t *eofReader) Read(p []byte) (int, error) {
 		t.done = true
 		t.mu.Unlock()
 		if first {
-			t.ended()
+			t.onEOF()
 		}
 	}
 	return n, err
 }
 
-func (t *eofReader) is() bool {
+func (t *eofReader) reachedEOF() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.done
@@ -198,8 +198,8 @@ func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachSt
 		conn, err := l.Accept()
 		if err != nil {
 			select {
-			case why := <-refused:
-				return why
+			case reason := <-refused:
+				return reason
 			default:
 			}
 			if ctx.Err() != nil {
@@ -213,7 +213,7 @@ func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachSt
 			defer unblock()
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			in := &eofReader{from: conn, ended: cancel}
+			in := &eofReader{from: conn, onEOF: cancel}
 			err := c.Attach(ctx, start, in, conn)
 			if err == nil || ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return

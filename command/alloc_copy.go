@@ -199,9 +199,9 @@ func onlyTask(job *berthv1.Job, group, task string) (string, error) {
 	return task, nil
 }
 
-// runClone captures disks as images and runs a new job that boots from them. of returns the job,
-// group and task that the disks belong to; a backup records its own.
-func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.CaptureImagesRequest, name string, of func(*berthv1.Backup) (*berthv1.Job, string, string), o *output, w *watchFlags) error {
+// runClone captures disks as images and runs a new job that boots from them. source returns the
+// job, group and task that the disks belong to; a backup records its own.
+func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), o *output, w *watchFlags) error {
 	if taken, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name}); err == nil && !taken.GetStopped() {
 		return problem.New(problem.Conflict, "JOB", "job %q already exists", name).WithRemedy("choose another name")
 	} else if err != nil && !problem.Is(err, problem.NotFound) {
@@ -212,7 +212,7 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 	if err := f.follow(c.Backups.CaptureImages(ctx, from)); err != nil {
 		return err
 	}
-	job, group, task := of(f.backup)
+	job, group, task := source(f.backup)
 	clone := job.MachineClone(name, group, task, f.images)
 	if clone == nil {
 		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)

@@ -101,12 +101,12 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 				return err
 			}
 			req.AllocId, req.Name = args[0], args[1]
-			made, err := c.Allocs.SnapshotAlloc(ctx, req)
+			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
 			if err != nil {
 				return err
 			}
-			return a.show(&o, made, func() error {
-				a.printf("Created snapshot %s of %s. Revert with: berth alloc snapshot revert %s %s\n", made.GetName(), args[0], args[0], made.GetName())
+			return a.show(&o, snapshot, func() error {
+				a.printf("Created snapshot %s of %s. Revert with: berth alloc snapshot revert %s %s\n", snapshot.GetName(), args[0], args[0], snapshot.GetName())
 				return nil
 			})
 		})

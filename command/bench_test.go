@@ -31,8 +31,8 @@ func TestBenchAgent(t *testing.T) {
 	}
 }
 
-// TestBenchAgentEnds checks the error and the cleanup after an interrupt and after a failure.
-func TestBenchAgentEnds(t *testing.T) {
+// TestBenchAgentCleansUp checks the error and the cleanup after an interrupt and after a failure.
+func TestBenchAgentCleansUp(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the exec driver needs root")
 	}

@@ -42,7 +42,8 @@ func (w *drainWatch) copying(a *berthv1.Alloc) bool {
 	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && cmp.Or(a.MovedTo(), a.GetNextAlloc()) != ""
 }
 
-// stranded reports whether only disks are left on the node, and none of them has anywhere to go.
+// stranded reports whether only disks are left on the node, and no other node can take any of
+// them.
 func (w *drainWatch) stranded(allocs []*berthv1.Alloc) bool {
 	return w.tally.unplaced > 0 && len(w.known) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.copying)
 }

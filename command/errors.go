@@ -47,18 +47,18 @@ func (a *app) paragraph(prefix string, p *problem.Error) string {
 	}
 	b.WriteString(p.Reason)
 	if p.Remedy != "" {
-		b.WriteString(fullStop(p.Reason) + " " + sentence(p.Remedy))
+		b.WriteString(finalPeriod(p.Reason) + " " + capitalize(p.Remedy))
 	}
 	text := ui.OneLine(strings.TrimRight(b.String(), ". "))
 	width := 0
 	if a.term.Err {
 		width = a.term.Width
 	}
-	return ui.Wrap(text+fullStop(text), width, "")
+	return ui.Wrap(text+finalPeriod(text), width, "")
 }
 
-// fullStop returns "." unless text already ends a sentence.
-func fullStop(text string) string {
+// finalPeriod returns "." unless text already ends a sentence.
+func finalPeriod(text string) string {
 	if strings.HasSuffix(text, "?") || strings.HasSuffix(text, "!") || strings.HasSuffix(text, ".") {
 		return ""
 	}
@@ -78,8 +78,8 @@ func flatten(causes []*problem.Error) []*problem.Error {
 	return leaves
 }
 
-// sentence capitalizes text, unless it starts with a command or a quote.
-func sentence(text string) string {
+// capitalize capitalizes text, unless it starts with a command or a quote.
+func capitalize(text string) string {
 	if text == "" || text[0] < 'a' || text[0] > 'z' || strings.HasPrefix(text, "berth ") {
 		return text
 	}

@@ -75,7 +75,7 @@ func (a *app) printEvaluations(evals []*berthv1.Evaluation, long bool) error {
 		for _, g := range e.GetGroups() {
 			wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
 		}
-		t.Add(formatID(e.GetId(), long), e.GetJob(), e.GetJobVersion(), spaced(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
+		t.Add(formatID(e.GetId(), long), e.GetJob(), e.GetJobVersion(), formatEnum(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
 			fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now()))
 	}
 	return a.table(t)
@@ -89,8 +89,8 @@ func formatID(id string, long bool) string {
 	return ui.ShortID(id)
 }
 
-// spaced replaces the underscores in an enum value's name with spaces.
-func spaced(name string) string { return strings.ReplaceAll(name, "_", " ") }
+// formatEnum replaces the underscores in an enum value's name with spaces.
+func formatEnum(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func (a *app) printEvaluation(e *berthv1.Evaluation) {
 	status := e.GetStatus().String()
@@ -98,7 +98,7 @@ func (a *app) printEvaluation(e *berthv1.Evaluation) {
 	if r := e.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\n%s, %s\n", spaced(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
+	a.printf("\n%s, %s\n", formatEnum(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
 	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
 		a.printf("last evaluated %s; for the current state, run: berth explain %s\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
 	}
@@ -199,9 +199,9 @@ func (a *app) printExplanation(x *berthv1.Explanation) {
 
 func nodeLabel(name, id string) string { return cmp.Or(name, ui.ShortID(id)) }
 
-func shortfalls(lacks []*berthv1.Shortfall) string {
+func shortfalls(missing []*berthv1.Shortfall) string {
 	var parts []string
-	for _, s := range lacks {
+	for _, s := range missing {
 		text := cmp.Or(ui.OneLine(s.GetText()), fmt.Sprintf("%s: %d requested, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
 		if len(s.GetHeldBy()) > 0 {
 			text += " -> " + strings.Join(s.GetHeldBy(), ", ")
@@ -247,7 +247,7 @@ func (a *app) findEvaluation(ctx context.Context, name string) (*berthv1.Evaluat
 }
 
 func (a *app) printExplained(ctx context.Context, e *berthv1.Evaluation) error {
-	job, looked := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
+	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		a.printf("%s has not been evaluated yet.\n", job)
@@ -255,11 +255,11 @@ func (a *app) printExplained(ctx context.Context, e *berthv1.Evaluation) error {
 		if any, err := a.printFailed(ctx, e); any || err != nil {
 			return err
 		}
-		a.printf("%s: all instances are placed (evaluated %s).\n", job, looked)
+		a.printf("%s: all instances are placed (evaluated %s).\n", job, evaluatedAt)
 	case berthv1.Evaluation_superseded:
 		a.printEvaluation(e)
 	case berthv1.Evaluation_blocked:
-		a.printf("%s is blocked (evaluated %s).\n", job, looked)
+		a.printf("%s is blocked (evaluated %s).\n", job, evaluatedAt)
 		a.printWaiting(e.GetGroups())
 	}
 	return nil

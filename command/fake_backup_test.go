@@ -14,18 +14,18 @@ import (
 // fakeBackups copies VMs whose only disk holds "a disk", zeros up to 4 KiB, and "end".
 type fakeBackups struct {
 	berthv1.UnimplementedBackupServiceServer
-	f    *fakeCluster
-	made []*berthv1.Backup
+	f       *fakeCluster
+	backups []*berthv1.Backup
 }
 
-func (b *fakeBackups) machine(alloc, task string) error {
+func (b *fakeBackups) checkVM(alloc, task string) error {
 	b.f.mu.Lock()
 	defer b.f.mu.Unlock()
-	return b.f.machine(alloc, task)
+	return b.f.checkVM(alloc, task)
 }
 
 func (b *fakeBackups) ExportAlloc(r *berthv1.ExportAllocRequest, s berthv1.BackupService_ExportAllocServer) error {
-	if err := b.machine(r.GetAllocId(), r.GetTask()); err != nil {
+	if err := b.checkVM(r.GetAllocId(), r.GetTask()); err != nil {
 		return err
 	}
 	if r.GetDisk() == "cut" {
@@ -41,7 +41,7 @@ func (b *fakeBackups) ExportAlloc(r *berthv1.ExportAllocRequest, s berthv1.Backu
 }
 
 func (b *fakeBackups) CaptureImages(r *berthv1.CaptureImagesRequest, s berthv1.BackupService_CaptureImagesServer) error {
-	if err := b.machine(r.GetAlloc().GetAllocId(), r.GetAlloc().GetTask()); err != nil {
+	if err := b.checkVM(r.GetAlloc().GetAllocId(), r.GetAlloc().GetTask()); err != nil {
 		return err
 	}
 	return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{
@@ -50,28 +50,28 @@ func (b *fakeBackups) CaptureImages(r *berthv1.CaptureImagesRequest, s berthv1.B
 }
 
 func (b *fakeBackups) BackupAlloc(r *berthv1.BackupAllocRequest, s berthv1.BackupService_BackupAllocServer) error {
-	if err := b.machine(r.GetAllocId(), r.GetTask()); err != nil {
+	if err := b.checkVM(r.GetAllocId(), r.GetTask()); err != nil {
 		return err
 	}
 	made := &berthv1.Backup{
-		Id: "b" + strconv.Itoa(len(b.made)+1), Machine: "default/web.web[0]/server", Time: timestamppb.New(time.Now()),
+		Id: "b" + strconv.Itoa(len(b.backups)+1), Machine: "default/web.web[0]/server", Time: timestamppb.New(time.Now()),
 		Disks: []*berthv1.BackupDisk{{Name: "root", Size: 3 << 20}},
 	}
-	if len(b.made) == 0 || r.GetFull() {
+	if len(b.backups) == 0 || r.GetFull() {
 		made.Reason = "it was asked for"
 	} else {
-		made.Parent = b.made[len(b.made)-1].GetId()
+		made.Parent = b.backups[len(b.backups)-1].GetId()
 	}
-	b.made = append(b.made, made)
+	b.backups = append(b.backups, made)
 	return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: made}})
 }
 
 func (b *fakeBackups) ListBackups(context.Context, *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {
-	return &berthv1.ListBackupsResponse{Backups: b.made}, nil
+	return &berthv1.ListBackupsResponse{Backups: b.backups}, nil
 }
 
 func (b *fakeBackups) VerifyBackup(r *berthv1.BackupRef, s berthv1.BackupService_VerifyBackupServer) error {
-	for _, one := range b.made {
+	for _, one := range b.backups {
 		if r.GetId() == one.GetId() {
 			return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: one}})
 		}

@@ -23,7 +23,7 @@ func (f *fakeCluster) Attach(s grpc.BidiStreamingServer[berthv1.AttachFrame, ber
 		return err
 	}
 	f.mu.Lock()
-	err = f.machine(first.GetStart().GetAllocId(), first.GetStart().GetTask())
+	err = f.checkVM(first.GetStart().GetAllocId(), first.GetStart().GetTask())
 	f.mu.Unlock()
 	if err != nil {
 		return err
@@ -51,9 +51,9 @@ func (f *fakeCluster) Attach(s grpc.BidiStreamingServer[berthv1.AttachFrame, ber
 	}
 }
 
-// machine checks that an allocation exists and that task names its only task. The caller holds
+// checkVM checks that an allocation exists and that task names its only task. The caller holds
 // f.mu, as in every unary call.
-func (f *fakeCluster) machine(alloc, task string) error {
+func (f *fakeCluster) checkVM(alloc, task string) error {
 	if _, err := f.alloc(alloc); err != nil {
 		return err
 	}
@@ -67,15 +67,15 @@ func (f *fakeCluster) ControlAlloc(_ context.Context, r *berthv1.ControlAllocReq
 	if r.GetAction() == "nmi" {
 		return nil, problem.New(problem.Unsupported, "task", "the driver has no nmi")
 	}
-	return &berthv1.ControlAllocResponse{}, f.machine(r.GetAllocId(), r.GetTask())
+	return &berthv1.ControlAllocResponse{}, f.checkVM(r.GetAllocId(), r.GetTask())
 }
 
 func (f *fakeCluster) ScreenshotAlloc(_ context.Context, r *berthv1.ScreenshotAllocRequest) (*berthv1.ScreenshotAllocResponse, error) {
-	return &berthv1.ScreenshotAllocResponse{Png: []byte("a picture\n")}, f.machine(r.GetAllocId(), r.GetTask())
+	return &berthv1.ScreenshotAllocResponse{Png: []byte("a picture\n")}, f.checkVM(r.GetAllocId(), r.GetTask())
 }
 
 func (f *fakeCluster) SnapshotAlloc(_ context.Context, r *berthv1.SnapshotAllocRequest) (*berthv1.AllocSnapshot, error) {
-	if err := f.machine(r.GetAllocId(), r.GetTask()); err != nil {
+	if err := f.checkVM(r.GetAllocId(), r.GetTask()); err != nil {
 		return nil, err
 	}
 	made := &berthv1.AllocSnapshot{
@@ -87,7 +87,7 @@ func (f *fakeCluster) SnapshotAlloc(_ context.Context, r *berthv1.SnapshotAllocR
 }
 
 func (f *fakeCluster) ListAllocSnapshots(_ context.Context, r *berthv1.ListAllocSnapshotsRequest) (*berthv1.ListAllocSnapshotsResponse, error) {
-	if err := f.machine(r.GetAllocId(), r.GetTask()); err != nil {
+	if err := f.checkVM(r.GetAllocId(), r.GetTask()); err != nil {
 		return nil, err
 	}
 	return &berthv1.ListAllocSnapshotsResponse{Snapshots: slices.Clone(f.allocSnapshots)}, nil

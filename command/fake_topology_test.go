@@ -21,13 +21,13 @@ func (f *fakeCluster) GetNodeUsage(_ context.Context, r *berthv1.GetNodeRequest)
 		}
 		return d
 	}
-	ill := gpu("gpu2", 1, false, "")
-	ill.HealthReason = "Xid 79: it has fallen off the bus"
+	unhealthy := gpu("gpu2", 1, false, "")
+	unhealthy.HealthReason = "Xid 79: it has fallen off the bus"
 	pages := []*berthv1.Hugepages{{SizeKib: 1 << 20, Count: 16}}
 	n := &berthv1.Node{
 		Id: "91000000-aaaa-4000-8000-000000000000", Name: "g1", Arch: "amd64", Status: berthv1.Node_ready,
 		Hardware: &berthv1.Hardware{
-			Sockets: 2, Devices: []*berthv1.Device{gpu("gpu0", 0, true, "gpu1"), gpu("gpu1", 0, true, "gpu0"), ill},
+			Sockets: 2, Devices: []*berthv1.Device{gpu("gpu0", 0, true, "gpu1"), gpu("gpu1", 0, true, "gpu0"), unhealthy},
 			Cells: []*berthv1.Cell{
 				{Id: 0, Cores: []string{"0,8", "1,9", "2,10", "3,11"}, ReservedCpus: "0", MemoryMib: 64 << 10, ReservedMemoryMib: 20 << 10, Hugepages: pages},
 				{Id: 1, Socket: 1, Cores: []string{"4,12", "5,13", "6,14", "7,15"}, MemoryMib: 64 << 10},

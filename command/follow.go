@@ -121,12 +121,12 @@ func (f *follower) run(ctx context.Context) error {
 			if s.err != nil {
 				return s.err
 			}
-			if over, err := f.handle(ctx, s); over {
+			if done, err := f.handle(ctx, s); done {
 				return err
 			}
 		case <-tick.C:
 			if s := f.handover.deferred; s != nil {
-				if over, err := f.handle(ctx, *s); over {
+				if done, err := f.handle(ctx, *s); done {
 					return err
 				}
 			}
@@ -175,8 +175,8 @@ func (f *follower) poll(ctx context.Context, observations chan<- observation) {
 	}
 }
 
-// watchJob calls seen with the state of a job after every change, until seen returns true.
-func watchJob(ctx context.Context, c *client.Client, job *berthv1.Job, seen func(observation) bool) error {
+// watchJob calls onChange with the state of a job after every change, until onChange returns true.
+func watchJob(ctx context.Context, c *client.Client, job *berthv1.Job, onChange func(observation) bool) error {
 	namespace, name := job.GetNamespace(), job.GetName()
 	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
@@ -188,7 +188,7 @@ func watchJob(ctx context.Context, c *client.Client, job *berthv1.Job, seen func
 		if err != nil {
 			return 0, false, err
 		}
-		return client.FreshnessOf(header).Index, seen(observation{status: s, allocs: allocs}), nil
+		return client.FreshnessOf(header).Index, onChange(observation{status: s, allocs: allocs}), nil
 	})
 }
 

@@ -38,7 +38,7 @@ func (w *watchFlags) checkFollow(job *berthv1.Job) error {
 	switch {
 	case !w.follow:
 	case job.IsParent():
-		return problem.New(problem.Invalid, "-follow", "a periodic or parameterized job does not run by itself").
+		return problem.New(problem.Invalid, "-follow", "a periodic or parameterized job only launches runs").
 			WithRemedy("omit the flag, and pass it to `berth job dispatch` or `berth job periodic force`")
 	case !isBatch(job):
 		return problem.New(problem.Invalid, "-follow", "a %s job does not run to completion", job.GetType()).

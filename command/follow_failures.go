@@ -27,12 +27,12 @@ const (
 func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	var failed []*berthv1.Alloc
 	for _, alloc := range allocs {
-		before, seen := f.known[alloc.GetId()]
+		before, onChange := f.known[alloc.GetId()]
 		f.known[alloc.GetId()] = alloc.GetStatus()
 		if alloc.GetStatus() != berthv1.Alloc_failed {
 			continue
 		}
-		if alloc.GetCreateRevision() >= f.evalRevision || (seen && before != berthv1.Alloc_failed) {
+		if alloc.GetCreateRevision() >= f.evalRevision || (onChange && before != berthv1.Alloc_failed) {
 			failed = append(failed, alloc)
 		}
 	}
@@ -168,8 +168,9 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 	return nil
 }
 
-// watchAllocs calls seen with a job's allocations after every change, until seen returns true.
-func watchAllocs(ctx context.Context, c *client.Client, job string, seen func([]*berthv1.Alloc) bool) error {
+// watchAllocs calls onChange with a job's allocations after every change, until onChange returns
+// true.
+func watchAllocs(ctx context.Context, c *client.Client, job string, onChange func([]*berthv1.Alloc) bool) error {
 	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
 		allocs, err := collect(func(token string) ([]*berthv1.Alloc, string, error) {
@@ -187,6 +188,6 @@ func watchAllocs(ctx context.Context, c *client.Client, job string, seen func([]
 		if err != nil {
 			return 0, false, err
 		}
-		return client.FreshnessOf(header).Index, seen(allocs), nil
+		return client.FreshnessOf(header).Index, onChange(allocs), nil
 	})
 }

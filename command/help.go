@@ -100,10 +100,10 @@ func hasDefault(f *pflag.Flag) bool {
 }
 
 func writePairs(b *strings.Builder, pairs []pair, width int) {
-	const most = 30 // longer names get a line of their own
+	const maxNameWidth = 30 // longer names get a line of their own
 	left := 0
 	for _, p := range pairs {
-		if len(p.name) <= most {
+		if len(p.name) <= maxNameWidth {
 			left = max(left, len(p.name))
 		}
 	}

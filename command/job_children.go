@@ -152,7 +152,7 @@ func (a *app) periodicList() *cobra.Command {
 		return showList(a, &o, jobs, func() error {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				t.Add(j.GetName(), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), localTime(j.GetNextScheduled()), until(j.GetNextScheduled()))
+				t.Add(j.GetName(), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), localTime(j.GetNextScheduled()), formatUntil(j.GetNextScheduled()))
 			}
 			return a.table(t)
 		})
@@ -169,8 +169,8 @@ func localTime(t *timestamppb.Timestamp) string {
 	return t.AsTime().Local().Format("2006-01-02 15:04:05 MST")
 }
 
-// until formats the time remaining until t.
-func until(t *timestamppb.Timestamp) string {
+// formatUntil formats the time remaining until t.
+func formatUntil(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
@@ -185,7 +185,7 @@ func (a *app) printParent(job *berthv1.Job, s *berthv1.JobStatus) {
 	case s.GetNextScheduled() == nil:
 		a.printf("No run is scheduled: the schedule is paused or has no future times.\n")
 	default:
-		a.printf("Next run at %s, in %s. berth job status %s\n", localTime(s.GetNextScheduled()), until(s.GetNextScheduled()), job.GetName())
+		a.printf("Next run at %s, in %s. berth job status %s\n", localTime(s.GetNextScheduled()), formatUntil(s.GetNextScheduled()), job.GetName())
 	}
 }
 

@@ -36,7 +36,7 @@ func (a *app) operateMachines(ctx context.Context, c *client.Client, f *machineF
 		q.DryRun = false
 		requests = append(requests, q)
 	}
-	if err := a.confirm(f.yes || len(effects) == 0, "%s?", sentence(ui.OneLine(strings.Join(effects, "; ")))); err != nil {
+	if err := a.confirm(f.yes || len(effects) == 0, "%s?", capitalize(ui.OneLine(strings.Join(effects, "; ")))); err != nil {
 		return err
 	}
 	var started []*berthv1.Machine

@@ -23,11 +23,11 @@ type output struct {
 }
 
 func (o *output) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.json, "json", false, "print the result as JSON; same as -o json")
+	cmd.Flags().BoolVar(&o.json, "json", false, "print the result as JSON")
 	cmd.Flags().StringVarP(&o.template, "template", "t", "", "format the JSON result with a Go `template`, such as '{{.name}}'")
 }
 
-// formatFlag is -o, another spelling of a command's -json flag.
+// formatFlag is -o, a hidden alias of a command's -json flag. The reference describes it once.
 type formatFlag struct{ json pflag.Value }
 
 // addFormatFlag adds -o to a command that has -json, unless the command has its own -o.

@@ -86,10 +86,10 @@ func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) 
 	return err
 }
 
-// awaitAlloc waits until is returns true for the allocation, and returns it.
-func awaitAlloc(ctx context.Context, c *client.Client, id string, is func(*berthv1.Alloc) bool) (*berthv1.Alloc, error) {
+// awaitAlloc waits until cond returns true for the allocation, and returns it.
+func awaitAlloc(ctx context.Context, c *client.Client, id string, cond func(*berthv1.Alloc) bool) (*berthv1.Alloc, error) {
 	var now *berthv1.Alloc
-	for now == nil || !is(now) {
+	for now == nil || !cond(now) {
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: now.GetModifyRevision(), Wait: durationpb.New(10 * time.Second)})
 		if err != nil {
 			return nil, err

@@ -57,7 +57,7 @@ func (a *app) recycleList() *cobra.Command {
 				if j.GetPurged() {
 					status = "purged"
 				}
-				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), localTime(j.GetDisksUntil()), until(j.GetDisksUntil()))
+				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), localTime(j.GetDisksUntil()), formatUntil(j.GetDisksUntil()))
 			}
 			return a.table(t)
 		})

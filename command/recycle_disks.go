@@ -47,7 +47,7 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, 
 	defer cancel()
 	r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: id, AllocId: to})
 	if problem.Is(err, problem.NotFound) {
-		if ids, _ := diskIDsOfJob(ctx, c, id); len(ids) > 0 { // otherwise err stands
+		if ids, _ := diskIDsOfJob(ctx, c, id); len(ids) > 0 { // otherwise return err unchanged
 			return problem.New(problem.NotFound, id, "the job's disks are in the recycle bin, and must be restored by ID").
 				WithRemedy("run the job again if it was purged, then run berth recycle restore with an ID from berth recycle list")
 		}

@@ -28,12 +28,12 @@ func (a *app) snapshotSave() *cobra.Command {
 				_, err := a.writeBackup(ctx, c, a.Out, passphraseFile)
 				return err
 			}
-			wrong := func(err error) error {
+			writeError := func(err error) error {
 				return problem.New(problem.Invalid, name, "cannot write the snapshot: %w", ui.PathCause(err))
 			}
 			tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 			if err != nil {
-				return wrong(err)
+				return writeError(err)
 			}
 			defer os.Remove(tmp.Name())
 			defer tmp.Close()
@@ -42,10 +42,10 @@ func (a *app) snapshotSave() *cobra.Command {
 				return err
 			}
 			if err := tmp.Sync(); err != nil {
-				return wrong(err)
+				return writeError(err)
 			}
 			if err := os.Rename(tmp.Name(), name); err != nil {
-				return wrong(err)
+				return writeError(err)
 			}
 			a.printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, ui.Bytes(uint64(size)), name)
 			return nil

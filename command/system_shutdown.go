@@ -26,7 +26,7 @@ func (a *app) systemShutdownVMs() *cobra.Command {
 		func(ctx context.Context, _ []string) error {
 			cfg, err := f.load(a.Getenv)
 			if err != nil {
-				// An invalid configuration file must not cost the guests their clean shutdown.
+				// Guests are shut down cleanly even if a configuration file is invalid.
 				dir := cmp.Or(f.dataDir, a.Getenv("BERTH_DATA_DIR"))
 				if dir == "" {
 					return err

@@ -104,7 +104,7 @@ func TestKeys(t *testing.T) {
 	} {
 		for _, size := range []int{1, 3, 100} {
 			left := ""
-			k := &escapeReader{from: strings.NewReader(typed), leave: func() { left = "|" }, fresh: true}
+			k := &escapeReader{from: strings.NewReader(typed), detach: func() { left = "|" }, atLineStart: true}
 			var out strings.Builder
 			for p := make([]byte, size); ; {
 				n, err := k.Read(p)
@@ -113,7 +113,7 @@ func TestKeys(t *testing.T) {
 					break
 				}
 			}
-			if got := out.String() + left; got != want || k.hasLeft() != (left != "") {
+			if got := out.String() + left; got != want || k.hasDetached() != (left != "") {
 				t.Errorf("%q in pieces of %d: %q, want %q", typed, size, got, want)
 			}
 		}

@@ -94,7 +94,7 @@ func (a *app) varPut() *cobra.Command {
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		items, err := a.itemsOf(args[1:])
+		items, err := a.parseItems(args[1:])
 		if err != nil {
 			return err
 		}
@@ -118,7 +118,7 @@ func (a *app) varPut() *cobra.Command {
 	return cmd
 }
 
-func (a *app) itemsOf(pairs []string) (map[string]string, error) {
+func (a *app) parseItems(pairs []string) (map[string]string, error) {
 	items := map[string]string{}
 	for i, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")

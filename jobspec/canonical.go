@@ -45,7 +45,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 			g.Count, g.Reschedule = nil, nil
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())
-			g.Reschedule.MaxDelay = longer(g.Reschedule.MaxDelay, g.Reschedule.Delay)
+			g.Reschedule.MaxDelay = maxDuration(g.Reschedule.MaxDelay, g.Reschedule.Delay)
 		}
 		if g.Network != nil {
 			g.Network.Mode = g.NetworkMode()
@@ -53,7 +53,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 		if g.Update == nil {
 			g.Update = proto.CloneOf(job.GetUpdate())
 		}
-		g.Restart.MaxDelay = longer(g.Restart.MaxDelay, g.Restart.Delay)
+		g.Restart.MaxDelay = maxDuration(g.Restart.MaxDelay, g.Restart.Delay)
 		for _, s := range g.GetServices() {
 			for _, check := range s.GetChecks() {
 				check.Type = checkType(check)
@@ -67,7 +67,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 				t.Resources.CpuMilli = 0 // the default applies only to shared cores
 			}
 			if r := t.GetRestart(); r != nil {
-				r.MaxDelay = longer(r.MaxDelay, r.Delay)
+				r.MaxDelay = maxDuration(r.MaxDelay, r.Delay)
 			}
 			normalizeConfig(t)
 		}
@@ -141,8 +141,8 @@ func setCopy(msg protoreflect.Message, f *schema.Field) {
 	}
 }
 
-// longer returns the longer duration. It raises a default max_delay to the initial delay.
-func longer(a, b *durationpb.Duration) *durationpb.Duration {
+// maxDuration returns the longer duration. It raises a default max_delay to the initial delay.
+func maxDuration(a, b *durationpb.Duration) *durationpb.Duration {
 	if b.AsDuration() > a.AsDuration() {
 		return proto.CloneOf(b)
 	}

@@ -41,7 +41,8 @@ func configOf(t *berthv1.Task) protoreflect.ProtoMessage {
 // taskConfig is the field that holds a driver's config.
 const taskConfig protoreflect.FullName = "berth.v1.Task.config"
 
-// configFor returns an empty message for a Free field of msg, or nil if the field has no schema.
+// configFor returns an empty message for a free-form (schema.Free) field of msg, or nil if the
+// field has no schema.
 func configFor(msg protoreflect.Message, f *schema.Field) protoreflect.Message {
 	if task, ok := msg.Interface().(*berthv1.Task); ok && f.Is(taskConfig) {
 		return newConfig(task.GetDriver())
@@ -57,12 +58,12 @@ func configName(msg protoreflect.Message) string {
 	return "config"
 }
 
-// free decodes a Free field with the driver's schema if it is known. Otherwise the content is kept
-// as is, with blocks as objects.
-func (d *decoder) free(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string) {
+// freeForm decodes a free-form field with the driver's schema if it is known. Otherwise the
+// content is kept as is, with blocks as objects.
+func (d *decoder) freeForm(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string) {
 	switch member.Value.Kind {
 	case tree.Invalid:
-		d.bad[path] = true
+		d.failed[path] = true
 		return
 	case tree.Null:
 		return
@@ -154,7 +155,7 @@ func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 	blocks := map[string]int{}
 	for _, m := range n.Members {
 		at := join(path, m.Name)
-		d.places[at] = m.Pos
+		d.positions[at] = m.Pos
 		if m.Block {
 			d.nested(s, m, at, blocks)
 			continue
@@ -204,7 +205,7 @@ func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks
 func (d *decoder) value(n *tree.Node, path string) *structpb.Value {
 	switch n.Kind {
 	case tree.Invalid:
-		d.bad[path] = true
+		d.failed[path] = true
 	case tree.Bool:
 		return structpb.NewBoolValue(n.Text == "true")
 	case tree.String:

@@ -17,18 +17,18 @@ type decoder struct {
 	// hcl requires HCL names and block syntax, and rejects fields that servers set. Otherwise
 	// proto names are accepted too and server-set fields are ignored, so that API output is a
 	// valid spec.
-	hcl    bool
-	places places
-	// bad holds the paths that have an error, so that each is reported once.
-	bad map[string]bool
+	hcl       bool
+	positions positions
+	// failed holds the paths that have an error, so that each is reported once.
+	failed map[string]bool
 }
 
 func newDecoder(hcl bool) *decoder {
-	return &decoder{found: &findings{}, hcl: hcl, places: places{}, bad: map[string]bool{}}
+	return &decoder{found: &findings{}, hcl: hcl, positions: positions{}, failed: map[string]bool{}}
 }
 
 func (d *decoder) fail(pos tree.Pos, path, hint, format string, args ...any) {
-	d.bad[path] = true
+	d.failed[path] = true
 	d.found.add(pos, path, hint, format, args...)
 }
 
@@ -36,7 +36,7 @@ func (d *decoder) fail(pos tree.Pos, path, hint, format string, args ...any) {
 // "server"`.
 func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where string) {
 	if node.Kind == tree.Invalid {
-		d.bad[path] = true
+		d.failed[path] = true
 		return
 	}
 	m := schema.Of(msg.Descriptor())
@@ -63,13 +63,13 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 			d.fail(member.Pos, fieldPath, "", "%s is set twice in %s", member.Name, where)
 			continue
 		}
-		if _, ok := d.places[fieldPath]; !ok {
-			d.places[fieldPath] = member.Pos
+		if _, ok := d.positions[fieldPath]; !ok {
+			d.positions[fieldPath] = member.Pos
 		}
 		seen[f] = true
 		if f.Kind == schema.Free {
 			// Its schema depends on sibling fields, so it is decoded last.
-			free = append(free, func() { d.free(msg, f, member, fieldPath) })
+			free = append(free, func() { d.freeForm(msg, f, member, fieldPath) })
 			continue
 		}
 		d.field(msg, f, member, fieldPath, node.Body)
@@ -87,12 +87,12 @@ func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where st
 	}
 	hint := ""
 	if f := m.Lookup(member.Name); f != nil && f.Kind != schema.Internal {
-		d.bad[join(path, string(f.Desc.Name()))] = true
+		d.failed[join(path, string(f.Desc.Name()))] = true
 		hint = fmt.Sprintf("did you mean %q?", f.Name)
 	} else if remedy := misplacedKeys[string(m.Desc.Name())][member.Name]; remedy != "" {
 		hint = remedy
 	} else if s := suggest(member.Name, m.Names()); s != "" {
-		d.bad[join(path, string(m.Lookup(s).Desc.Name()))] = true
+		d.failed[join(path, string(m.Lookup(s).Desc.Name()))] = true
 		hint = fmt.Sprintf("did you mean %q?", s)
 	}
 	d.found.add(member.Pos, path, hint, "unknown %s %q in %s", what, member.Name, where)
@@ -101,7 +101,7 @@ func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where st
 func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string, inBody bool) {
 	value := member.Value
 	if value.Kind == tree.Invalid {
-		d.bad[path] = true
+		d.failed[path] = true
 		return
 	}
 	if value.Kind == tree.Null {
@@ -155,8 +155,8 @@ func (d *decoder) isObject(n *tree.Node, path, name string) bool {
 
 // scalar decodes one value and passes it to set.
 func (d *decoder) scalar(f *schema.Field, n *tree.Node, member *tree.Member, path string, set func(protoreflect.Value)) {
-	own := member.Name == string(f.Desc.Name()) && member.Name != f.Name
-	v, err := f.FromNode(n, own)
+	protoName := member.Name == string(f.Desc.Name()) && member.Name != f.Name
+	v, err := f.FromNode(n, protoName)
 	if err != nil {
 		hint := ""
 		if n.Kind == tree.String {
@@ -207,7 +207,7 @@ func (d *decoder) scalars(msg protoreflect.Message, f *schema.Field, member *tre
 	list := msg.Mutable(f.Desc).List()
 	for _, item := range member.Value.Items {
 		if item.Kind == tree.Invalid {
-			d.bad[path] = true
+			d.failed[path] = true
 			continue
 		}
 		d.scalar(f, item, member, path, list.Append)
@@ -221,13 +221,13 @@ func (d *decoder) stringMap(msg protoreflect.Message, f *schema.Field, n *tree.N
 	out := msg.Mutable(f.Desc).Map()
 	for _, m := range n.Members {
 		keyPath := path + "[" + m.Name + "]"
-		d.places[keyPath] = m.Pos
+		d.positions[keyPath] = m.Pos
 		key := protoreflect.ValueOfString(m.Name).MapKey()
 		switch {
 		case out.Has(key):
 			d.fail(m.Pos, keyPath, "", "%s is set twice in %s", m.Name, f.Name)
 		case m.Value.Kind == tree.Invalid:
-			d.bad[keyPath] = true
+			d.failed[keyPath] = true
 		case m.Value.Kind == tree.String, m.Value.Kind == tree.Number, m.Value.Kind == tree.Bool:
 			out.Set(key, protoreflect.ValueOfString(m.Value.Text))
 		default:

@@ -58,7 +58,7 @@ func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tr
 // element decodes one element of a repeated message field and appends it.
 func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree.Label, n *tree.Node, pos tree.Pos, path string) {
 	if n.Kind == tree.Invalid {
-		d.bad[path] = true
+		d.failed[path] = true
 		return
 	}
 	if n.Kind == tree.Null && label != nil {
@@ -88,8 +88,8 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 		if inside := d.labelMember(m, n); inside != nil && inside.Text != label.Text {
 			d.fail(inside.Pos, labelPath, "remove one of them", "%s has the key %q but the name %q", f.Name, label.Text, inside.Text)
 		}
-		own := n.Get(m.Label.Name) == nil && n.Get(string(m.Label.Desc.Name())) != nil
-		v, err := m.Label.FromNode(tree.Str(label.Text), own)
+		protoName := n.Get(m.Label.Name) == nil && n.Get(string(m.Label.Desc.Name())) != nil
+		v, err := m.Label.FromNode(tree.Str(label.Text), protoName)
 		if err != nil {
 			d.fail(label.Pos, labelPath, "", "%s of %s %v", m.Label.Name, f.Name, err)
 		} else {
@@ -104,15 +104,15 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 			elementPath = named
 		}
 	}
-	d.places[elementPath] = pos
+	d.positions[elementPath] = pos
 	if label != nil {
-		d.places[join(elementPath, string(m.Label.Desc.Name()))] = label.Pos
+		d.positions[join(elementPath, string(m.Label.Desc.Name()))] = label.Pos
 	}
 	d.message(element, n, elementPath, where)
 }
 
 func (d *decoder) has(path string) bool {
-	_, ok := d.places[path]
+	_, ok := d.positions[path]
 	return ok
 }
 

@@ -32,10 +32,10 @@ type differ struct {
 	diffs []*berthv1.FieldDiff
 	// whole is set inside a block that was added or removed, where default values are omitted.
 	whole bool
-	// live is set while the current field can change in a running task. lives records it for each
-	// diff, except those inside an added or removed block.
-	live  bool
-	lives map[*berthv1.FieldDiff]bool
+	// live is set while the current field can change in a running task. liveByDiff records it for
+	// each diff, except those inside an added or removed block.
+	live       bool
+	liveByDiff map[*berthv1.FieldDiff]bool
 }
 
 func (d *differ) add(path, before, after string, had, has bool) {
@@ -50,8 +50,8 @@ func (d *differ) add(path, before, after string, had, has bool) {
 	}
 	diff := &berthv1.FieldDiff{Kind: kind, Path: path, Old: before, New: after}
 	d.diffs = append(d.diffs, diff)
-	if d.lives != nil && !d.whole {
-		d.lives[diff] = d.live
+	if d.liveByDiff != nil && !d.whole {
+		d.liveByDiff[diff] = d.live
 	}
 }
 
@@ -75,21 +75,21 @@ func (d *differ) message(a, b protoreflect.Message, path string) {
 		case f.Kind == schema.Free:
 			sa, _ := va.Message().Interface().(*structpb.Struct)
 			sb, _ := vb.Message().Interface().(*structpb.Struct)
-			d.free(sa, sb, at)
+			d.freeForm(sa, sb, at)
 		case f.List && f.Message().Label != nil:
 			d.labelled(f.Message(), va.List(), vb.List(), at)
 		case f.List:
 			d.unlabelled(va.List(), vb.List(), at)
 		case had != has && !d.whole:
-			d.element(either(va, had), either(vb, has), at)
+			d.element(messageOrNil(va, had), messageOrNil(vb, has), at)
 		default:
 			d.message(va.Message(), vb.Message(), at)
 		}
 	}
 }
 
-// either returns the message, or nil if it is unset.
-func either(v protoreflect.Value, set bool) protoreflect.Message {
+// messageOrNil returns the message, or nil if it is unset.
+func messageOrNil(v protoreflect.Value, set bool) protoreflect.Message {
 	if !set {
 		return nil
 	}
@@ -206,7 +206,7 @@ func (d *differ) element(a, b protoreflect.Message, path string) {
 	d.message(a, b, path)
 }
 
-func (d *differ) free(a, b *structpb.Struct, path string) {
+func (d *differ) freeForm(a, b *structpb.Struct, path string) {
 	keys := map[string]bool{}
 	for _, s := range []*structpb.Struct{a, b} {
 		for k := range s.GetFields() {
@@ -222,7 +222,7 @@ func (d *differ) free(a, b *structpb.Struct, path string) {
 			if had != has {
 				d.add(at, "", "", had, has)
 			}
-			d.free(sa, sb, at)
+			d.freeForm(sa, sb, at)
 			continue
 		}
 		d.add(at, valueText(va), valueText(vb), had, has)

@@ -24,8 +24,8 @@ type configRules struct {
 	live func(before, after proto.Message) (changes []string, obstacle string)
 	// ownKillSignal leaves an unset kill_signal to the driver.
 	ownKillSignal bool
-	// insteadOfVolumes is the remedy for a driver that cannot mount volumes.
-	insteadOfVolumes string
+	// volumeRemedy is the remedy for a driver that cannot mount volumes.
+	volumeRemedy string
 	// noTaskDirs marks a driver whose tasks cannot read /local, /alloc and /secrets.
 	noTaskDirs bool
 }
@@ -40,6 +40,6 @@ type decodedTask struct {
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, warnings: commandWarnings, ownKillSignal: true},
 	"exec":      {check: (*checker).exec, warnings: commandWarnings},
-	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, insteadOfVolumes: "mount the storage in the installed system", noTaskDirs: true},
-	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
+	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, volumeRemedy: "mount the storage in the installed system", noTaskDirs: true},
+	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, volumeRemedy: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

@@ -29,7 +29,7 @@ func encode(msg protoreflect.Message, hcl bool) *tree.Node {
 		case f.Kind == schema.Map:
 			n.Members = append(n.Members, &tree.Member{Name: f.Name, Block: hcl, Value: mapNode(value.Map())})
 		case f.Kind == schema.Free:
-			n.Members = append(n.Members, &tree.Member{Name: f.Name, Block: hcl, Value: freeNode(msg, f, hcl)})
+			n.Members = append(n.Members, &tree.Member{Name: f.Name, Block: hcl, Value: freeFormNode(msg, f, hcl)})
 		case f.List:
 			n.Members = append(n.Members, encodeList(f, value.List(), hcl)...)
 		default:
@@ -59,8 +59,8 @@ func mapNode(entries protoreflect.Map) *tree.Node {
 	return n
 }
 
-// freeNode encodes a driver's config, using the driver's schema if the config conforms to it.
-func freeNode(msg protoreflect.Message, f *schema.Field, hcl bool) *tree.Node {
+// freeFormNode encodes a driver's config, using the driver's schema if the config conforms to it.
+func freeFormNode(msg protoreflect.Message, f *schema.Field, hcl bool) *tree.Node {
 	s, _ := msg.Get(f.Desc).Message().Interface().(*structpb.Struct)
 	if config := configFor(msg, f); config != nil {
 		text, err := protojson.Marshal(s)

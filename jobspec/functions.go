@@ -135,10 +135,10 @@ func (m *meter) guard(f function.Function, cost func([]cty.Value) int) function.
 					return cty.DynamicPseudoType, fmt.Errorf("a number has too many digits")
 				}
 			}
-			if cost != nil && m.left >= 0 {
-				m.left -= min(max(cost(args), 0), MaxWork+1)
+			if cost != nil && m.remaining >= 0 {
+				m.remaining -= min(max(cost(args), 0), MaxWork+1)
 			}
-			if m.left < 0 {
+			if m.remaining < 0 {
 				return cty.DynamicPseudoType, fmt.Errorf("the result would be too large")
 			}
 			return f.ReturnTypeForValues(args)

@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-var update = flag.Bool("update", false, "write what the transcripts should say")
+var update = flag.Bool("update", false, "rewrite the expected output of the transcripts")
 
 // TestTranscripts runs testdata/jobs and testdata/errors. In each archive, the first file is a
 // spec and the last is the expected job JSON or error text. Header lines "var x=y" and "env x=y"

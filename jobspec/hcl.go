@@ -29,7 +29,7 @@ func readHCL(src []byte, opts *Options, found *findings) *tree.Member {
 	if body == nil {
 		return nil
 	}
-	r := &hclReader{found: found, opts: opts, meter: &meter{left: MaxWork}}
+	r := &hclReader{found: found, opts: opts, meter: &meter{remaining: MaxWork}}
 	r.ctx = &hcl.EvalContext{Variables: map[string]cty.Value{}}
 	var jobs []*hclsyntax.Block
 	var variables, locals []*hclsyntax.Block
@@ -186,7 +186,7 @@ func (r *hclReader) eval(e hclsyntax.Expression, ctx *hcl.EvalContext) (cty.Valu
 		return cty.NilVal, false
 	}
 	v, diags := e.Value(ctx)
-	if r.meter.spent(r.found, e.Range()) {
+	if r.meter.checkExhausted(r.found, e.Range()) {
 		return cty.NilVal, false
 	}
 	addDiags(r.found, diags)

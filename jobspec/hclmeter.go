@@ -59,9 +59,9 @@ func boundHCL(src []byte, file string, found *findings) bool {
 // meter bounds the size of the values that evaluation creates, so that nested for expressions and
 // repeatedly doubled strings cannot exhaust a server's memory.
 type meter struct {
-	left     int
-	reported bool
-	large    bool // a number exceeded maxExponent
+	remaining int
+	reported  bool
+	large     bool // a number exceeded maxExponent
 }
 
 // maxExponent limits numbers to the range of a float64, whose decimal form has up to 330 digits.
@@ -69,26 +69,26 @@ const maxExponent = 1080
 
 // charge subtracts the size of v from the budget, and reports whether any budget remains.
 func (m *meter) charge(v cty.Value) bool {
-	m.left -= 32
-	if m.left < 0 || v == cty.NilVal || v.IsNull() || !v.IsKnown() {
-		return m.left >= 0
+	m.remaining -= 32
+	if m.remaining < 0 || v == cty.NilVal || v.IsNull() || !v.IsKnown() {
+		return m.remaining >= 0
 	}
 	t := v.Type()
 	switch {
 	case t == cty.String:
-		m.left -= len(v.AsString())
+		m.remaining -= len(v.AsString())
 	case t == cty.Number && isLarge(v):
-		m.large, m.left = true, -1
+		m.large, m.remaining = true, -1
 	case v.CanIterateElements():
-		for it := v.ElementIterator(); it.Next() && m.left >= 0; {
+		for it := v.ElementIterator(); it.Next() && m.remaining >= 0; {
 			key, item := it.Element()
 			if t.IsMapType() || t.IsObjectType() {
-				m.left -= len(key.AsString())
+				m.remaining -= len(key.AsString())
 			}
 			m.charge(item)
 		}
 	}
-	return m.left >= 0
+	return m.remaining >= 0
 }
 
 func isLarge(v cty.Value) bool {
@@ -99,9 +99,9 @@ func isLarge(v cty.Value) bool {
 // largeNumber matches strings that would convert to a number with too many digits.
 var largeNumber = regexp.MustCompile(`^\s*[+-]?\d*\.?\d*[eE][+-]?\d{4,}\s*$`)
 
-// spent reports whether the budget is exhausted, and records the error once.
-func (m *meter) spent(found *findings, r hcl.Range) bool {
-	if m.left >= 0 {
+// checkExhausted reports whether the budget is exhausted, and records the error once.
+func (m *meter) checkExhausted(found *findings, r hcl.Range) bool {
+	if m.remaining >= 0 {
 		return false
 	}
 	if !m.reported {
@@ -126,12 +126,12 @@ type metered struct {
 
 // Value evaluates the expression and charges for the result.
 func (e *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
-	if e.meter.left < 0 {
+	if e.meter.remaining < 0 {
 		return cty.DynamicVal, e.exhausted()
 	}
 	v, diags := e.Expression.Value(ctx)
 	if !diags.HasErrors() && e.operand && v.Type() == cty.String && v.IsKnown() && !v.IsNull() && largeNumber.MatchString(v.AsString()) {
-		e.meter.large, e.meter.left = true, -1
+		e.meter.large, e.meter.remaining = true, -1
 	}
 	if !diags.HasErrors() && !e.meter.charge(v) {
 		return cty.DynamicVal, e.exhausted()

@@ -50,7 +50,7 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 	case *hclsyntax.LiteralValueExpr:
 		if x.Val.Type() == cty.Number && !r.meter.charge(x.Val) {
 			r.failed = true
-			r.meter.spent(r.found, x.SrcRange)
+			r.meter.checkExhausted(r.found, x.SrcRange)
 		}
 		return x
 	case *hclsyntax.ScopeTraversalExpr:
@@ -62,13 +62,13 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 		x.Wrapped = r.rewrite(x.Wrapped, bound)
 	case *hclsyntax.AnonSymbolExpr:
 	default:
-		r.inside(e, bound)
+		r.rewriteChildren(e, bound)
 	}
 	return &metered{Expression: e, meter: r.meter}
 }
 
-// inside rewrites the subexpressions of e.
-func (r *rewriter) inside(e hclsyntax.Expression, bound []string) {
+// rewriteChildren rewrites the subexpressions of e.
+func (r *rewriter) rewriteChildren(e hclsyntax.Expression, bound []string) {
 	re := func(x hclsyntax.Expression) hclsyntax.Expression { return r.rewrite(x, bound) }
 	switch x := e.(type) {
 	case *hclsyntax.RelativeTraversalExpr:

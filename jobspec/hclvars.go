@@ -172,7 +172,7 @@ func (r *hclReader) assign(v *variable, name string, value cty.Value, pos tree.P
 		return
 	}
 	if !r.meter.charge(converted) {
-		r.meter.spent(r.found, v.block.TypeRange)
+		r.meter.checkExhausted(r.found, v.block.TypeRange)
 		return
 	}
 	v.value = converted

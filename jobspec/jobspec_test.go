@@ -51,7 +51,7 @@ func TestRepositoryExamples(t *testing.T) {
 }
 
 // The full example must mention every field of the schema.
-func TestFullExampleIsFull(t *testing.T) {
+func TestFullExampleCoversSchema(t *testing.T) {
 	text := Example("full")
 	var walk func(md protoreflect.MessageDescriptor)
 	walk = func(md protoreflect.MessageDescriptor) {

@@ -22,7 +22,7 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 	}
 	if !Lives(after) || old == nil || now == nil {
 		d := &differ{}
-		if d.free(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
+		if d.freeForm(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
 			return nil, "its config changed"
 		}
 		if !sameDevices(before, after) {
@@ -37,15 +37,15 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 		}
 		fill(schema.Of(config.ProtoReflect().Descriptor()), config.ProtoReflect())
 	}
-	d := &differ{lives: map[*berthv1.FieldDiff]bool{}}
+	d := &differ{liveByDiff: map[*berthv1.FieldDiff]bool{}}
 	d.message(old.ProtoReflect(), now.ProtoReflect(), "config")
 	var fixed []string
 	for _, diff := range d.diffs {
-		live, reported := d.lives[diff]
+		live, reported := d.liveByDiff[diff]
 		switch {
 		case !reported:
 		case live:
-			changes = append(changes, changeWords(diff))
+			changes = append(changes, formatChange(diff))
 		default:
 			fixed = append(fixed, diff.GetPath())
 		}
@@ -64,7 +64,7 @@ func sameDevices(a, b *berthv1.Task) bool {
 		func(x, y *berthv1.DeviceAsk) bool { return proto.Equal(x, y) })
 }
 
-func changeWords(d *berthv1.FieldDiff) string {
+func formatChange(d *berthv1.FieldDiff) string {
 	switch d.GetKind() {
 	case berthv1.FieldDiff_added:
 		if d.GetNew() != "" {

@@ -34,10 +34,10 @@ func (m *vmChecker) obstacle(next *vmChecker, ports bool) string {
 	if m.task.SharedStorage() != next.task.SharedStorage() {
 		return "a running VM cannot move to other shared storage, which needs another lease"
 	}
-	if why := m.hotplugObstacle(next, ports); why != "" {
-		return why
+	if reason := m.hotplugObstacle(next, ports); reason != "" {
+		return reason
 	}
-	if n, most := next.vcpus(), uint64(m.config.GetCpu().GetMax()); n > m.vcpus() && n > most {
+	if n, limit := next.vcpus(), uint64(m.config.GetCpu().GetMax()); n > m.vcpus() && n > limit {
 		return fmt.Sprintf("cpu.max does not allow %d vCPUs", n)
 	}
 	from, to := m.memoryMiB(), next.memoryMiB()

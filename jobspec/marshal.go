@@ -233,13 +233,13 @@ func yamlInline(b *bytes.Buffer, n *tree.Node) {
 }
 
 var (
-	wordYAML    = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./-]*$`)
-	literalYAML = regexp.MustCompile(`^[!-~](?:[ -~]*[!-~])?\n(?:(?:[ -~]*[!-~])?\n)*(?:[ -~]*[!-~])\n$`)
-	notWords    = map[string]bool{"true": true, "false": true, "null": true, "yes": true, "no": true, "on": true, "off": true, "y": true, "n": true}
+	plainYAMLWord = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./-]*$`)
+	literalYAML   = regexp.MustCompile(`^[!-~](?:[ -~]*[!-~])?\n(?:(?:[ -~]*[!-~])?\n)*(?:[ -~]*[!-~])\n$`)
+	reservedWords = map[string]bool{"true": true, "false": true, "null": true, "yes": true, "no": true, "on": true, "off": true, "y": true, "n": true}
 )
 
 func yamlString(s string) []byte {
-	if wordYAML.MatchString(s) && !notWords[strings.ToLower(s)] {
+	if plainYAMLWord.MatchString(s) && !reservedWords[strings.ToLower(s)] {
 		return []byte(s)
 	}
 	return jsonString(s)

@@ -143,12 +143,12 @@ func unwrap(root *tree.Node, found *findings) *tree.Member {
 
 // job decodes the top-level job block.
 func (d *decoder) job(job *berthv1.Job, m *tree.Member) {
-	d.places[""] = m.Pos
+	d.positions[""] = m.Pos
 	where := "job"
 	switch {
 	case len(m.Labels) == 1:
 		job.Name = m.Labels[0].Text
-		d.places["name"] = m.Labels[0].Pos
+		d.positions["name"] = m.Labels[0].Pos
 		where = fmt.Sprintf("job %q", job.Name)
 	case len(m.Labels) > 1:
 		d.fail(m.Labels[1].Pos, "name", "", "job takes one label")
@@ -164,21 +164,21 @@ func (d *decoder) job(job *berthv1.Job, m *tree.Member) {
 
 // check runs Validate and reports each problem at the position of its field.
 func (d *decoder) check(job *berthv1.Job) {
-	if len(d.places) == 0 {
+	if len(d.positions) == 0 {
 		return // no job was decoded
 	}
 	for _, p := range Validate(job) {
 		if d.hasError(p.Field) {
 			continue
 		}
-		d.found.add(d.places.find(p.Field), p.Field, p.Remedy, "%s", p.Reason)
+		d.found.add(d.positions.find(p.Field), p.Field, p.Remedy, "%s", p.Reason)
 	}
 }
 
 // hasError reports whether an error was already reported for path or one of its ancestors.
 func (d *decoder) hasError(path string) bool {
 	for ; path != ""; path = parent(path) {
-		if d.bad[path] {
+		if d.failed[path] {
 			return true
 		}
 	}

@@ -51,11 +51,11 @@ func labelOf(m *schema.Message, msg protoreflect.Message) string {
 	return m.Label.Human(msg.Get(m.Label.Desc)).Text
 }
 
-// places maps field paths to source positions.
-type places map[string]tree.Pos
+// positions maps field paths to source positions.
+type positions map[string]tree.Pos
 
 // find returns the position of path or of its nearest ancestor.
-func (p places) find(path string) tree.Pos {
+func (p positions) find(path string) tree.Pos {
 	for {
 		if pos, ok := p[path]; ok {
 			return pos

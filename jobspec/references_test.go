@@ -79,7 +79,7 @@ func TestMarshalKeepsScriptReferences(t *testing.T) {
 	}
 }
 
-func TestCertainFailuresAndLikelyMistakes(t *testing.T) {
+func TestReferenceErrorsAndWarnings(t *testing.T) {
 	config := func(lines string) string { return "config {\ncommand = \"true\"\n" + lines + "\n}\n" }
 	plain := config("")
 	for body, want := range map[string]string{

@@ -256,7 +256,7 @@ func validVolumes(group *berthv1.Group) {
 		}
 	}
 	for _, task := range group.Tasks {
-		if len(group.Volumes) == 0 || driverRules[task.Driver].insteadOfVolumes != "" {
+		if len(group.Volumes) == 0 || driverRules[task.Driver].volumeRemedy != "" {
 			task.VolumeMounts = nil
 		}
 		for i, m := range task.VolumeMounts {
@@ -506,7 +506,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // A plugin's config can contain any JSON number.
-func TestRoundTripOddNumbers(t *testing.T) {
+func TestRoundTripUnusualNumbers(t *testing.T) {
 	for _, x := range []float64{math.MaxFloat64, -math.MaxFloat64, math.SmallestNonzeroFloat64, -1.5e-305, 1e21, 1 << 53, 0.1} {
 		config, err := structpb.NewStruct(map[string]any{"x": x})
 		if err != nil {
@@ -524,7 +524,7 @@ func TestRoundTripOddNumbers(t *testing.T) {
 }
 
 // A plugin's config can contain any key.
-func TestRoundTripOddKeys(t *testing.T) {
+func TestRoundTripUnusualKeys(t *testing.T) {
 	for _, key := range []string{"\ufeffA", "\ufeff", "a b", "", "for", "${x}", "ü"} {
 		config, err := structpb.NewStruct(map[string]any{key: false})
 		if err != nil {

@@ -8,17 +8,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// sources matches the artifact sources that agents support. Interpolated sources are checked on the node.
-var sources = regexp.MustCompile(`^((git::)?(https?://|file:///)|.*\$\{)`)
+// artifactSourcePattern matches the artifact sources that agents support. Interpolated sources are
+// checked on the node.
+var artifactSourcePattern = regexp.MustCompile(`^((git::)?(https?://|file:///)|.*\$\{)`)
 
 // checksumLengths maps hash names to their number of hexadecimal digits.
 var checksumLengths = map[string]int{"md5": 32, "sha1": 40, "sha256": 64, "sha512": 128}
 
 func (c *checker) artifact(a *berthv1.Artifact, path string) {
-	c.within(a.GetDestination(), "destination", path+".destination")
+	c.insideTaskDir(a.GetDestination(), "destination", path+".destination")
 	switch s := a.GetSource(); {
 	case s == "" || interpolated(s):
-	case !sources.MatchString(s):
+	case !artifactSourcePattern.MatchString(s):
 		c.add(path+".source", "use http://, https://, file:/// or git::https://", "unsupported artifact source %q", clip(s))
 	default:
 		c.artifactOptions(a, path)

@@ -16,11 +16,11 @@ func (c *checker) constraints(list []*berthv1.Constraint, path string, distinct 
 	for i, x := range list {
 		at := join(path, fmt.Sprintf("constraints[%d]", i))
 		op := x.GetOperator()
-		if aboutInstances(op) && !distinct {
+		if isInstanceOperator(op) && !distinct {
 			c.add(at+".operator", "move it to the group or the job", "%s applies to the instances of a group, not to a task", op)
 			continue
 		}
-		c.among(x.GetAmong(), op, at)
+		c.placementGroup(x.GetAmong(), op, at)
 		switch op {
 		case "distinct_hosts":
 			if x.GetAttribute() != "" || x.GetValue() != "" {
@@ -55,10 +55,10 @@ func (c *checker) constraints(list []*berthv1.Constraint, path string, distinct 
 	}
 }
 
-// among checks the name of a placement group.
-func (c *checker) among(name, operator, path string) {
+// placementGroup checks the name of a placement group.
+func (c *checker) placementGroup(name, operator, path string) {
 	c.name(name, "placement group", path+".among")
-	if name != "" && (!aboutInstances(operator) || operator == "apart_from") {
+	if name != "" && (!isInstanceOperator(operator) || operator == "apart_from") {
 		c.add(path+".among", "use distinct_hosts, distinct_property or same_property", "among cannot be used with operator %s", orEqual(operator))
 	}
 }
@@ -70,8 +70,8 @@ func orEqual(operator string) string {
 	return operator
 }
 
-// aboutInstances reports whether an operator depends on where other instances run.
-func aboutInstances(operator string) bool {
+// isInstanceOperator reports whether an operator depends on where other instances run.
+func isInstanceOperator(operator string) bool {
 	return strings.HasPrefix(operator, "distinct_") || operator == "same_property" || operator == "apart_from"
 }
 
@@ -114,10 +114,10 @@ func (c *checker) comparison(attribute, op, value, path string) {
 func (c *checker) affinities(list []*berthv1.Affinity, path string) {
 	for i, x := range list {
 		at := join(path, fmt.Sprintf("affinities[%d]", i))
-		c.among(x.GetAmong(), x.GetOperator(), at)
+		c.placementGroup(x.GetAmong(), x.GetOperator(), at)
 		switch {
 		case x.GetAttribute() == "": // already reported as missing
-		case aboutInstances(x.GetOperator()):
+		case isInstanceOperator(x.GetOperator()):
 			c.attribute(x.GetAttribute(), at)
 			if x.GetValue() != "" {
 				c.add(at+".value", "remove value", "an affinity with %s takes no value", x.GetOperator())

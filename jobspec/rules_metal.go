@@ -50,7 +50,7 @@ type metalTask struct {
 	path string
 }
 
-func (m metalTask) bad(field, remedy, format string, args ...any) {
+func (m metalTask) reject(field, remedy, format string, args ...any) {
 	m.add(m.path+".config."+field, remedy, format, args...)
 }
 
@@ -62,16 +62,17 @@ func (c *checker) metal(job *berthv1.Job, t *berthv1.Task, at string) {
 	m := metalTask{c, at}
 	for _, g := range job.GetGroups() {
 		if slices.Contains(g.GetTasks(), t) {
-			m.surroundings(job, g, t)
+			m.unsupportedSettings(job, g, t)
 		}
 	}
-	m.payload(config)
+	m.bootSource(config)
 	m.disks(config)
 	m.links(config.GetNetwork())
 }
 
-// surroundings rejects the settings that need an agent, or that would move instances off their machines.
-func (m metalTask) surroundings(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task) {
+// unsupportedSettings rejects the settings that need an agent, or that would move instances off
+// their machines.
+func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task) {
 	const inSystem = "set it up in the installed system, with cloud_init"
 	canary := func(u *berthv1.UpdateStrategy) bool { return strings.Trim(u.GetCanary(), "0%") != "" }
 	for _, s := range []struct {
@@ -95,23 +96,23 @@ func (m metalTask) surroundings(job *berthv1.Job, g *berthv1.Group, t *berthv1.T
 	}
 }
 
-func (m metalTask) payload(config *berthv1.MetalConfig) {
+func (m metalTask) bootSource(config *berthv1.MetalConfig) {
 	boot := config.GetNetboot()
 	if (config.GetImage() == "") == (boot == nil) {
-		m.bad("image", "", "set exactly one of image and netboot")
+		m.reject("image", "", "set exactly one of image and netboot")
 	}
 	for _, ref := range [][2]string{{"image", config.GetImage()}, {"netboot.kernel", boot.GetKernel()}, {"netboot.initrd", boot.GetInitrd()}} {
 		if ref[1] != "" && !storedImage.MatchString(ref[1]) {
-			m.bad(ref[0], "import it with berth image import, and use its name", "%q is not the name of an image", clip(ref[1]))
+			m.reject(ref[0], "import it with berth image import, and use its name", "%q is not the name of an image", clip(ref[1]))
 		}
 	}
 	if strings.ContainsFunc(boot.GetCmdline(), unicode.IsControl) {
-		m.bad("netboot.cmdline", "write it on one line", "the command line contains a control character")
+		m.reject("netboot.cmdline", "write it on one line", "the command line contains a control character")
 	}
 	imageOnly := config.GetRootDisk() != nil || len(config.GetKeepDisks())+len(config.GetWipeDisks()) > 0 ||
 		config.GetCloudInit() != nil || config.GetNetwork() != nil || config.GetJoin() != nil
 	if boot != nil && imageOnly {
-		m.bad("netboot", "configure the installer through cmdline", "root_disk, keep_disks, wipe_disks, cloud_init, network and join apply only to an image")
+		m.reject("netboot", "configure the installer through cmdline", "root_disk, keep_disks, wipe_disks, cloud_init, network and join apply only to an image")
 	}
 	if hostname := config.GetCloudInit().GetHostname(); !strings.Contains(hostname, "${") {
 		m.name(hostname, "hostname", m.path+".config.cloud_init.hostname")
@@ -122,7 +123,7 @@ func (m metalTask) payload(config *berthv1.MetalConfig) {
 	}
 	for _, key := range keys {
 		if strings.ContainsAny(key, "\r\n") || len(strings.Fields(key)) < 2 {
-			m.bad("cloud_init", `use one line, such as "ssh-ed25519 AAAA... name"; trimspace removes a final newline`, "invalid SSH public key")
+			m.reject("cloud_init", `use one line, such as "ssh-ed25519 AAAA... name"; trimspace removes a final newline`, "invalid SSH public key")
 		}
 	}
 	m.name(config.GetJoin().GetPool(), "pool", m.path+".config.join.pool")
@@ -132,7 +133,7 @@ func (m metalTask) payload(config *berthv1.MetalConfig) {
 func (m metalTask) disks(config *berthv1.MetalConfig) {
 	hints := config.GetRootDisk()
 	if limit := hints.GetMaxSizeMib(); limit > 0 && limit < hints.GetMinSizeMib() {
-		m.bad("root_disk.max_size", "", "max_size is below min_size")
+		m.reject("root_disk.max_size", "", "max_size is below min_size")
 	}
 	m.globs("root_disk.model", hints.GetModel())
 	m.globs("keep_disks", config.GetKeepDisks()...)
@@ -142,7 +143,7 @@ func (m metalTask) disks(config *berthv1.MetalConfig) {
 func (m metalTask) globs(field string, patterns ...string) {
 	for _, pattern := range patterns {
 		if _, err := path.Match(pattern, ""); err != nil {
-			m.bad(field, "", "invalid glob pattern %q", clip(pattern))
+			m.reject(field, "", "invalid glob pattern %q", clip(pattern))
 		}
 	}
 }
@@ -152,7 +153,7 @@ func (m metalTask) links(n *berthv1.MetalNetwork) {
 	declare := func(kind, name string, ip *berthv1.MetalAddressing) string {
 		field := "network." + kind + "s[" + name + "]"
 		if !linkName.MatchString(name) || kinds[name] != "" {
-			m.bad(field, "use a unique name of at most 15 letters, digits, dots, hyphens and underscores", "invalid or duplicate link name %q", clip(name))
+			m.reject(field, "use a unique name of at most 15 letters, digits, dots, hyphens and underscores", "invalid or duplicate link name %q", clip(name))
 		}
 		kinds[name] = kind
 		m.addressing(field+".ip", ip)
@@ -161,7 +162,7 @@ func (m metalTask) links(n *berthv1.MetalNetwork) {
 	for _, link := range n.GetInterfaces() {
 		field := declare("interface", link.GetName(), link.GetIp())
 		if _, err := net.ParseMAC(link.GetMac()); err != nil && isLiteral(link.GetMac()) {
-			m.bad(field+".mac", "", "invalid MAC address %q", clip(link.GetMac()))
+			m.reject(field+".mac", "", "invalid MAC address %q", clip(link.GetMac()))
 		}
 		m.globs(field, link.GetSwitch(), link.GetPort())
 	}
@@ -169,7 +170,7 @@ func (m metalTask) links(n *berthv1.MetalNetwork) {
 		field := declare("bond", bond.GetName(), bond.GetIp())
 		for _, member := range bond.GetInterfaces() {
 			if kinds[member] != "interface" {
-				m.bad(field+".interfaces", "declare it with an interface block", "%q is not an interface, or is already in a bond", clip(member))
+				m.reject(field+".interfaces", "declare it with an interface block", "%q is not an interface, or is already in a bond", clip(member))
 			}
 			kinds[member] = "member"
 		}
@@ -177,12 +178,12 @@ func (m metalTask) links(n *berthv1.MetalNetwork) {
 	for _, vlan := range n.GetVlans() {
 		field := declare("vlan", vlan.GetName(), vlan.GetIp())
 		if kind := kinds[vlan.GetLink()]; kind != "interface" && kind != "bond" && vlan.GetLink() != "" {
-			m.bad(field+".link", "", "%q is neither a bond nor an interface outside a bond", clip(vlan.GetLink()))
+			m.reject(field+".link", "", "%q is neither a bond nor an interface outside a bond", clip(vlan.GetLink()))
 		}
 	}
 	for _, address := range n.GetNameservers() {
 		if _, err := netip.ParseAddr(address); err != nil {
-			m.bad("network.nameservers", "", "invalid IP address %q", clip(address))
+			m.reject("network.nameservers", "", "invalid IP address %q", clip(address))
 		}
 	}
 }
@@ -193,10 +194,10 @@ func isLiteral(text string) bool { return text != "" && !strings.Contains(text, 
 func (m metalTask) addressing(field string, ip *berthv1.MetalAddressing) {
 	for _, address := range ip.GetAddresses() {
 		if _, err := netip.ParsePrefix(address); err != nil && !strings.Contains(address, "${") {
-			m.bad(field+".addresses", `use the form "10.0.0.5/24"`, "invalid address %q", clip(address))
+			m.reject(field+".addresses", `use the form "10.0.0.5/24"`, "invalid address %q", clip(address))
 		}
 	}
 	if _, err := netip.ParseAddr(ip.GetGateway()); err != nil && isLiteral(ip.GetGateway()) {
-		m.bad(field+".gateway", "", "invalid IP address %q", clip(ip.GetGateway()))
+		m.reject(field+".gateway", "", "invalid IP address %q", clip(ip.GetGateway()))
 	}
 }

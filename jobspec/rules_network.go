@@ -19,7 +19,7 @@ var (
 func (c *checker) network(g *berthv1.Group, path string) {
 	n, mode, at := g.GetNetwork(), g.NetworkMode(), path+".network"
 	c.ports(n, at)
-	c.resolution(n, at)
+	c.nameResolution(n, at)
 	if !networkMode.MatchString(mode) {
 		c.add(at+".mode", `use "host", "bridge", "none" or "cni/NAME"`, "unknown network mode %q", clip(mode))
 		return
@@ -77,8 +77,8 @@ func (c *checker) unnamedBridges(t *berthv1.Task, configPath string) {
 	}
 }
 
-// resolution checks the values that are written to /etc/hosts and /etc/resolv.conf.
-func (c *checker) resolution(n *berthv1.Network, path string) {
+// nameResolution checks the values that are written to /etc/hosts and /etc/resolv.conf.
+func (c *checker) nameResolution(n *berthv1.Network, path string) {
 	if name := n.GetHostname(); name != "" && !strings.Contains(name, "${") && !berthv1.IsHostname(name) {
 		c.add(path+".hostname", `use at most 64 letters, digits, "-" and "."`, "invalid hostname %q", clip(name))
 	}

@@ -175,22 +175,22 @@ func (c *checker) files(job *berthv1.Job, t *berthv1.Task, path string) {
 	for i, x := range t.GetTemplates() {
 		at := fmt.Sprintf("%s.templates[%d]", path, i)
 		c.template(x, at)
-		if d := x.GetDestination(); d != "" && written[targetOf(x)] {
+		if d := x.GetDestination(); d != "" && written[templateTarget(x)] {
 			c.add(at+".destination", "", "two templates write %q", clip(d))
 		}
-		written[targetOf(x)] = true
+		written[templateTarget(x)] = true
 	}
 	c.identity(t, path+".identity")
 	if f := t.GetPayloadFile(); f != "" {
-		c.within(f, "payload_file", path+".payload_file")
+		c.insideTaskDir(f, "payload_file", path+".payload_file")
 		if job.GetParameters() == nil && job.GetParent() == "" || job.GetParameters().GetPayload() == "forbidden" {
 			c.add(path+".payload_file", "add a parameters block that allows a payload", "payload_file is set, but the job accepts no payload")
 		}
 	}
 }
 
-// within checks that a path stays inside the task directory.
-func (c *checker) within(p, what, path string) {
+// insideTaskDir checks that a path stays inside the task directory.
+func (c *checker) insideTaskDir(p, what, path string) {
 	clean := strings.Split(p, "/")
 	if strings.HasPrefix(p, "/") || slices.Contains(clean, "..") || strings.Contains(p, "\x00") {
 		c.add(path, `use a relative path, such as "conf/app.conf"`, "%s %q is outside the task directory", what, clip(p))
@@ -199,7 +199,7 @@ func (c *checker) within(p, what, path string) {
 
 func (c *checker) template(t *berthv1.Template, path string) {
 	c.destination(t, path+".destination")
-	c.within(t.GetSource(), "source", path+".source")
+	c.insideTaskDir(t.GetSource(), "source", path+".source")
 	if (t.GetData() == "") == (t.GetSource() == "") {
 		c.add(path+".data", "", "a template needs exactly one of data and source")
 	}

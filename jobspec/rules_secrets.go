@@ -8,13 +8,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// identityTarget is the targetOf the file that holds a task's identity token.
+// identityTarget is the location of a task's identity token, in the format of templateTarget.
 const identityTarget = "BERTH_SECRETS_DIR/identity.jwt"
 
 // dirVariables maps the mount points of a task's directories to their environment variables.
 var dirVariables = map[string]string{"secrets": "BERTH_SECRETS_DIR", "local": "BERTH_TASK_DIR", "alloc": "BERTH_ALLOC_DIR"}
 
-func targetOf(t *berthv1.Template) string {
+// templateTarget returns the file that a template writes, as "BERTH_TASK_DIR/name".
+func templateTarget(t *berthv1.Template) string {
 	dir, name := t.Target()
 	return dir + "/" + name
 }
@@ -38,7 +39,7 @@ func (c *checker) destination(t *berthv1.Template, at string) {
 	case name != d && path.Clean(name) == ".":
 		c.add(at, "add a file name", "destination %q is a directory", clip(d))
 	default:
-		c.within(name, "destination", at)
+		c.insideTaskDir(name, "destination", at)
 	}
 }
 
@@ -53,7 +54,7 @@ func (c *checker) identity(t *berthv1.Task, at string) {
 	if slices.Contains(id.GetAudience(), "") {
 		c.add(at+".audience", "name the service that verifies the token", "audience contains an empty string")
 	}
-	if slices.ContainsFunc(t.GetTemplates(), func(x *berthv1.Template) bool { return path.Clean(targetOf(x)) == identityTarget }) {
+	if slices.ContainsFunc(t.GetTemplates(), func(x *berthv1.Template) bool { return path.Clean(templateTarget(x)) == identityTarget }) {
 		c.add(at, "choose another destination", "a template would overwrite the token in identity.jwt")
 	}
 }

@@ -14,7 +14,7 @@ var storageName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}$`)
 func (m *vmChecker) storage(job *berthv1.Job) {
 	x := m.config
 	if name := x.GetStorage(); name != "" && !storageName.MatchString(name) {
-		m.bad("storage", "use the name from the agents' configuration", "invalid storage name %q", clip(name))
+		m.reject("storage", "use the name from the agents' configuration", "invalid storage name %q", clip(name))
 		return
 	}
 	shared := m.task.SharedStorage()
@@ -27,16 +27,16 @@ func (m *vmChecker) storage(job *berthv1.Job) {
 		switch on := x.StorageOf(d); {
 		case on == "":
 		case !storageName.MatchString(on):
-			m.bad(at+".storage", "use the name from the agents' configuration", "invalid storage name %q", clip(on))
+			m.reject(at+".storage", "use the name from the agents' configuration", "invalid storage name %q", clip(on))
 		case on != shared:
-			m.bad(at+".storage", `use one of them, or "local"`, "a VM's disks can use only one shared storage, not both %s and %s", shared, on)
+			m.reject(at+".storage", `use one of them, or "local"`, "a VM's disks can use only one shared storage, not both %s and %s", shared, on)
 		case d.GetClone() == "linked":
-			m.bad(at+".clone", "remove clone", "disk %q is on shared storage and cannot be a linked clone", d.GetName())
+			m.reject(at+".clone", "remove clone", "disk %q is on shared storage and cannot be a linked clone", d.GetName())
 		}
 	}
 	i := slices.IndexFunc(job.GetGroups(), func(g *berthv1.Group) bool { return slices.Contains(g.GetTasks(), m.task) })
 	if i >= 0 && !job.GetGroups()[i].GetStateful().GetStickyDisk() {
-		m.bad("storage", "write stateful { sticky_disk = true } in the group",
+		m.reject("storage", "write stateful { sticky_disk = true } in the group",
 			"disks on shared storage need a stateful group with sticky disks")
 	}
 }

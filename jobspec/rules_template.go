@@ -36,10 +36,10 @@ func (c *checker) templateText(t *berthv1.Template, path string) {
 	}
 }
 
-// commits matches full commit IDs, which pin the content like a checksum.
-var commits = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
+// commitPattern matches full commit IDs, which pin the content like a checksum.
+var commitPattern = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 // pinned reports whether an artifact's content is fixed by a checksum or commit ID.
 func pinned(a *berthv1.Artifact) bool {
-	return a.GetChecksum() != "" || strings.HasPrefix(a.GetSource(), "git::") && commits.MatchString(a.GetOptions()["ref"])
+	return a.GetChecksum() != "" || strings.HasPrefix(a.GetSource(), "git::") && commitPattern.MatchString(a.GetOptions()["ref"])
 }

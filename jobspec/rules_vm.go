@@ -36,7 +36,7 @@ func (c *checker) vm(job *berthv1.Job, t *berthv1.Task, path string) {
 		return
 	}
 	m := &vmChecker{c, t, config, path}
-	m.start()
+	m.bootSource()
 	m.arch(job)
 	m.disks()
 	m.storage(job)
@@ -53,43 +53,43 @@ type fieldFlag struct {
 	set   bool
 }
 
-// bad adds a problem for a field of the config.
-func (m *vmChecker) bad(field, remedy, format string, args ...any) {
+// reject adds a problem for a field of the config.
+func (m *vmChecker) reject(field, remedy, format string, args ...any) {
 	m.add(m.path+".config."+field, remedy, format, args...)
 }
 
 // interpolated reports whether s is resolved only on the node.
 func interpolated(s string) bool { return strings.Contains(s, "${") }
 
-// start checks the VM's boot source.
-func (m *vmChecker) start() {
+// bootSource checks the VM's boot source.
+func (m *vmChecker) bootSource() {
 	x := m.config
 	some := x.GetImage() != "" || x.GetKernel() != "" || len(x.GetDisks()) > 0 || len(x.GetCdroms()) > 0
 	if !some {
-		m.bad("image", "set image, or add a disk, a cdrom or a kernel", "the VM has nothing to boot from")
+		m.reject("image", "set image, or add a disk, a cdrom or a kernel", "the VM has nothing to boot from")
 	}
 	if x.GetKernel() == "" {
 		for _, f := range []fieldFlag{{"initrd", x.GetInitrd() != ""}, {"cmdline", x.GetCmdline() != ""}} {
 			if f.set {
-				m.bad(f.field, "set kernel too", "%s requires kernel", f.field)
+				m.reject(f.field, "set kernel too", "%s requires kernel", f.field)
 			}
 		}
 		if x.GetFirmware() == "none" {
-			m.bad("firmware", "set kernel, or choose another firmware", `firmware "none" requires kernel`)
+			m.reject("firmware", "set kernel, or choose another firmware", `firmware "none" requires kernel`)
 		}
 	}
 	if x.GetFirmware() == "secure-boot" && (x.GetMachine() == "pc" || x.GetMachine() == "virt") {
-		m.bad("firmware", `use "uefi", or machine = "q35"`, "machine type %s does not support secure boot", x.GetMachine())
+		m.reject("firmware", `use "uefi", or machine = "q35"`, "machine type %s does not support secure boot", x.GetMachine())
 	}
-	m.sum(x.GetChecksum(), "checksum")
+	m.checksum(x.GetChecksum(), "checksum")
 	if x.GetChecksum() != "" && x.GetImage() == "" {
-		m.bad("checksum", "", "checksum requires image")
+		m.reject("checksum", "", "checksum requires image")
 	}
 }
 
-func (m *vmChecker) sum(s, field string) {
+func (m *vmChecker) checksum(s, field string) {
 	if s != "" && !interpolated(s) && !checksum.MatchString(s) {
-		m.bad(field, `write "sha256:" or "sha512:" and the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
+		m.reject(field, `write "sha256:" or "sha512:" and the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
 	}
 }
 
@@ -97,16 +97,16 @@ func (m *vmChecker) sum(s, field string) {
 func (m *vmChecker) arch(job *berthv1.Job) {
 	x := m.config
 	if kinds := machineTypes[x.GetArch()]; x.GetMachine() != "" && x.GetArch() != "" && !slices.Contains(kinds, x.GetMachine()) {
-		m.bad("machine", "use one of "+strings.Join(kinds, ", "), "%s has no machine type %q", x.GetArch(), x.GetMachine())
+		m.reject("machine", "use one of "+strings.Join(kinds, ", "), "%s has no machine type %q", x.GetArch(), x.GetMachine())
 	}
 	if x.GetFirmware() == "bios" && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
-		m.bad("firmware", `use "uefi"`, "arm64 has no BIOS")
+		m.reject("firmware", `use "uefi"`, "arm64 has no BIOS")
 	}
 	if x.GetArch() == "" || len(job.GetArch()) == 0 || x.GetAccel() == "tcg" {
 		return
 	}
 	if !slices.Contains(job.GetArch(), x.GetArch()) {
-		m.bad("arch", `set accel = "tcg" to emulate it`, "the guest is %s, but the job runs only on %s", x.GetArch(), strings.Join(job.GetArch(), ", "))
+		m.reject("arch", `set accel = "tcg" to emulate it`, "the guest is %s, but the job runs only on %s", x.GetArch(), strings.Join(job.GetArch(), ", "))
 	}
 }
 
@@ -115,14 +115,14 @@ func (m *vmChecker) disks() {
 	for i, d := range m.config.GetDisks() {
 		at := "disks[" + keys[i] + "]"
 		m.deviceName(d.GetName(), "disk", at)
-		m.sum(d.GetChecksum(), at+".checksum")
+		m.checksum(d.GetChecksum(), at+".checksum")
 		m.disk(d, at)
 	}
 	keys = elementKeysOf(m.config, "cdroms")
 	for i, d := range m.config.GetCdroms() {
 		at := "cdroms[" + keys[i] + "]"
 		m.deviceName(d.GetName(), "cdrom", at)
-		m.sum(d.GetChecksum(), at+".checksum")
+		m.checksum(d.GetChecksum(), at+".checksum")
 	}
 }
 
@@ -133,15 +133,15 @@ func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
 	image := d.GetImage()
 	if d.GetName() == rootDisk && m.config.GetImage() != "" {
 		if image != "" {
-			m.bad(at+".image", "remove one of them", "the config already sets the image of disk %q", rootDisk)
+			m.reject(at+".image", "remove one of them", "the config already sets the image of disk %q", rootDisk)
 		}
 		image = m.config.GetImage()
 	}
 	if image == "" && d.GetSizeMib() == 0 {
-		m.bad(at+".size_mib", "set size, or image", "disk %q has no size", d.GetName())
+		m.reject(at+".size_mib", "set size, or image", "disk %q has no size", d.GetName())
 	}
 	if image == "" && d.GetClone() == "linked" {
-		m.bad(at+".clone", "", "disk %q cannot be a linked clone without an image", d.GetName())
+		m.reject(at+".clone", "", "disk %q cannot be a linked clone without an image", d.GetName())
 	}
 	if d.GetFormat() == "raw" {
 		for _, f := range []fieldFlag{
@@ -149,25 +149,25 @@ func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
 			{"preallocation", d.GetPreallocation() == "metadata"},
 		} {
 			if f.set {
-				m.bad(at+"."+f.field, `use format = "qcow2"`, "raw disk %q does not support this setting", d.GetName())
+				m.reject(at+"."+f.field, `use format = "qcow2"`, "raw disk %q does not support this setting", d.GetName())
 			}
 		}
 	}
 	if n := d.GetClusterKib(); n != 0 && n&(n-1) != 0 {
-		m.bad(at+".cluster_kib", `use a size such as "64KiB"`, "cluster_size must be a power of two")
+		m.reject(at+".cluster_kib", `use a size such as "64KiB"`, "cluster_size must be a power of two")
 	}
 	linked := d.GetClone() == "linked" || d.GetClone() == "" && d.GetFormat() != "raw" && image != ""
 	if p := d.GetPreallocation(); linked && (p == "falloc" || p == "full") {
-		m.bad(at+".preallocation", `use clone = "full"`, "a linked clone cannot be preallocated")
+		m.reject(at+".preallocation", `use clone = "full"`, "a linked clone cannot be preallocated")
 	}
 	if b := d.GetBus(); d.GetReadOnly() && (b == "sata" || b == "nvme") {
-		m.bad(at+".bus", "use virtio or scsi", "read-only disk %q cannot use the bus %s", d.GetName(), b)
+		m.reject(at+".bus", "use virtio or scsi", "read-only disk %q cannot use the bus %s", d.GetName(), b)
 	}
 }
 
 func (m *vmChecker) deviceName(name, what, at string) {
 	if name != "" && !vmDeviceName.MatchString(name) {
-		m.bad(at+".name", "use "+vmDeviceNameRule, "invalid %s name %q", what, clip(name))
+		m.reject(at+".name", "use "+vmDeviceNameRule, "invalid %s name %q", what, clip(name))
 	}
 }
 
@@ -183,17 +183,17 @@ func (m *vmChecker) nics() {
 		at := "nics[" + keys[i] + "]"
 		m.deviceName(n.GetName(), "nic", at)
 		if mac, err := net.ParseMAC(n.GetMac()); n.GetMac() != "" && !interpolated(n.GetMac()) && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
-			m.bad(at+".mac", `write it like "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
+			m.reject(at+".mac", `write it like "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
 		}
 		bridged := n.GetMode() == "bridge"
 		for _, f := range []fieldFlag{{"bridge", n.GetBridge() != ""}, {"queues", n.GetQueues() != 0}, {"rate_mbit", n.GetRateMbit() != 0}} {
 			if f.set && !bridged {
-				m.bad(at+"."+f.field, `set mode = "bridge"`, `%s requires mode "bridge"`, f.field)
+				m.reject(at+"."+f.field, `set mode = "bridge"`, `%s requires mode "bridge"`, f.field)
 			}
 		}
 		if n.GetMode() == "vf" {
 			if functions--; functions < 0 {
-				m.bad(at+".mode", `add device "vf" {} to the task's resources`, "nic %q has no virtual function", n.GetName())
+				m.reject(at+".mode", `add device "vf" {} to the task's resources`, "nic %q has no virtual function", n.GetName())
 			}
 		}
 	}
@@ -215,16 +215,16 @@ func (m *vmChecker) vcpus() uint64 {
 func (m *vmChecker) cpus() {
 	cpu, exclusive := m.config.GetCpu(), m.task.GetResources().GetCores() > 0
 	if cpu.GetCount() > 0 && exclusive {
-		m.bad("cpu.count", "remove count; the VM gets one vCPU per granted CPU", "cpu.count cannot be combined with exclusive cores")
+		m.reject("cpu.count", "remove count; the VM gets one vCPU per granted CPU", "cpu.count cannot be combined with exclusive cores")
 	}
-	count, most := m.vcpus(), uint64(cpu.GetMax())
-	if most > 0 && most < count {
-		m.bad("cpu.max", "", "max is %d, but the VM starts with %d vCPUs", most, count)
+	count, limit := m.vcpus(), uint64(cpu.GetMax())
+	if limit > 0 && limit < count {
+		m.reject("cpu.max", "", "max is %d, but the VM starts with %d vCPUs", limit, count)
 	}
-	most = max(most, count)
+	limit = max(limit, count)
 	sockets, threads := uint64(max(cpu.GetSockets(), 1)), uint64(max(cpu.GetThreads(), 1))
-	if !exclusive && (most%(sockets*threads) != 0 || count%threads != 0) {
-		m.bad("cpu", "", "%d vCPUs cannot be divided into %d sockets with %d threads per core", most, sockets, threads)
+	if !exclusive && (limit%(sockets*threads) != 0 || count%threads != 0) {
+		m.reject("cpu", "", "%d vCPUs cannot be divided into %d sockets with %d threads per core", limit, sockets, threads)
 	}
 }
 
@@ -247,8 +247,8 @@ func (m *vmChecker) memory() {
 			m.add(m.path+".resources.hugepages", "", "a VM can use only one hugepage size")
 		}
 	}
-	if most := m.config.GetMemory().GetMaxMib(); most > 0 && most < m.memoryMiB() {
-		m.bad("memory.max_mib", "", "max is %d MiB, but the VM starts with %d MiB", most, m.memoryMiB())
+	if limit := m.config.GetMemory().GetMaxMib(); limit > 0 && limit < m.memoryMiB() {
+		m.reject("memory.max_mib", "", "max is %d MiB, but the VM starts with %d MiB", limit, m.memoryMiB())
 	}
 	for i, d := range r.GetDevices() {
 		if d.GetProfile() != "" || d.GetShareMilli() > 0 && d.GetShareMilli() < 1000 {
@@ -273,7 +273,7 @@ func (m *vmChecker) microvm() {
 		{"memory.max_mib", x.GetMemory().GetMaxMib() > m.memoryMiB()},
 	} {
 		if f.set {
-			m.bad(f.field, `use machine = "q35"`, "a microvm does not support this setting")
+			m.reject(f.field, `use machine = "q35"`, "a microvm does not support this setting")
 		}
 	}
 	if len(m.task.GetResources().GetDevices()) > 0 {
@@ -285,12 +285,12 @@ func (m *vmChecker) microvm() {
 func (m *vmChecker) guest() {
 	x := m.config
 	if init := x.GetCloudInit(); init.GetUserData() != "" && init.GetUserDataFile() != "" {
-		m.bad("cloud_init.user_data", "remove one of them", "user_data and user_data_file are both set")
+		m.reject("cloud_init.user_data", "remove one of them", "user_data and user_data_file are both set")
 	}
 	switch {
 	case x.GetReady() == "phone-home" && x.GetCloudInit() == nil:
-		m.bad("ready", "add a cloud_init block", `ready = "phone-home" requires cloud_init`)
+		m.reject("ready", "add a cloud_init block", `ready = "phone-home" requires cloud_init`)
 	case x.GetReady() == "guest-agent" && x.GuestAgent != nil && !x.GetGuestAgent():
-		m.bad("ready", "remove guest_agent = false", `ready = "guest-agent" requires the guest agent channel`)
+		m.reject("ready", "remove guest_agent = false", `ready = "guest-agent" requires the guest agent channel`)
 	}
 }

@@ -31,7 +31,7 @@ func (c *checker) volumeMounts(t *berthv1.Task, labels []string, at string) {
 	used := map[string]bool{}
 	for i, key := range elementKeysOf(t, "volume_mounts") {
 		m, at := t.GetVolumeMounts()[i], at+".volume_mounts["+key+"]"
-		if remedy := driverRules[t.GetDriver()].insteadOfVolumes; remedy != "" {
+		if remedy := driverRules[t.GetDriver()].volumeRemedy; remedy != "" {
 			c.add(at, remedy, "driver %q cannot mount volumes", t.GetDriver())
 		}
 		if m.GetVolume() != "" && !slices.Contains(labels, m.GetVolume()) {

@@ -76,7 +76,7 @@ func (c *checker) message(m *schema.Message, msg protoreflect.Message, path, whe
 		case f.Kind == schema.Map:
 			c.entries(f, value.Map(), fieldPath)
 		case f.Kind == schema.Free:
-			c.free(msg, f, fieldPath)
+			c.freeForm(msg, f, fieldPath)
 		case f.Kind == schema.Block && f.List:
 			c.blocks(f, value.List(), fieldPath)
 		case f.Kind == schema.Block:
@@ -177,8 +177,8 @@ func (c *checker) blocks(f *schema.Field, list protoreflect.List, path string) {
 // mayRepeat lists the blocks whose labels need not be unique.
 var mayRepeat = map[protoreflect.FullName]bool{"berth.v1.Resources.devices": true}
 
-// free checks the limits of a Free field and, if the driver is known, its schema.
-func (c *checker) free(msg protoreflect.Message, f *schema.Field, path string) {
+// freeForm checks the limits of a free-form field and, if the driver is known, its schema.
+func (c *checker) freeForm(msg protoreflect.Message, f *schema.Field, path string) {
 	s, ok := msg.Get(f.Desc).Message().Interface().(*structpb.Struct)
 	if !ok {
 		return

@@ -7,8 +7,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// vmDefaults gives a guest time to shut down. A self-fencing group keeps the schema's default:
-// its kill_timeout delays failover, and changing it replaces the allocation.
+// vmDefaults raises the default kill_timeout, so that a guest has time to shut down. A
+// self-fencing group keeps the schema's default: its kill_timeout delays failover, and changing it
+// replaces the allocation.
 func vmDefaults(g *berthv1.Group, t *berthv1.Task) {
 	fenced := g.GetStateful() != nil && g.GetOnDisconnect().GetStopAfter().AsDuration() > 0
 	if t.GetKillTimeout() == nil && !fenced {

@@ -19,9 +19,9 @@ var yamlLine = regexp.MustCompile(`^(?:\s*#[^\n]*\n|\s*\n)*(?:---|["']?[A-Za-z_]
 // yamlReader builds a tree from a YAML document. Aliases are expanded, and each copy counts
 // against MaxNodes.
 type yamlReader struct {
-	nodes   int
-	anchors map[string]ast.Node
-	inside  map[string]bool // anchors being expanded
+	nodes     int
+	anchors   map[string]ast.Node
+	expanding map[string]bool // anchors being expanded
 }
 
 // yamlError is an error with its position.
@@ -69,7 +69,7 @@ func yamlDocument(src string) (*tree.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &yamlReader{anchors: map[string]ast.Node{}, inside: map[string]bool{}}
+	r := &yamlReader{anchors: map[string]ast.Node{}, expanding: map[string]bool{}}
 	var root *tree.Node
 	for _, doc := range file.Docs {
 		if doc.Body == nil {
@@ -166,7 +166,7 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 	case *ast.FloatNode:
 		return r.number(n.Token, pos)
 	case *ast.StringNode:
-		if n.Token.Type == token.StringType && plain.MatchString(n.Token.Value) {
+		if n.Token.Type == token.StringType && plainNumber.MatchString(n.Token.Value) {
 			return r.number(n.Token, pos) // the library parses 1e3 as a string
 		}
 		return &tree.Node{Kind: tree.String, Text: n.Value, Pos: pos}, nil
@@ -202,11 +202,11 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 	return fail("unsupported YAML construct")
 }
 
-// plain matches the numbers on which all YAML versions agree.
-var plain = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
+// plainNumber matches the numbers on which all YAML versions agree.
+var plainNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
 
 func (r *yamlReader) number(t *token.Token, pos tree.Pos) (*tree.Node, error) {
-	if !plain.MatchString(t.Value) {
+	if !plainNumber.MatchString(t.Value) {
 		return nil, &yamlError{pos, fmt.Sprintf("the number %s is ambiguous in YAML; write it in plain decimal, or quote it", t.Value)}
 	}
 	return &tree.Node{Kind: tree.Number, Text: t.Value, Pos: pos}, nil
@@ -219,11 +219,11 @@ func (r *yamlReader) alias(n *ast.AliasNode, depth int) (*tree.Node, error) {
 	if !ok {
 		return nil, &yamlError{pos, fmt.Sprintf("undefined anchor %q", name)}
 	}
-	if r.inside[name] {
+	if r.expanding[name] {
 		return nil, &yamlError{pos, fmt.Sprintf("anchor %q contains itself", name)}
 	}
-	r.inside[name] = true
-	defer delete(r.inside, name)
+	r.expanding[name] = true
+	defer delete(r.expanding, name)
 	copied, err := r.node(value, depth+1)
 	if r.nodes > MaxNodes { // report the alias rather than its target
 		return nil, &yamlError{pos, err.Error()}

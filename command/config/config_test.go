@@ -110,7 +110,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestSourcesLieOverOneAnother(t *testing.T) {
+func TestSourcePrecedence(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
@@ -138,7 +138,7 @@ func TestSourcesLieOverOneAnother(t *testing.T) {
 	}
 }
 
-func TestWrongEnvironmentAndFlags(t *testing.T) {
+func TestInvalidEnvironmentAndFlags(t *testing.T) {
 	env := map[string]string{"BERTH_PORTS_HTTP": "x", "BERTH_AGENT_RESERVED_MEMORY": "2", "BERTH_LOG_LEVEL": "loud", "BERTH_SERVER_ENABLED": "perhaps", "BERTH_AGENT_META": "a"}
 	c := Default()
 	err := c.ReadEnv(func(k string) string { return env[k] })

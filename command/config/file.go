@@ -100,7 +100,7 @@ func (p *parser) err() error {
 // body decodes a block into its struct.
 func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 	fields := fieldsOf(block, path)
-	where := or(path, "the configuration")
+	where := orDefault(path, "the configuration")
 	find := func(name string) *field {
 		for i := range fields {
 			if fields[i].name == name {
@@ -182,7 +182,7 @@ func lowerFirst(text string) string {
 	return strings.ToLower(text[:1]) + text[1:]
 }
 
-func or(text, other string) string {
+func orDefault(text, other string) string {
 	if text == "" {
 		return other
 	}

@@ -16,10 +16,10 @@ import (
 // checker verifies invariants: no resource is granted twice, no instance is desired twice, and no
 // allocation disappears from the state before it is terminal.
 type checker struct {
-	c    *cluster
-	last map[*server.Server]uint64 // last checked revision of each server
-	seen map[state.AllocID]bool    // allocations in the newest state, and whether each may be garbage-collected
-	top  uint64                    // revision of that state
+	c        *cluster
+	last     map[*server.Server]uint64 // last checked revision of each server
+	seen     map[state.AllocID]bool    // allocations in the newest state, and whether each may be garbage-collected
+	revision uint64                    // revision of that state
 	// evicted holds all preempted allocations. full is set once the quota has been exhausted.
 	evicted map[state.AllocID]bool
 	full    bool
@@ -47,8 +47,8 @@ func (k *checker) check() {
 		k.instances(s.name, view)
 		k.evictions(s.name, view)
 		k.quotas(s.name, view)
-		if view.Revision() > k.top {
-			k.remember(s.name, view)
+		if view.Revision() > k.revision {
+			k.checkDisappeared(s.name, view)
 		}
 	}
 }
@@ -88,8 +88,8 @@ func moving(view *state.View, row *state.AllocRow) bool {
 		a.MovedTo() != "" || view.Alloc(a.GetNextAlloc()).GetIncoming()
 }
 
-// remember checks that only terminal allocations have disappeared since the last check.
-func (k *checker) remember(name string, view *state.View) {
+// checkDisappeared checks that only terminal allocations have disappeared since the last check.
+func (k *checker) checkDisappeared(name string, view *state.View) {
 	k.c.t.Helper()
 	for id, over := range k.seen {
 		if row := view.AllocRowOf(id); !over && !row.Exists() {
@@ -100,7 +100,7 @@ func (k *checker) remember(name string, view *state.View) {
 	for a := range view.AllocRows() {
 		k.seen[a.ID()] = a.Terminal() || !a.Wanted()
 	}
-	k.top = view.Revision()
+	k.revision = view.Revision()
 }
 
 // converged returns a difference between the actual and the desired state, or "".

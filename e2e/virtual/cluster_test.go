@@ -39,7 +39,7 @@ type serverHost struct {
 	name   string
 	stores *consensus.Stores
 	disk   *consensustest.SlowLog
-	lives  int
+	starts int
 	proc   *server.Server // nil while the server is down
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -90,7 +90,7 @@ func newClusterOf(t *testing.T, servers, agents int, host func() *mock.Host) *cl
 	c.leader()
 	for i := range agents {
 		a := &agentHost{c: c, name: fmt.Sprint("a", i+1), dir: t.TempDir(), host: host()}
-		machine(t, a.root(), 4, 8192)
+		writeSysfs(t, a.root(), 4, 8192)
 		c.agents = append(c.agents, a)
 		a.start()
 	}
@@ -113,7 +113,7 @@ func (c *cluster) close() {
 
 func (s *serverHost) start() {
 	t := s.c.t
-	s.lives++
+	s.starts++
 	cfg := server.Config{
 		GRPCListener: s.c.fabric.listen(s.name), HTTPListener: s.c.fabric.listen(s.name + "-http"),
 		Logger:      s.c.log.With("host", s.name),
@@ -121,7 +121,7 @@ func (s *serverHost) start() {
 		Consensus: consensus.Config{
 			ID: s.name, Name: s.name, Cluster: "virtual", BootstrapExpect: len(s.c.servers),
 			GRPCAddress: s.name, HTTPAddress: s.name + "-http", Stores: s.stores,
-			Transport:   s.c.net.Transport(s.name, raft.ServerAddress(fmt.Sprintf("%s.%d", s.name, s.lives))),
+			Transport:   s.c.net.Transport(s.name, raft.ServerAddress(fmt.Sprintf("%s.%d", s.name, s.starts))),
 			StartGossip: s.c.net.StartGossip,
 		},
 	}
@@ -163,7 +163,7 @@ func (a *agentHost) root() string { return filepath.Join(a.dir, "root") }
 func (a *agentHost) start() {
 	cfg := agent.Config{
 		DataDir: filepath.Join(a.dir, "data"), Name: a.name, Root: a.root(), Address: "127.0.0.1",
-		Drivers: append([]drivers.Driver{tardy{mock.New(a.host)}}, a.extra...), Logger: a.c.log.With("host", a.name),
+		Drivers: append([]drivers.Driver{slowShrinkDriver{mock.New(a.host)}}, a.extra...), Logger: a.c.log.With("host", a.name),
 		Dialer: a.c.fabric.dialer(a.name), SecretsDir: filepath.Join(a.dir, "secrets"),
 	}
 	for _, s := range a.c.servers {
@@ -194,10 +194,10 @@ func (a *agentHost) crash() {
 	a.proc = nil
 }
 
-// setCut partitions an agent from all servers, or heals the partition.
-func (a *agentHost) setCut(cut bool) {
+// setPartitioned partitions an agent from all servers, or heals the partition.
+func (a *agentHost) setPartitioned(cut bool) {
 	for _, s := range a.c.servers {
-		a.c.fabric.setCut(a.name, s.name, cut)
+		a.c.fabric.setPartitioned(a.name, s.name, cut)
 	}
 }
 
@@ -216,7 +216,7 @@ func (c *cluster) isolate(names ...string) {
 	for _, a := range c.servers {
 		for _, b := range c.servers {
 			if a.name < b.name {
-				c.fabric.setCut(a.name, b.name, in[a.name] != in[b.name])
+				c.fabric.setPartitioned(a.name, b.name, in[a.name] != in[b.name])
 			}
 		}
 	}

@@ -30,8 +30,8 @@ var diskOperations = []struct {
 	{"lost host", (*markedVM).loseHost},
 	{"replaced, then kept", (*markedVM).keepOld},
 	{"purge", (*markedVM).purge},
-	{"snapshot restore after an update", func(v *markedVM) { v.rewind(v.update) }},
-	{"snapshot restore after a drain", func(v *markedVM) { v.rewind(v.drainHost) }},
+	{"snapshot restore after an update", func(v *markedVM) { v.restoreSnapshot(v.update) }},
+	{"snapshot restore after a drain", func(v *markedVM) { v.restoreSnapshot(v.drainHost) }},
 }
 
 func (v *markedVM) update() {
@@ -162,8 +162,8 @@ func (v *markedVM) purge() {
 	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
 }
 
-// rewind restores a snapshot of the servers' state that was taken before change.
-func (v *markedVM) rewind(change func()) {
+// restoreSnapshot restores a snapshot of the servers' state that was taken before change.
+func (v *markedVM) restoreSnapshot(change func()) {
 	operator := berthv1.NewOperatorServiceClient(v.conn())
 	save, err := operator.SaveSnapshot(v.t.Context(), &berthv1.SaveSnapshotRequest{})
 	v.must(nil, err)

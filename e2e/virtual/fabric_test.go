@@ -12,11 +12,11 @@ import (
 // fabric is the simulated network for gRPC. A partition between two hosts delays their traffic
 // until it is healed. A host crash resets its connections.
 type fabric struct {
-	mu        sync.Mutex
-	listeners map[string]*bufconn.Listener // by address, which is the host's name
-	cut       map[[2]string]bool           // by sorted pair of hosts
-	conns     map[*gatedConn]struct{}
-	changed   chan struct{}
+	mu          sync.Mutex
+	listeners   map[string]*bufconn.Listener // by address, which is the host's name
+	partitioned map[[2]string]bool           // by sorted pair of hosts
+	conns       map[*gatedConn]struct{}
+	changed     chan struct{}
 }
 
 // buffered is the number of unread bytes that a connection holds. Each connection allocates its
@@ -24,7 +24,7 @@ type fabric struct {
 const buffered = 32 << 10
 
 func newFabric() *fabric {
-	return &fabric{listeners: map[string]*bufconn.Listener{}, cut: map[[2]string]bool{}, conns: map[*gatedConn]struct{}{}, changed: make(chan struct{})}
+	return &fabric{listeners: map[string]*bufconn.Listener{}, partitioned: map[[2]string]bool{}, conns: map[*gatedConn]struct{}{}, changed: make(chan struct{})}
 }
 
 func (f *fabric) listen(host string) net.Listener {
@@ -42,11 +42,11 @@ func pair(a, b string) [2]string {
 	return [2]string{a, b}
 }
 
-// setCut partitions two hosts, or heals the partition.
-func (f *fabric) setCut(a, b string, cut bool) {
+// setPartitioned partitions two hosts, or heals the partition.
+func (f *fabric) setPartitioned(a, b string, cut bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cut[pair(a, b)] = cut
+	f.partitioned[pair(a, b)] = cut
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
@@ -72,7 +72,7 @@ func (f *fabric) dialer(from string) func(context.Context, string) (net.Conn, er
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		for {
 			f.mu.Lock()
-			cut, changed, l := f.cut[pair(from, to)], f.changed, f.listeners[to]
+			cut, changed, l := f.partitioned[pair(from, to)], f.changed, f.listeners[to]
 			f.mu.Unlock()
 			if !cut {
 				if l == nil {
@@ -110,7 +110,7 @@ type gatedConn struct {
 func (c *gatedConn) pass() error {
 	for {
 		c.fabric.mu.Lock()
-		cut, changed := c.fabric.cut[pair(c.from, c.to)], c.fabric.changed
+		cut, changed := c.fabric.partitioned[pair(c.from, c.to)], c.fabric.changed
 		c.fabric.mu.Unlock()
 		if !cut {
 			return nil

@@ -15,17 +15,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestLiveMovesUnderFaults live-migrates tasks, manually and by drains, during leader failures,
+// TestLiveMigrationUnderFaults live-migrates tasks, manually and by drains, during leader failures,
 // agent crashes and partitions. No task may run twice or be restarted.
-func TestLiveMovesUnderFaults(t *testing.T) {
+func TestLiveMigrationUnderFaults(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { liveMoves(t, uint64(seed)) })
+			synctest.Test(t, func(t *testing.T) { runLiveMigrations(t, uint64(seed)) })
 		})
 	}
 }
 
-func liveMoves(t *testing.T, seed uint64) {
+func runLiveMigrations(t *testing.T, seed uint64) {
 	const count = 4
 	rng := rand.New(rand.NewPCG(seed, 5))
 	c := newClusterOf(t, 3, 4, new(mock.Network).NewHost)
@@ -36,10 +36,10 @@ func liveMoves(t *testing.T, seed uint64) {
 	vm.Groups[0].OnDisconnect = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(time.Hour), Replace: new(bool)}
 	c.register(vm)
 	c.waitConverged(map[string]int{"vm": count}, 2*time.Minute)
-	began := c.began("vm")
+	began := c.startTimes("vm")
 	moved := 0
 	for turn := range 16 {
-		before := c.places("vm")
+		before := c.placements("vm")
 		drained := ""
 		if turn%4 == 3 {
 			drained = c.agents[rng.IntN(len(c.agents))].name
@@ -51,7 +51,7 @@ func liveMoves(t *testing.T, seed uint64) {
 		for i := range 400 {
 			time.Sleep(100 * time.Millisecond)
 			if i == at {
-				c.trouble(rng)
+				c.injectFault(rng)
 			}
 			if i == 100 {
 				c.heal()
@@ -70,13 +70,13 @@ func liveMoves(t *testing.T, seed uint64) {
 			}
 			c.drain(&berthv1.DrainNodeRequest{NodeId: drained, Disable: true})
 		}
-		for index, host := range c.places("vm") {
+		for index, host := range c.placements("vm") {
 			if before[index] != host {
 				moved++
 			}
 		}
 	}
-	if now := c.began("vm"); now != began {
+	if now := c.startTimes("vm"); now != began {
 		t.Errorf("start times changed from %s to %s", began, now)
 	}
 	if moved < 6 {
@@ -100,8 +100,8 @@ func (c *cluster) migrate(rng *rand.Rand, name string) {
 	}
 }
 
-// trouble injects one fault that does not kill tasks.
-func (c *cluster) trouble(rng *rand.Rand) {
+// injectFault injects one fault that does not kill tasks.
+func (c *cluster) injectFault(rng *rand.Rand) {
 	a := c.agents[rng.IntN(len(c.agents))]
 	switch rng.IntN(5) {
 	case 0:
@@ -114,7 +114,7 @@ func (c *cluster) trouble(rng *rand.Rand) {
 			a.start()
 		}
 	case 4:
-		a.setCut(true)
+		a.setPartitioned(true)
 	}
 }
 
@@ -126,8 +126,8 @@ func (c *cluster) running() (n int) {
 	return n
 }
 
-// places returns the host of each instance.
-func (c *cluster) places(name string) map[uint32]string {
+// placements returns the host of each instance.
+func (c *cluster) placements(name string) map[uint32]string {
 	places := map[uint32]string{}
 	for a := range c.leader().proc.Store().View().AllocsByJob("default", name) {
 		if a.Wanted() && a.GetStatus() == berthv1.Alloc_running {
@@ -137,8 +137,8 @@ func (c *cluster) places(name string) map[uint32]string {
 	return places
 }
 
-// began returns the original start times of a job's tasks.
-func (c *cluster) began(name string) string {
+// startTimes returns the original start times of a job's tasks.
+func (c *cluster) startTimes(name string) string {
 	times := make([]time.Duration, 4)
 	zero := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 	for a := range c.leader().proc.Store().View().AllocsByJob("default", name) {

@@ -61,11 +61,11 @@ func resizes(t *testing.T, seed uint64) {
 		for range 20 {
 			time.Sleep(time.Duration(rng.IntN(200)) * time.Millisecond)
 			k.check()
-			c.coresHaveOneOwner()
+			c.checkCoresExclusive()
 		}
 		c.heal()
 		c.waitConverged(map[string]int{small: nodes, large: nodes}, 10*time.Minute)
-		c.haveTheirLimits()
+		c.checkLimits()
 		small, large = large, small
 	}
 	for a := range c.leader().proc.Store().View().Allocs("") {
@@ -94,10 +94,10 @@ func (c *cluster) granted(name string) bool {
 	return n == len(c.agents)
 }
 
-// tardy is a driver that is slow to take cores away.
-type tardy struct{ *mock.Driver }
+// slowShrinkDriver is a driver that is slow to take cores away.
+type slowShrinkDriver struct{ *mock.Driver }
 
-func (d tardy) Update(ctx context.Context, t *drivers.Task) error {
+func (d slowShrinkDriver) Update(ctx context.Context, t *drivers.Task) error {
 	cpus, _ := topology.ParseCPUSet(t.Grant.GetCells()[0].GetCpus())
 	select {
 	case <-time.After(time.Second / time.Duration(1+cpus.Count()*cpus.Count())):
@@ -107,8 +107,8 @@ func (d tardy) Update(ctx context.Context, t *drivers.Task) error {
 	}
 }
 
-// coresHaveOneOwner checks that no driver has given the same core to two tasks.
-func (c *cluster) coresHaveOneOwner() {
+// checkCoresExclusive checks that no driver has given the same core to two tasks.
+func (c *cluster) checkCoresExclusive() {
 	c.t.Helper()
 	for _, a := range c.agents {
 		var taken topology.CPUSet
@@ -116,7 +116,7 @@ func (c *cluster) coresHaveOneOwner() {
 			for _, cell := range grant.GetCells() {
 				cpus, err := topology.ParseCPUSet(cell.GetCpus())
 				if err != nil || cpus.Overlaps(taken) {
-					c.t.Fatalf("on %s %s has CPUs %s, which another task has too (%v): %v", a.name, id, cell.GetCpus(), err, a.host.Grants())
+					c.t.Fatalf("on %s, %s has CPUs %s, which overlap another task's (%v): %v", a.name, id, cell.GetCpus(), err, a.host.Grants())
 				}
 				taken.AddAll(cpus)
 			}
@@ -124,8 +124,8 @@ func (c *cluster) coresHaveOneOwner() {
 	}
 }
 
-// haveTheirLimits checks that requests, grants and the drivers' limits agree.
-func (c *cluster) haveTheirLimits() {
+// checkLimits checks that requests, grants and the drivers' limits agree.
+func (c *cluster) checkLimits() {
 	c.t.Helper()
 	view := c.leader().proc.Store().View()
 	for _, a := range c.agents {

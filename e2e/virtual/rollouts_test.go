@@ -47,10 +47,10 @@ func reader() *berthv1.Job {
 	return j
 }
 
-// TestRolloutsUnderLostLeaders deploys good and bad versions with every strategy during leader
+// TestRolloutsUnderLeaderFailures deploys good and bad versions with every strategy during leader
 // failures, drains and operator actions. Every deployment must finish, good ones must succeed, a
 // revert must restore the stable version, and the invariants must hold at every step.
-func TestRolloutsUnderLostLeaders(t *testing.T) {
+func TestRolloutsUnderLeaderFailures(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { rollouts(t, uint64(seed), 0) })
@@ -58,9 +58,9 @@ func TestRolloutsUnderLostLeaders(t *testing.T) {
 	}
 }
 
-// TestRolloutsUnderLostHosts adds partitions, reboots and task crashes, so a good version may
+// TestRolloutsUnderHostFailures adds partitions, reboots and task crashes, so a good version may
 // fail.
-func TestRolloutsUnderLostHosts(t *testing.T) {
+func TestRolloutsUnderHostFailures(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { rollouts(t, uint64(seed), 30*time.Second) })
@@ -68,9 +68,9 @@ func TestRolloutsUnderLostHosts(t *testing.T) {
 	}
 }
 
-// release is one deployment under faults.
-type release struct {
-	*promises
+// rollout is one deployment under faults.
+type rollout struct {
+	*invariants
 	c    *cluster
 	rng  *rand.Rand
 	job  *berthv1.Job // as stored by the servers
@@ -95,7 +95,7 @@ func rollouts(t *testing.T, seed uint64, grace time.Duration) {
 	void := func() bool { return ends["successful"] == 0 || ends["reverted"] == 0 || p.listed == 0 }
 	for version := 1; version <= 12 || void() && version <= 48; version++ {
 		good := rng.IntN(2) == 0
-		r := &release{promises: p, c: c, rng: rng, good: good}
+		r := &rollout{invariants: p, c: c, rng: rng, good: good}
 		stable := c.stable("web")
 		c.register(web(rng, version, good))
 		r.job = c.newest("web")
@@ -127,18 +127,18 @@ func (c *cluster) stable(name string) *berthv1.Job {
 	return c.leader().proc.Store().View().StableBelow("default", name, j.GetVersion())
 }
 
-func (r *release) deployment() *berthv1.Deployment {
+func (r *rollout) deployment() *berthv1.Deployment {
 	return r.c.leader().proc.Store().View().DeploymentOf("default", "web", r.job.GetVersion())
 }
 
 // run steps until the deployment finishes, and returns its outcome.
-func (r *release) run(stable *berthv1.Job) string {
+func (r *rollout) run(stable *berthv1.Job) string {
 	const faults, limit = 3 * time.Minute, 45 * time.Minute
 	began, healed := time.Now(), false
 	for {
 		d := r.deployment()
 		if d != nil && !d.Active() {
-			return r.ended(d, stable)
+			return r.checkOutcome(d, stable)
 		}
 		switch since := time.Since(began); {
 		case since > limit:
@@ -158,13 +158,13 @@ func (r *release) run(stable *berthv1.Job) string {
 }
 
 // step advances time by a random number of milliseconds, up to most.
-func (r *release) step(most int) {
+func (r *rollout) step(most int) {
 	r.c.t.Helper()
 	time.Sleep(time.Duration(1+r.rng.IntN(most)) * time.Millisecond)
 	r.check()
 }
 
-func (r *release) heal() {
+func (r *rollout) heal() {
 	r.c.heal()
 	if r.drained != "" {
 		r.c.drain(&berthv1.DrainNodeRequest{NodeId: r.drained, Disable: true})
@@ -174,7 +174,7 @@ func (r *release) heal() {
 
 // settle heals all faults and lets a restarted server rejoin. The others must learn its new
 // address before they can tolerate another failure.
-func (r *release) settle() {
+func (r *rollout) settle() {
 	r.c.heal()
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
 		r.step(1000)
@@ -182,7 +182,7 @@ func (r *release) settle() {
 }
 
 // fault occasionally injects or heals a fault.
-func (r *release) fault() {
+func (r *rollout) fault() {
 	s, a := r.c.servers[r.rng.IntN(3)], r.c.agents[r.rng.IntN(4)]
 	switch r.rng.IntN(60) {
 	case 0, 1:
@@ -206,7 +206,7 @@ func (r *release) fault() {
 		}
 		switch r.rng.IntN(3) {
 		case 0:
-			a.setCut(true)
+			a.setPartitioned(true)
 		case 1:
 			a.crash()
 			a.host.Reboot()
@@ -219,7 +219,7 @@ func (r *release) fault() {
 
 // operate performs a random operator action with probability 1/rarely. It also promotes waiting
 // canaries and resumes a paused deployment.
-func (r *release) operate(d *berthv1.Deployment, rarely int) {
+func (r *rollout) operate(d *berthv1.Deployment, rarely int) {
 	if d == nil || r.rng.IntN(rarely) > 0 {
 		return
 	}
@@ -240,8 +240,8 @@ func (r *release) operate(d *berthv1.Deployment, rarely int) {
 	r.failed = r.failed || do == berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL
 }
 
-// ended checks a finished deployment against the expected outcome.
-func (r *release) ended(d *berthv1.Deployment, stable *berthv1.Job) string {
+// checkOutcome checks a finished deployment against the expected outcome.
+func (r *rollout) checkOutcome(d *berthv1.Deployment, stable *berthv1.Job) string {
 	t := r.c.t
 	t.Helper()
 	switch status := d.GetStatus(); {
@@ -252,12 +252,12 @@ func (r *release) ended(d *berthv1.Deployment, stable *berthv1.Job) string {
 	case !r.job.GetGroups()[0].GetUpdate().GetAutoRevert():
 		return "failed"
 	}
-	r.wentBack(stable)
+	r.checkReverted(stable)
 	return "reverted"
 }
 
-// wentBack checks that the job was reverted to the stable version and runs it.
-func (r *release) wentBack(stable *berthv1.Job) {
+// checkReverted checks that the job was reverted to the stable version and runs it.
+func (r *rollout) checkReverted(stable *berthv1.Job) {
 	t := r.c.t
 	t.Helper()
 	for range 600 {

@@ -13,9 +13,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestASchedulesTimesAreRunOnceUnderAnyLeader checks that each scheduled time launches exactly one
+// TestScheduledRunsLaunchOnce checks that each scheduled time launches exactly one
 // run while leaders crash, are partitioned and return.
-func TestASchedulesTimesAreRunOnceUnderAnyLeader(t *testing.T) {
+func TestScheduledRunsLaunchOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(7, 7))
 		c := newCluster(t, 3, 2)

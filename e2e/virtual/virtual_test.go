@@ -46,7 +46,7 @@ func (c *cluster) register(job *berthv1.Job) {
 	}
 }
 
-func TestAJobRunsAndEndsInVirtualTime(t *testing.T) {
+func TestJobLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		defer c.close()
@@ -90,9 +90,9 @@ func TestEachSingleFaultHeals(t *testing.T) {
 			c.agents[0].start()
 		},
 		"agent is cut off": func(c *cluster) {
-			c.agents[1].setCut(true)
+			c.agents[1].setPartitioned(true)
 			time.Sleep(3 * time.Minute)
-			c.agents[1].setCut(false)
+			c.agents[1].setPartitioned(false)
 		},
 		"all servers restart": func(c *cluster) {
 			for _, s := range c.servers {
@@ -166,7 +166,7 @@ func chaos(t *testing.T, seed uint64, duration time.Duration) {
 	c := newCluster(t, 3, 5)
 	defer c.close()
 	k := newChecker(c)
-	c.openTeam()
+	c.createTeam()
 	jobs := map[string]int{}
 	end := time.Now().Add(duration)
 	// Continue until both preemption and the quota have been exercised.
@@ -227,10 +227,10 @@ func (c *cluster) fault(rng *rand.Rand) {
 	case 5:
 		c.isolate()
 	case 6:
-		a.setCut(true)
+		a.setPartitioned(true)
 	case 7:
 		for _, a := range c.agents {
-			a.setCut(false)
+			a.setPartitioned(false)
 		}
 	case 8:
 		s.disk.SetDelay(time.Duration(rng.IntN(300)) * time.Millisecond)
@@ -262,7 +262,7 @@ func (c *cluster) heal() {
 		}
 	}
 	for _, a := range c.agents {
-		a.setCut(false)
+		a.setPartitioned(false)
 		if a.proc == nil {
 			a.start()
 		}

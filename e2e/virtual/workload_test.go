@@ -34,13 +34,13 @@ func need(j *berthv1.Job, milli uint32) { j.Groups[0].Tasks[0].Resources.CpuMill
 // job returns the workload job with the given name, or else a plain service.
 func job(name string, count int) *berthv1.Job {
 	j := service(name, count)
-	if amend := workload[name]; amend != nil {
-		amend(j)
+	if modify := workload[name]; modify != nil {
+		modify(j)
 	}
 	return j
 }
 
-func (c *cluster) openTeam() {
+func (c *cluster) createTeam() {
 	c.t.Helper()
 	apply := func(ctx context.Context, conn grpc.ClientConnInterface, req *berthv1.SetNamespaceRequest) (*berthv1.Namespace, error) {
 		return berthv1.NewNamespaceServiceClient(conn).SetNamespace(ctx, req)
@@ -61,9 +61,9 @@ func (k *checker) evictions(name string, view *state.View) {
 		a := row.Alloc()
 		k.evicted[row.ID()] = true
 		var by *berthv1.Job
-		for taker := range view.JobsFrom("", "") {
-			if taker.GetNamespace()+"/"+taker.GetName()+"/g" == a.GetPreemptedBy() {
-				by = taker
+		for preemptor := range view.JobsFrom("", "") {
+			if preemptor.GetNamespace()+"/"+preemptor.GetName()+"/g" == a.GetPreemptedBy() {
+				by = preemptor
 			}
 		}
 		if victim := view.Job(a.GetNamespace(), a.GetJob()); by.GetPriority() <= victim.GetPriority() {

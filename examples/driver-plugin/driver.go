@@ -27,7 +27,7 @@ type driver struct {
 type task struct {
 	pid     int
 	started time.Time
-	ended   chan struct{} // closed when exit is set
+	exited  chan struct{} // closed when exit is set
 	exit    drivers.Exit
 }
 
@@ -90,13 +90,13 @@ func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, err
 		stderr.Close()
 		return nil, problem.New(problem.Unavailable, "", "starting the script: %w", err)
 	}
-	started := &task{pid: cmd.Process.Pid, started: time.Now(), ended: make(chan struct{})}
+	started := &task{pid: cmd.Process.Pid, started: time.Now(), exited: make(chan struct{})}
 	d.tasks[t.ID] = started
 	go func() { // exits with the script; Remove waits for it
 		started.exit = wait(cmd)
 		stdout.Close()
 		stderr.Close()
-		close(started.ended)
+		close(started.exited)
 	}()
 	return started.handle(), nil
 }
@@ -137,7 +137,7 @@ func (d *driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 		return nil, err
 	}
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		exit := t.exit
 		return &exit, nil
 	case <-ctx.Done():
@@ -157,7 +157,7 @@ func (d *driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	if timeout > 0 {
 		t.signal(sig)
 		select {
-		case <-t.ended:
+		case <-t.exited:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -165,14 +165,14 @@ func (d *driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 		}
 	}
 	t.signal(syscall.SIGKILL)
-	<-t.ended
+	<-t.exited
 	return nil
 }
 
 // signal signals all processes of a running script.
 func (t *task) signal(sig syscall.Signal) {
 	select {
-	case <-t.ended:
+	case <-t.exited:
 	default:
 		_ = syscall.Kill(-t.pid, sig)
 	}
@@ -184,7 +184,7 @@ func (d *driver) Remove(_ context.Context, t *drivers.Task, _ *drivers.Handle) e
 		return nil // Remove is idempotent
 	}
 	known.signal(syscall.SIGKILL)
-	<-known.ended
+	<-known.exited
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.tasks, t.ID)

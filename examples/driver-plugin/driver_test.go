@@ -61,9 +61,9 @@ func TestConformance(t *testing.T) {
 func attach(t *testing.T, config plugins.Config) drivers.Driver {
 	p := plugins.New(config)
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-	go func() { defer close(ended); _ = p.Run(ctx) }()
-	t.Cleanup(func() { cancel(); <-ended })
+	done := make(chan struct{})
+	go func() { defer close(done); _ = p.Run(ctx) }()
+	t.Cleanup(func() { cancel(); <-done })
 	limited, cancel2 := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel2()
 	if err := p.Ready(limited); err != nil {

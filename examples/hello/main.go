@@ -19,12 +19,12 @@ import (
 const shutdownGrace = 3 * time.Second
 
 func main() {
-	who := fmt.Sprintf("hello from %s on %s", os.Getenv("BERTH_ALLOC_NAME"), os.Getenv("BERTH_NODE_NAME"))
+	identity := fmt.Sprintf("hello from %s on %s", os.Getenv("BERTH_ALLOC_NAME"), os.Getenv("BERTH_NODE_NAME"))
 	if version := os.Getenv("VERSION"); version != "" {
-		who += ", " + version
+		identity += ", " + version
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, who) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, identity) })
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if os.Getenv("BROKEN") == "true" {
 			http.Error(w, "broken", http.StatusServiceUnavailable)
@@ -33,19 +33,19 @@ func main() {
 		fmt.Fprintln(w, "ok")
 	})
 	server := &http.Server{Addr: ":" + os.Getenv("BERTH_PORT_HTTP"), Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	told, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- server.ListenAndServe() }()
-	log.Printf("%s, listening on %s", who, server.Addr)
+	done := make(chan error, 1)
+	go func() { done <- server.ListenAndServe() }()
+	log.Printf("%s, listening on %s", identity, server.Addr)
 	select {
-	case err := <-ended:
+	case err := <-done:
 		log.Fatal(err)
-	case <-told.Done():
+	case <-ctx.Done():
 	}
-	within, cancel := context.WithTimeout(context.Background(), shutdownGrace)
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
-	if err := server.Shutdown(within); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+	if err := server.Shutdown(shutdownCtx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		log.Print(err)
 	}
 }

@@ -139,12 +139,12 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, out string) error {
 	}
 	cmd := exec.Command(plugin)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
-	answer, err := cmd.Output()
+	response, err := cmd.Output()
 	if err != nil {
 		return err
 	}
 	resp := &pluginpb.CodeGeneratorResponse{}
-	if err := proto.Unmarshal(answer, resp); err != nil {
+	if err := proto.Unmarshal(response, resp); err != nil {
 		return fmt.Errorf("reading its response: %w", err)
 	}
 	if resp.Error != nil {

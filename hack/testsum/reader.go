@@ -38,7 +38,7 @@ type skip struct{ Package, Test, Reason string }
 func (s skip) line() string {
 	reason := s.Reason
 	if reason == "" {
-		reason = "NO REASON GIVEN: say why it cannot run"
+		reason = "NO REASON GIVEN: state why the test is skipped"
 	}
 	return fmt.Sprintf("skipped: %s %s: %s", s.Package, s.Test, reason)
 }
@@ -93,7 +93,7 @@ func (r *reader) read(in io.Reader) error {
 		if len(line) > 0 {
 			var e event
 			if json.Unmarshal(line, &e) == nil {
-				r.take(e)
+				r.handle(e)
 			} else {
 				fmt.Fprintf(r.out, "%s", line)
 			}
@@ -107,7 +107,7 @@ func (r *reader) read(in io.Reader) error {
 	}
 }
 
-func (r *reader) take(e event) {
+func (r *reader) handle(e event) {
 	key := [2]string{e.Package, e.Test}
 	switch e.Action {
 	case "output":
@@ -165,15 +165,15 @@ func (r *reader) fail(key [2]string) {
 // note keeps a failed test's messages for the summary. A test that failed only through a subtest
 // has none.
 func (r *reader) note(key [2]string) {
-	const most = 40 // lines of one test
-	var words []string
+	const maxLines = 40 // lines of one test
+	var text []string
 	for _, line := range r.output[key] {
-		if (position.MatchString(line) || telling.MatchString(line)) && len(words) < most {
-			words = append(words, line)
+		if (position.MatchString(line) || crashLine.MatchString(line)) && len(text) < maxLines {
+			text = append(text, line)
 		}
 	}
-	if len(words) > 0 {
-		r.counts.Failures = append(r.counts.Failures, failure{key[0], key[1], words})
+	if len(text) > 0 {
+		r.counts.Failures = append(r.counts.Failures, failure{key[0], key[1], text})
 	}
 }
 
@@ -187,7 +187,7 @@ var (
 	position = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
 	// scriptSkip matches a skip command in a testscript log.
 	scriptSkip = regexp.MustCompile(`> (?:\[\S+\] )*skip '(.*)'`)
-	telling    = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
+	crashLine  = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
 )
 
 // reasonOf returns the reason for a skip: the test's last log line, or a script's last skip command.

@@ -24,12 +24,12 @@ import (
 
 // Schedule is a set of expressions in one time zone.
 type Schedule struct {
-	zone  *time.Location
-	lines []line
+	zone       *time.Location
+	timetables []timetable
 }
 
-// line computes the times of one expression.
-type line interface {
+// timetable computes the times of one expression.
+type timetable interface {
 	// next returns the first time after t, or the zero time if there is none.
 	next(t time.Time, zone *time.Location) time.Time
 }
@@ -49,7 +49,7 @@ func Parse(expressions []string, zone string) (*Schedule, error) {
 		if err != nil {
 			return nil, fmt.Errorf("cron expression %q: %w", e, err)
 		}
-		s.lines = append(s.lines, l)
+		s.timetables = append(s.timetables, l)
 	}
 	return s, nil
 }
@@ -69,7 +69,7 @@ var fields = cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron
 // every calendar day.
 var reference = time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func parse(expression string) (line, error) {
+func parse(expression string) (timetable, error) {
 	e := strings.TrimSpace(expression)
 	switch {
 	case e == "":
@@ -101,9 +101,9 @@ func parse(expression string) (line, error) {
 		return nil, fmt.Errorf("the expression matches no date")
 	}
 	if everyHour(e) {
-		return byClock{spec}, nil
+		return wallClockSchedule{spec}, nil
 	}
-	return byDay{spec}, nil
+	return dailySchedule{spec}, nil
 }
 
 // everyHour reports whether the hour field, the fourth from the end, starts with a wildcard.
@@ -112,7 +112,7 @@ func everyHour(e string) bool {
 	return e == "@hourly" || len(words) >= 5 && strings.ContainsAny(words[len(words)-4][:1], "*?")
 }
 
-func parseEvery(word string) (line, error) {
+func parseEvery(word string) (timetable, error) {
 	d, err := time.ParseDuration(word)
 	switch {
 	case err != nil:
@@ -120,13 +120,13 @@ func parseEvery(word string) (line, error) {
 	case d < time.Second || d%time.Second != 0:
 		return nil, fmt.Errorf("the interval must be a whole number of seconds, at least 1")
 	}
-	return every(d / time.Second), nil
+	return intervalSchedule(d / time.Second), nil
 }
 
 // Next returns the first time after t in UTC, or the zero time if there is none.
 func (s *Schedule) Next(t time.Time) time.Time {
 	var first time.Time
-	for _, l := range s.lines {
+	for _, l := range s.timetables {
 		if next := l.next(t, s.zone); !next.IsZero() && (first.IsZero() || next.Before(first)) {
 			first = next
 		}
@@ -134,9 +134,9 @@ func (s *Schedule) Next(t time.Time) time.Time {
 	return first.UTC()
 }
 
-// Newest returns the latest times in (after, until], oldest first and at most most of them. It
-// searches backwards in growing windows, so its cost does not depend on how old after is.
-func (s *Schedule) Newest(after, until time.Time, most int) []time.Time {
+// Newest returns up to limit of the latest times in (after, until], oldest first. It searches
+// backwards in growing windows, so its cost does not depend on how old after is.
+func (s *Schedule) Newest(after, until time.Time, limit int) []time.Time {
 	for window := time.Minute; ; window *= 4 {
 		start := until.Add(-window)
 		whole := !start.After(after) || window > 1<<57 // about four years
@@ -145,12 +145,12 @@ func (s *Schedule) Newest(after, until time.Time, most int) []time.Time {
 		}
 		var times []time.Time
 		for t := s.Next(start); !t.IsZero() && !t.After(until); t = s.Next(t) {
-			if times = append(times, t); len(times) > 2*most {
-				times = slices.Delete(times, 0, most)
+			if times = append(times, t); len(times) > 2*limit {
+				times = slices.Delete(times, 0, limit)
 			}
 		}
-		if whole || len(times) >= most {
-			return times[max(0, len(times)-most):]
+		if whole || len(times) >= limit {
+			return times[max(0, len(times)-limit):]
 		}
 	}
 }

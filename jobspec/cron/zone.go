@@ -8,10 +8,10 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-// every is an interval in seconds, counted from the Unix epoch.
-type every int64
+// intervalSchedule is an interval in seconds, counted from the Unix epoch.
+type intervalSchedule int64
 
-func (e every) next(t time.Time, _ *time.Location) time.Time {
+func (e intervalSchedule) next(t time.Time, _ *time.Location) time.Time {
 	n := t.Unix() / int64(e)
 	if t.Unix() < 0 && t.Unix()%int64(e) != 0 {
 		n-- // round down
@@ -19,10 +19,10 @@ func (e every) next(t time.Time, _ *time.Location) time.Time {
 	return time.Unix((n+1)*int64(e), 0)
 }
 
-// byClock runs whenever the wall clock matches.
-type byClock struct{ spec *cron.SpecSchedule }
+// wallClockSchedule runs whenever the wall clock matches.
+type wallClockSchedule struct{ spec *cron.SpecSchedule }
 
-func (c byClock) next(t time.Time, zone *time.Location) time.Time {
+func (c wallClockSchedule) next(t time.Time, zone *time.Location) time.Time {
 	wall := wallClock(t, zone)
 	for {
 		found := c.spec.Next(wall)
@@ -39,10 +39,10 @@ func (c byClock) next(t time.Time, zone *time.Location) time.Time {
 	}
 }
 
-// byDay runs each of its times once per calendar day, regardless of transitions.
-type byDay struct{ spec *cron.SpecSchedule }
+// dailySchedule runs each of its times once per calendar day, regardless of transitions.
+type dailySchedule struct{ spec *cron.SpecSchedule }
 
-func (d byDay) next(t time.Time, zone *time.Location) time.Time {
+func (d dailySchedule) next(t time.Time, zone *time.Location) time.Time {
 	// Skipped times are later than the wall clock before the transition, so no future run has a
 	// wall time at or before the current one.
 	for wall := wallClock(t, zone); ; {
@@ -50,7 +50,7 @@ func (d byDay) next(t time.Time, zone *time.Location) time.Time {
 		if wall.IsZero() {
 			return time.Time{}
 		}
-		if at := moment(wall, zone); at.After(t) {
+		if at := firstInstant(wall, zone); at.After(t) {
 			return at // otherwise it ran before the clock was set back
 		}
 	}
@@ -67,9 +67,9 @@ func offset(t time.Time, zone *time.Location) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// moment returns the first instant at which the zone has the given wall time, or the transition
-// that skips it.
-func moment(wall time.Time, zone *time.Location) time.Time {
+// firstInstant returns the first instant at which the zone has the given wall time, or the
+// transition that skips it.
+func firstInstant(wall time.Time, zone *time.Location) time.Time {
 	// Date's result is correct, or adjacent to the transition that makes it wrong or ambiguous.
 	near := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), zone)
 	begin, end := near.ZoneBounds()

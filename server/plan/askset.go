@@ -11,10 +11,10 @@ import (
 
 // askSet is a set of asks that the scheduler can treat as interchangeable.
 type askSet struct {
-	group   *scheduler.Group
-	asks    []reconcile.Ask // placed in this order
-	left    int             // number of instances
-	problem error           // why the group does not compile
+	group      *scheduler.Group
+	asks       []reconcile.Ask // placed in this order
+	remaining  int             // number of instances
+	compileErr error           // why the group does not compile
 	// penalised nodes are used only if no other fits.
 	penalised []string
 	// replaces is set if some asks replace running allocations, and moves if a drain is the cause.
@@ -54,18 +54,18 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 		if a.Group.GetGang() {
 			k = kind{group: a.Group.GetName(), job: a.Job}
 		}
-		unit := index[k]
-		if unit == nil {
-			unit = &askSet{stopsFirst: a.StopsFirst, resizes: a.Resizes, preferred: a.Preferred}
-			unit.group, unit.problem = compile(&a)
-			index[k] = unit
-			out = append(out, unit)
+		set := index[k]
+		if set == nil {
+			set = &askSet{stopsFirst: a.StopsFirst, resizes: a.Resizes, preferred: a.Preferred}
+			set.group, set.compileErr = compile(&a)
+			index[k] = set
+			out = append(out, set)
 		}
-		unit.asks = append(unit.asks, a)
-		unit.left += a.Count
-		unit.replaces, unit.moves = unit.replaces || a.Replaces, unit.moves || a.Moves
-		if a.Penalised != "" && !slices.Contains(unit.penalised, a.Penalised) {
-			unit.penalised = append(unit.penalised, a.Penalised)
+		set.asks = append(set.asks, a)
+		set.remaining += a.Count
+		set.replaces, set.moves = set.replaces || a.Replaces, set.moves || a.Moves
+		if a.Penalised != "" && !slices.Contains(set.penalised, a.Penalised) {
+			set.penalised = append(set.penalised, a.Penalised)
 		}
 	}
 	// Missing instances come first.
@@ -111,7 +111,7 @@ func (i *askSet) take(p scheduler.Placement) reconcile.Ask {
 		at = slices.IndexFunc(i.asks, func(a reconcile.Ask) bool { return a.Node == p.NodeID })
 	}
 	a := i.asks[at]
-	i.left--
+	i.remaining--
 	switch {
 	case a.Count > 1:
 		i.asks[at].Index++

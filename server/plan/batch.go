@@ -28,8 +28,8 @@ type entry struct {
 	registers *request
 }
 
-// fact fills in the log entry's command.
-func (e *entry) fact(le *berthv1.LogEntry) {
+// command fills in the log entry's command.
+func (e *entry) command(le *berthv1.LogEntry) {
 	le.Fact = &berthv1.LogEntry_Plan{Plan: &e.plan}
 	if r := e.registers; r != nil {
 		r.registers.Plan = &e.plan
@@ -64,8 +64,8 @@ func (b *batch) entryFor(j *job, n int) *entry {
 	b.open.size += n
 	b.open.jobs[j.key] = struct{}{}
 	if w := j.work; w != nil {
-		w.spilled = w.spilled || w.open != nil && w.open != b.open
-		w.open, w.did = b.open, true
+		w.multiEntry = w.multiEntry || w.open != nil && w.open != b.open
+		w.open, w.proposed = b.open, true
 	}
 	return b.open
 }
@@ -92,31 +92,31 @@ func (b *batch) has(j *job) bool {
 	return ok
 }
 
-// framed returns the encoded size of an embedded message.
-func framed(m proto.Message) int { return proto.Size(m) + 5 }
+// embeddedSize returns the encoded size of an embedded message.
+func embeddedSize(m proto.Message) int { return proto.Size(m) + 5 }
 
 func (b *batch) change(j *job, c *berthv1.AllocChange) *entry {
-	e := b.entryFor(j, framed(c))
+	e := b.entryFor(j, embeddedSize(c))
 	e.plan.Changes = append(e.plan.Changes, c)
 	b.loop.occupancy.markStopping(c)
 	return e
 }
 
 func (b *batch) evaluation(j *job, eval *berthv1.Evaluation) {
-	e := b.entryFor(j, framed(eval))
+	e := b.entryFor(j, embeddedSize(eval))
 	e.plan.Evaluations = append(e.plan.Evaluations, eval)
 }
 
-// deployment adds a deployment update, which does not by itself call for an evaluation record.
+// deployment adds a deployment update, which alone does not require an evaluation record.
 func (b *batch) deployment(j *job, d *berthv1.Deployment) {
-	did := j.work.did
-	e := b.entryFor(j, framed(d))
+	proposed := j.work.proposed
+	e := b.entryFor(j, embeddedSize(d))
 	e.plan.Deployments = append(e.plan.Deployments, d)
-	j.work.did = did
+	j.work.proposed = proposed
 }
 
 func (b *batch) status(j *job, c *berthv1.JobStatusChange) {
-	e := b.entryFor(j, framed(c))
+	e := b.entryFor(j, embeddedSize(c))
 	e.plan.Jobs = append(e.plan.Jobs, c)
 }
 
@@ -152,7 +152,7 @@ func (l *Loop) send(ctx context.Context, b *batch) {
 		if e.registers != nil {
 			until = context.WithoutCancel(ctx) // the submitter must learn the result
 		}
-		outcome := l.cfg.Proposer.Enqueue(until, fsm.NewEntry(b.now, e.fact))
+		outcome := l.cfg.Proposer.Enqueue(until, fsm.NewEntry(b.now, e.command))
 		go func() {
 			f := &proposal{entry: e}
 			f.result, f.err = outcome()
@@ -181,7 +181,7 @@ func (l *Loop) finishProposal(f *proposal) {
 		l.collecting = false
 	}
 	if f.drainedNode != "" && f.err != nil {
-		l.drains.ended(f.drainedNode) // retry
+		l.drains.allocEnded(f.drainedNode) // retry
 	}
 	entries, last := []*entry{f.entry}, true
 	if g := f.entry.gang; g != nil {
@@ -194,9 +194,9 @@ func (l *Loop) finishProposal(f *proposal) {
 	case failed && f.drops != nil:
 		l.drop = append(l.drop, f.drops...) // retry
 	case failed:
-		l.notWritten(entries, f.err)
+		l.onFailed(entries, f.err)
 	default:
-		l.written(entries, f.result.Refused)
+		l.onCommitted(entries, f.result.Refused)
 	}
 	for key := range f.entry.jobs {
 		j := l.jobs[key]
@@ -246,7 +246,7 @@ func (l *Loop) requeue(j *job, failed bool) {
 		}
 	}
 	j.retry = true
-	l.mark(j, now, berthv1.Evaluation_alloc_changed)
+	l.schedule(j, now, berthv1.Evaluation_alloc_changed)
 }
 
 // resume continues a job with remaining work once its last proposal has completed.
@@ -255,8 +255,8 @@ func (l *Loop) resume(j *job) {
 	case j.inFlight > 0 || j.queued:
 	case j.work != nil:
 		l.push(j)
-	case j.again:
-		j.again = false
+	case j.requeue:
+		j.requeue = false
 		l.push(j)
 	}
 }

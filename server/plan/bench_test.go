@@ -17,10 +17,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// instant is a log without latency, so that only the loop and one FSM are measured.
-type instant struct{ *cluster }
+// instantLog is a log without latency, so that only the loop and one FSM are measured.
+type instantLog struct{ *cluster }
 
-func (c instant) Propose(_ context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
+func (c instantLog) Propose(_ context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
 	data, err := fsm.Encode(entry)
 	if err != nil {
 		return fsm.Result{}, err
@@ -31,7 +31,7 @@ func (c instant) Propose(_ context.Context, entry *berthv1.LogEntry) (fsm.Result
 	return c.fsm.Apply(&raft.Log{Index: c.index, Data: data, Type: raft.LogCommand}).(fsm.Result), nil
 }
 
-func (c instant) Enqueue(ctx context.Context, entry *berthv1.LogEntry) func() (fsm.Result, error) {
+func (c instantLog) Enqueue(ctx context.Context, entry *berthv1.LogEntry) func() (fsm.Result, error) {
 	return c.enqueue(func(before <-chan struct{}) (fsm.Result, error) {
 		if before != nil {
 			<-before
@@ -55,7 +55,7 @@ func BenchmarkLoop(b *testing.B) {
 				c.node(fmt.Sprint("n", i), 256_000, 4<<20)
 			}
 			jobs := (b.N + size - 1) / size
-			loop := New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler)})
+			loop := New(Config{Store: c.store, Proposer: instantLog{c}, Logger: slog.New(slog.DiscardHandler)})
 			ctx, cancel := context.WithCancel(context.Background())
 			done := make(chan struct{})
 			go func() {

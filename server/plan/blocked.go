@@ -14,7 +14,7 @@ import (
 // order returns the current order of the queue. It caches shares, so it is valid only until the
 // fleet changes.
 func (l *Loop) order() (o queue.Order) {
-	if l.sharing() {
+	if l.fairShareActive() {
 		shares := map[string]float64{}
 		o.Share = func(namespace string) float64 {
 			share, known := shares[namespace]
@@ -35,8 +35,8 @@ func (l *Loop) order() (o queue.Order) {
 	return o
 }
 
-// sharing reports whether fair share is on and there are namespaces to share between.
-func (l *Loop) sharing() bool { return l.quotas.countAll }
+// fairShareActive reports whether fair share is on and there are namespaces to share between.
+func (l *Loop) fairShareActive() bool { return l.quotas.countAll }
 
 func (l *Loop) weightedShare(namespace string, used scheduler.Use) float64 {
 	share, _ := queuepolicy.DominantShare(used, l.fleet.Capacity(), l.view.Namespace(namespace).GetWeight())
@@ -47,8 +47,8 @@ func (l *Loop) borrows(namespace string, asks []*scheduler.Ask) bool {
 	return l.quotas.borrowers[namespace] && len(asks) > 0 && l.fleet.Borrows(asks)
 }
 
-// rank returns the place in the order of a job that wants to place asks. A job that has not
-// waited yet comes after all that have.
+// rank returns the queue position of a job that wants to place asks. A job that has not waited yet
+// comes after all that have.
 func (l *Loop) rank(j *job, asks []*scheduler.Ask) queuepolicy.Job {
 	rank := queuepolicy.Job{Namespace: j.key.namespace, Priority: j.priority, Seq: j.seq, MaxRunTime: j.maxRunTime}
 	if rank.Borrows = l.borrows(j.key.namespace, asks); j.seq == 0 {
@@ -64,40 +64,41 @@ func (l *Loop) jobOf(j *queue.Job) *job { return l.jobs[jobKey{j.Namespace, j.Na
 
 // wait adds asks that did not fit to the queue. Several sets are one gang. served counts, for each
 // set, the instances that preemption has found a place for.
-func (l *Loop) wait(j *job, units []*askSet, served map[*askSet]int) {
-	for _, w := range l.enqueueAsks(j, units, served) {
-		// A later waiter may have failed only because of its rank, so it says nothing about its class.
+func (l *Loop) wait(j *job, sets []*askSet, served map[*askSet]int) {
+	for _, w := range l.enqueueAsks(j, sets, served) {
+		// A later waiter may have failed only because of its rank, so its failure is not recorded
+		// for the class.
 		if w.FailedAt = l.tick; w.Class.Oldest() == w {
 			w.Class.FailedAt = l.tick
-			w.Class.SetOverQuota(slices.ContainsFunc(units, func(u *askSet) bool { return u.overQuota }))
+			w.Class.SetOverQuota(slices.ContainsFunc(sets, func(u *askSet) bool { return u.overQuota }))
 		}
 	}
 }
 
 // enqueueAsks adds asks to the queue without recording a failure.
-func (l *Loop) enqueueAsks(j *job, units []*askSet, served map[*askSet]int) (waiters []*queue.Waiter) {
+func (l *Loop) enqueueAsks(j *job, sets []*askSet, served map[*askSet]int) (waiters []*queue.Waiter) {
 	spec := j.work.spec
 	if j.seq == 0 {
 		l.lastSeq++
 		j.seq, j.queueTime = l.lastSeq, j.work.now
 	}
-	inert := l.paused || slices.ContainsFunc(units, func(u *askSet) bool { return u.problem != nil })
+	inert := l.paused || slices.ContainsFunc(sets, func(u *askSet) bool { return u.compileErr != nil })
 	var asks []*scheduler.Ask
 	var need scheduler.Use
 	if !inert {
-		asks, need = startUnit(units)
+		asks, need = minimalAsks(sets)
 	}
-	for _, unit := range units {
-		w, shape := &queue.Waiter{Asks: asks, Left: unit.left}, queue.Shape{}
+	for _, set := range sets {
+		w, shape := &queue.Waiter{Asks: asks, Left: set.remaining}, queue.Shape{}
 		if !inert {
-			shape = queue.Shape{Group: unit.group, Instance: unit.group.LeastUse(), Unit: need, Replaces: unit.replaces}
-			shape.Preempts = served[unit] < unit.left && preempts(spec, l.view.SchedulerConfig())
-			shape.Private = len(units) > 1 || served[unit] > 0 || dependsOnJob(spec, unit)
-			shape.ID = fmt.Sprint(need, j.maxRunTime, shape.Preempts, " ", shapeID(unit, shape.Private))
+			shape = queue.Shape{Group: set.group, Instance: set.group.LeastUse(), Unit: need, Replaces: set.replaces}
+			shape.Preempts = served[set] < set.remaining && preempts(spec, l.view.SchedulerConfig())
+			shape.Private = len(sets) > 1 || served[set] > 0 || dependsOnJob(spec, set)
+			shape.ID = fmt.Sprint(need, j.maxRunTime, shape.Preempts, " ", shapeID(set, shape.Private))
 		}
-		if unit.asks[0].Node != "" {
+		if set.asks[0].Node != "" {
 			w.Nodes = map[string]bool{}
-			for _, a := range unit.asks {
+			for _, a := range set.asks {
 				w.Nodes[a.Node] = true
 			}
 		}
@@ -107,16 +108,16 @@ func (l *Loop) enqueueAsks(j *job, units []*askSet, served map[*askSet]int) (wai
 	return waiters
 }
 
-// startUnit returns the asks that must fit before a job makes progress, and the least that they
-// use: a whole gang, or else one instance.
-func startUnit(units []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
-	for _, unit := range units {
+// minimalAsks returns the asks that must fit for a job to start, and their minimum usage: a whole
+// gang, or else one instance.
+func minimalAsks(sets []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
+	for _, set := range sets {
 		n := 1
-		if unit.group.Gang {
-			n = unit.left
+		if set.group.Gang {
+			n = set.remaining
 		}
-		asks = append(asks, unit.ask(n, true))
-		each := unit.group.LeastUse()
+		asks = append(asks, set.ask(n, true))
+		each := set.group.LeastUse()
 		for range n {
 			need.Add(each)
 		}
@@ -126,9 +127,9 @@ func startUnit(units []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
 
 // shapeID returns a key that is equal for asks with the same requirements of a node. A private key
 // is not shared with other jobs or groups.
-func shapeID(unit *askSet, private bool) string {
-	g := unit.group
-	id := fmt.Sprint(g.Priority, g.Gang, unit.replaces, " ", g.Shape())
+func shapeID(set *askSet, private bool) string {
+	g := set.group
+	id := fmt.Sprint(g.Priority, g.Gang, set.replaces, " ", g.Shape())
 	if private {
 		id += fmt.Sprint(g.Key)
 	}
@@ -137,9 +138,9 @@ func shapeID(unit *askSet, private bool) string {
 
 // dependsOnJob reports whether the nodes that fit a set of asks depend on the job's identity or on
 // its other instances.
-func dependsOnJob(spec *berthv1.Job, unit *askSet) bool {
-	first := &unit.asks[0]
-	if first.Node != "" || first.Job != nil || first.Incoming || unit.replaces || spec.GetReservation() != "" || len(first.Group.GetVolumes()) > 0 {
+func dependsOnJob(spec *berthv1.Job, set *askSet) bool {
+	first := &set.asks[0]
+	if first.Node != "" || first.Job != nil || first.Incoming || set.replaces || spec.GetReservation() != "" || len(first.Group.GetVolumes()) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(slices.Concat(spec.GetConstraints(), first.Group.GetConstraints()), func(c *berthv1.Constraint) bool {
@@ -171,7 +172,7 @@ func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 		return false
 	}
 	for i, w := range queued.Waiters {
-		if c := w.Class; c.Group == nil || c.Private || asks[i].replaces || w.Left != asks[i].left || w.Asks[0].Group.Key.Group != asks[i].name() {
+		if c := w.Class; c.Group == nil || c.Private || asks[i].replaces || w.Left != asks[i].remaining || w.Asks[0].Group.Key.Group != asks[i].name() {
 			return false
 		}
 	}
@@ -183,22 +184,22 @@ func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 const shareQuantum = 0.02
 
 // fairCount returns how many instances a job may place before the rival namespace has its turn.
-func (l *Loop) fairCount(j *job, unit *askSet, rival string) int {
+func (l *Loop) fairCount(j *job, set *askSet, rival string) int {
 	namespace, share := j.key.namespace, l.order().Share
-	each := l.weightedShare(namespace, unit.group.LeastUse())
+	each := l.weightedShare(namespace, set.group.LeastUse())
 	if share == nil || each == 0 {
-		return unit.left
+		return set.remaining
 	}
 	quantum := shareQuantum / float64(max(1, l.view.Namespace(namespace).GetWeight()))
-	return int(max(1, min(float64(unit.left), (share(rival)-share(namespace)+quantum)/each)))
+	return int(max(1, min(float64(set.remaining), (share(rival)-share(namespace)+quantum)/each)))
 }
 
 // yield returns the rest of a job's asks to the queue although they may fit, so that another
 // namespace gets its share first.
-func (l *Loop) yield(j *job, unit *askSet) {
-	j.work.unplaced(unit, nil)
+func (l *Loop) yield(j *job, set *askSet) {
+	j.work.markUnplaced(set, nil)
 	j.work.silent = true
-	l.enqueueAsks(j, []*askSet{unit}, nil)
+	l.enqueueAsks(j, []*askSet{set}, nil)
 	l.yielded[j] = struct{}{}
 }
 

@@ -17,7 +17,7 @@ func onNode(name string) func(*berthv1.Job) {
 
 // Two preemptors share one disruption budget, even before either's evictions are committed.
 func TestDisruptionBudgetIsSpentOnce(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		for _, n := range []string{"n1", "n2", "n3"} {
 			c.node(n, 1000, 4000)
 		}
@@ -40,8 +40,8 @@ func TestDisruptionBudgetIsSpentOnce(t *testing.T) {
 
 // An external scheduler's stops count against the disruption budget, within a plan and across
 // plans. Refused stops do not.
-func TestExternalStopsKeepToTheBudget(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+func TestExternalStopsRespectBudget(t *testing.T) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 5000, 5000)
 		c.register(newJob("fixed", 1, 1000, priority(20), func(j *berthv1.Job) {
 			j.Groups[0].Disruption = &berthv1.Disruption{MaxUnavailable: "0"}
@@ -64,8 +64,8 @@ func TestExternalStopsKeepToTheBudget(t *testing.T) {
 
 // A quota conflict is reported before anything is proposed, whether or not the plan names the node
 // and the grant.
-func TestExternalPlanBreaksNoQuota(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+func TestExternalPlanRespectsQuota(t *testing.T) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceSet{NamespaceSet: &berthv1.Namespace{
 			Name: "default", Quota: &berthv1.Quota{CpuMilli: 1500}}}})

@@ -27,7 +27,7 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 	j.bounded = slices.ContainsFunc(spec.GetGroups(), bounded)
 	j.placementGroups = scheduler.Companies(spec)
 	l.fleet.Join(spec)
-	l.demand.note(j, spec)
+	l.demand.record(j, spec)
 	delete(l.system, j)
 	if t := spec.GetType(); t == berthv1.Job_system || t == berthv1.Job_sysbatch {
 		l.system[j] = struct{}{}
@@ -112,7 +112,7 @@ func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
 		before, _ := c.Before().(*berthv1.Deployment)
 		after, _ := c.Item().(*berthv1.Deployment)
 		if j := l.jobs[jobKey{after.GetNamespace(), after.GetJob()}]; j != nil && deploymentChanged(before, after) {
-			l.mark(j, now, berthv1.Evaluation_job_changed)
+			l.schedule(j, now, berthv1.Evaluation_job_changed)
 		}
 	case state.TableNamespaces:
 		l.quotas.changed[c.Key()] = true
@@ -130,7 +130,7 @@ func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
 
 func (l *Loop) upsertNode(n *berthv1.Node) bool {
 	l.nodes[n.GetId()] = n
-	l.drains.follow(n.GetId(), n)
+	l.drains.track(n.GetId(), n)
 	regrant, err := l.fleet.UpsertNode(n)
 	if err != nil {
 		l.log.Warn("invalid node inventory; the node accepts no placements", "node", n.GetName(), "error", err)
@@ -144,24 +144,24 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 	if after == nil {
 		id = before.GetId()
 		delete(l.nodes, id)
-		l.drains.follow(id, nil)
+		l.drains.track(id, nil)
 		l.fleet.RemoveNode(id)
 		l.occupancy.removeNode(id)
 	} else {
 		regrant = l.upsertNode(after)
 	}
-	if before != nil && after != nil && before.GetStatus() == after.GetStatus() && sameOffer(before, after) {
+	if before != nil && after != nil && before.GetStatus() == after.GetStatus() && acceptsSamePlacements(before, after) {
 		return regrant
 	}
 	if before == nil || after == nil || before.GetStatus() != after.GetStatus() || drainsChanged(before, after) {
 		for a := range l.view.AllocsByNode(id) {
 			if !a.Terminal() {
-				l.mark(l.job(a.GetNamespace(), a.GetJob()), now, berthv1.Evaluation_node_changed)
+				l.schedule(l.job(a.GetNamespace(), a.GetJob()), now, berthv1.Evaluation_node_changed)
 			}
 		}
 	}
 	for j := range l.system {
-		l.mark(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
+		l.schedule(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
 	}
 	l.epoch++
 	if after == nil || before.GetStatus() != after.GetStatus() || before.GetEligibility() != after.GetEligibility() {
@@ -180,8 +180,8 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 // systemDebounce batches node changes into one evaluation of each system job.
 const systemDebounce = 20 * time.Millisecond
 
-// sameOffer reports whether two versions of a node accept the same placements.
-func sameOffer(a, b *berthv1.Node) bool {
+// acceptsSamePlacements reports whether two versions of a node accept the same placements.
+func acceptsSamePlacements(a, b *berthv1.Node) bool {
 	x, y := proto.Clone(a).(*berthv1.Node), proto.Clone(b).(*berthv1.Node)
 	for _, n := range []*berthv1.Node{x, y} {
 		n.StatusTime, n.StatusReason, n.ModifyRevision, n.Version, n.BootId = nil, "", 0, "", ""
@@ -206,7 +206,7 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 				l.offerReclaim()
 			}
 		}
-	case !sameToFleet(before, after):
+	case !invisibleToFleet(before, after):
 		l.fleet.ChangeAlloc(l.resizedInView(before, after))
 		l.placementGroupChanged(j, now)
 	}
@@ -221,13 +221,13 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 		delete(l.quotas.permanent, j.key.namespace)
 	}
 	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
-		l.drains.ended(either.NodeID())
+		l.drains.allocEnded(either.NodeID())
 	}
 	switch {
 	case !before.Exists():
 		j.allocs++
 		if j.maxRunTime > 0 { // the evaluation that placed the allocation could not see its deadline
-			l.mark(j, now.Add(j.maxRunTime), berthv1.Evaluation_timer)
+			l.schedule(j, now.Add(j.maxRunTime), berthv1.Evaluation_timer)
 		}
 	case !after.Exists():
 		j.allocs--
@@ -238,8 +238,8 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 		if j.bounded && before.Status() != after.Status() && after.Status() == berthv1.Alloc_running {
 			l.evictable(j) // its disruption budget has grown
 		}
-		if l.matters(j, before, after) {
-			l.mark(j, l.debounced(j, now), berthv1.Evaluation_alloc_changed)
+		if l.needsEvaluation(j, before, after) {
+			l.schedule(j, l.debounced(j, now), berthv1.Evaluation_alloc_changed)
 		}
 	}
 }
@@ -256,16 +256,16 @@ func (l *Loop) placedHere(before, after *state.AllocRow) bool {
 	return placed
 }
 
-// sameToFleet reports whether a change leaves the grant and the instance count unchanged, so that
-// the fleet can ignore it.
-func sameToFleet(before, after *state.AllocRow) bool {
+// invisibleToFleet reports whether a change leaves the grant and the instance count unchanged, so
+// that the fleet can ignore it.
+func invisibleToFleet(before, after *state.AllocRow) bool {
 	return before.Exists() && after.Exists() && before.HoldsGrant() == after.HoldsGrant() && before.Assignment() == after.Assignment() &&
 		(before.Wanted() && !before.Terminal()) == (after.Wanted() && !after.Terminal())
 }
 
-// matters reports whether an allocation change requires an evaluation. A start does only if other
-// allocations are waiting for it.
-func (l *Loop) matters(j *job, before, after *state.AllocRow) bool {
+// needsEvaluation reports whether an allocation change requires an evaluation. A start does only if
+// other allocations are waiting for it.
+func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
 	switch {
 	case before.Desired() != after.Desired():
 		return true
@@ -287,7 +287,7 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 			l.quotas.countRunning(j, -1)
 			j.running = false
 			delete(l.system, j)
-			l.demand.note(j, nil)
+			l.demand.record(j, nil)
 			l.fleet.Leave(before)
 			if j.allocs == 0 && !j.busy() {
 				delete(l.jobs, j.key)
@@ -311,7 +311,7 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 			j.work.drop()
 		}
 		j.retry = true
-		l.mark(j, now, berthv1.Evaluation_job_changed)
+		l.schedule(j, now, berthv1.Evaluation_job_changed)
 	}
 }
 
@@ -324,7 +324,7 @@ func (l *Loop) evaluation(e *berthv1.Evaluation, now time.Time) {
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		j.evals = append(j.evals, e)
-		l.mark(j, now, e.GetTrigger())
+		l.schedule(j, now, e.GetTrigger())
 	case berthv1.Evaluation_blocked:
 		if j.blockedEval == nil || j.blockedEval.GetCreateRevision() <= e.GetCreateRevision() {
 			j.blockedEval = e

@@ -122,7 +122,7 @@ func requireSettled(t *testing.T, c *cluster, jobs map[string]*berthv1.Job) {
 			want = -1 // failures may have used up a batch job's attempts
 		}
 		if got := c.running(name); want >= 0 && got != want {
-			t.Errorf("%d of %s (%s) run, want %d", got, name, j.GetType(), want)
+			t.Errorf("%d instances of %s (%s) are running, want %d", got, name, j.GetType(), want)
 		}
 		taken := map[string]bool{}
 		for _, a := range c.allocs(name) {
@@ -138,7 +138,7 @@ func requireSettled(t *testing.T, c *cluster, jobs map[string]*berthv1.Job) {
 			}
 			taken[place] = true
 			if a.GetJobVersion() != c.job(name).GetVersion() {
-				t.Errorf("%s is of version %d, the job of %d", a.Name(), a.GetJobVersion(), c.job(name).GetVersion())
+				t.Errorf("%s has version %d, but the job has version %d", a.Name(), a.GetJobVersion(), c.job(name).GetVersion())
 			}
 		}
 	}

@@ -25,7 +25,7 @@ type claim struct {
 	fresh bool
 }
 
-// claim holds the capacity of the ways for a job.
+// claim reserves for a job the capacity of its planned preemptions.
 func (l *Loop) claim(j *job, rank queuepolicy.Job, asks []*scheduler.Ask, ways []scheduler.Way) {
 	c := &claim{job: j, rank: rank, hold: l.fleet.HoldWays(asks, ways, j.work.now), instances: len(ways), fresh: true}
 	j.claims = append(j.claims, c)
@@ -94,7 +94,7 @@ func (l *Loop) resumePreemptors(evicted []*berthv1.Alloc, now time.Time) {
 	for _, a := range evicted {
 		if j := l.jobs[preemptor(a.GetPreemptedBy())]; j != nil && j.blockedEval != nil {
 			l.wakeInOrder(j)
-			l.mark(j, now, berthv1.Evaluation_alloc_changed)
+			l.schedule(j, now, berthv1.Evaluation_alloc_changed)
 		}
 	}
 }

@@ -123,14 +123,14 @@ func (c *cluster) id(kind string) string {
 
 func nodeID(name string) string { return "node-" + name }
 
-func (c *cluster) node(name string, milli, memory uint64, amend ...func(*berthv1.Node)) {
+func (c *cluster) node(name string, milli, memory uint64, modify ...func(*berthv1.Node)) {
 	n := &berthv1.Node{Id: nodeID(name), Name: name, Arch: "amd64", MinPort: 20000, MaxPort: 30000,
 		Drivers:  []*berthv1.DriverInfo{{Name: "mock", Healthy: true}},
 		Hardware: &berthv1.Hardware{DiskMib: 1 << 20, Cells: []*berthv1.Cell{{MemoryMib: memory}}}}
 	for i := range milli / 1000 {
 		n.Hardware.Cells[0].Cores = append(n.Hardware.Cells[0].Cores, fmt.Sprint(i))
 	}
-	for _, a := range amend {
+	for _, a := range modify {
 		a(n)
 	}
 	c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: n}}})
@@ -141,11 +141,11 @@ func (c *cluster) setNode(name string, status berthv1.Node_Status) {
 		NodeIds: []string{nodeID(name)}, Status: &status}}})
 }
 
-func newJob(name string, count uint32, milli uint32, amend ...func(*berthv1.Job)) *berthv1.Job {
+func newJob(name string, count uint32, milli uint32, modify ...func(*berthv1.Job)) *berthv1.Job {
 	j := &berthv1.Job{Name: name, Namespace: "default", Priority: 50, Groups: []*berthv1.Group{{
 		Name: "g", Count: &count, Tasks: []*berthv1.Task{{Name: "main", Driver: "mock", Resources: &berthv1.Resources{CpuMilli: milli, MemoryMib: 64}}},
 	}}}
-	for _, a := range amend {
+	for _, a := range modify {
 		a(j)
 	}
 	return j
@@ -179,7 +179,7 @@ func (c *cluster) report(status berthv1.Alloc_Status, ids ...string) {
 
 // agents simulates one step of the agents of ready nodes: it starts pending allocations and ends
 // stopped ones.
-func (c *cluster) agents() (did bool) {
+func (c *cluster) agents() (proposed bool) {
 	var run, end []string
 	view := c.store.View()
 	for a := range view.Allocs("") {
@@ -243,8 +243,8 @@ func (c *cluster) running(name string) (n int) {
 
 func (c *cluster) job(name string) *berthv1.Job { return c.store.View().Job("default", name) }
 
-// leads runs test in a synctest bubble with a running loop.
-func leads(t *testing.T, test func(c *cluster)) {
+// withLoop runs test in a synctest bubble with a running loop.
+func withLoop(t *testing.T, test func(c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		stop := c.lead()

@@ -23,11 +23,11 @@ type wantedBy struct {
 // demandStep sets the change that triggers an update: one eighth of the demand.
 const demandStep = 8
 
-// note records a job's current demand. A nil spec removes it.
-func (d *demand) note(j *job, spec *berthv1.Job) {
+// record records a job's current demand. A nil spec removes it.
+func (d *demand) record(j *job, spec *berthv1.Job) {
 	before, known := d.byJob[j.key]
-	over := spec == nil || spec.GetStopped() || spec.GetStatus() == berthv1.Job_dead
-	if known && !over && before.version == spec.GetVersion() {
+	finished := spec == nil || spec.GetStopped() || spec.GetStatus() == berthv1.Job_dead
+	if known && !finished && before.version == spec.GetVersion() {
 		return
 	}
 	for _, w := range before.wanted {
@@ -35,7 +35,7 @@ func (d *demand) note(j *job, spec *berthv1.Job) {
 		d.changed += w.Count
 	}
 	delete(d.byJob, j.key)
-	if over {
+	if finished {
 		return
 	}
 	wanted := devicesWanted(j, spec)

@@ -29,10 +29,10 @@ func TestDemand(t *testing.T) {
 	f := scheduler.NewFleet()
 	var d demand
 	for _, step := range []struct {
-		name   string
-		spec   *berthv1.Job
-		total  int
-		toTell bool // a change of an eighth or more
+		name    string
+		spec    *berthv1.Job
+		total   int
+		publish bool // a change of an eighth or more
 	}{
 		{"web", spec("web", 100), 0, false},
 		{"train", train, 10, true},
@@ -45,14 +45,14 @@ func TestDemand(t *testing.T) {
 		{"train", nil, 2, false},
 		{"infer", nil, 0, true},
 	} {
-		d.note(&job{key: jobKey{"", step.name}}, step.spec)
+		d.record(&job{key: jobKey{"", step.name}}, step.spec)
 		if d.total != step.total {
 			t.Fatalf("%s: %d instances are wanted, want %d", step.name, d.total, step.total)
 		}
 		before := d.changed
 		d.publish(f)
-		if told := before > 0 && d.changed == 0; told != step.toTell {
-			t.Fatalf("%s: published %v, want %v (%d of %d changed)", step.name, told, step.toTell, before, d.published)
+		if notified := before > 0 && d.changed == 0; notified != step.publish {
+			t.Fatalf("%s: published %v, want %v (%d of %d changed)", step.name, notified, step.publish, before, d.published)
 		}
 	}
 	if len(d.byJob) != 0 {

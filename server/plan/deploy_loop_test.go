@@ -15,10 +15,10 @@ import (
 )
 
 // rollingJob returns a job with an update strategy. Versions differ by env.
-func rollingJob(name string, count uint32, env string, amend ...func(*berthv1.UpdateStrategy)) *berthv1.Job {
+func rollingJob(name string, count uint32, env string, modify ...func(*berthv1.UpdateStrategy)) *berthv1.Job {
 	return newJob(name, count, 100, func(j *berthv1.Job) {
 		u := &berthv1.UpdateStrategy{MaxParallel: "1", Health: "checks", ProgressDeadline: durationpb.New(time.Minute), AutoRevert: true}
-		for _, a := range amend {
+		for _, a := range modify {
 			a(u)
 		}
 		j.Groups[0].Update, j.Groups[0].Tasks[0].Env = u, map[string]string{"E": env}
@@ -83,8 +83,8 @@ func (c *cluster) operate(name string, version uint64, action berthv1.Deployment
 		DeploymentId: c.deployment(name, version).GetId(), Action: action}}})
 }
 
-func TestRolledOutAndBack(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestRolloutAndRevert(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		c.node("n2", 8000, 8000)
 		c.register(rollingJob("web", 4, "a"))
@@ -100,7 +100,7 @@ func TestRolledOutAndBack(t *testing.T) {
 		c.wantDeployment("web", 2, berthv1.Deployment_successful)
 		c.register(rollingJob("web", 4, "broken"))
 		if least := c.roll("web", 50*time.Second); least != 3 {
-			t.Errorf("%d were healthy at least, want 3", least)
+			t.Errorf("the minimum number of healthy instances was %d, want 3", least)
 		}
 		c.wantDeployment("web", 3, berthv1.Deployment_running)
 		c.roll("web", 15*time.Second)
@@ -121,7 +121,7 @@ func TestRolledOutAndBack(t *testing.T) {
 }
 
 func TestCanaryThroughTheLoop(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		canary := func(u *berthv1.UpdateStrategy) { u.Canary, u.MaxParallel = "2", "2" }
 		c.register(rollingJob("web", 4, "a", canary))
@@ -149,7 +149,7 @@ func TestCanaryThroughTheLoop(t *testing.T) {
 
 // Rollouts of good and broken versions converge to one working version, despite leader changes,
 // lost entries and node failures.
-func TestRolloutsSurviveEverything(t *testing.T) {
+func TestRolloutsUnderFaults(t *testing.T) {
 	seeds := uint64(8)
 	if suite.Quick() {
 		seeds = 2
@@ -257,8 +257,8 @@ func requireOneOfEach(t *testing.T, c *cluster) {
 
 // A replacement is spread as if its predecessor were gone, so a job with one instance per node
 // keeps that layout through a rollout.
-func TestRolledOutOnePerNode(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestRolloutKeepsOnePerNode(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		for i := range 4 {
 			c.node(fmt.Sprintf("n%d", i), 8000, 8000)
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestRolloutsAreDescribed(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		describe := func(j *berthv1.Job) string { return strings.Join(Rollout(c.store.View(), j, time.Now()), "\n") }
 		first := rollingJob("web", 3, "a", func(u *berthv1.UpdateStrategy) { u.MinHealthyTime = durationpb.New(90 * time.Second) })

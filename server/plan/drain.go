@@ -22,8 +22,8 @@ import (
 // checked again.
 type drains map[string]bool
 
-// follow tracks a node's drain. n is nil if the node was removed.
-func (d drains) follow(id string, n *berthv1.Node) {
+// track tracks a node's drain. n is nil if the node was removed.
+func (d drains) track(id string, n *berthv1.Node) {
 	if n.GetDrain() != nil && n.GetDrain().GetDoneTime() == nil {
 		d[id] = true
 	} else {
@@ -31,8 +31,8 @@ func (d drains) follow(id string, n *berthv1.Node) {
 	}
 }
 
-// ended records that an allocation on a node has terminated.
-func (d drains) ended(node string) {
+// allocEnded records that an allocation on a node has terminated.
+func (d drains) allocEnded(node string) {
 	if _, drained := d[node]; drained {
 		d[node] = true
 	}
@@ -43,27 +43,27 @@ func drainsChanged(before, after *berthv1.Node) bool {
 	return !proto.Equal(before.GetDrain(), after.GetDrain())
 }
 
-// drained checks the draining nodes that have changed. It evaluates the system jobs of a node that
-// runs nothing else, and completes the drain of an empty node.
-func (l *Loop) drained(ctx context.Context, now time.Time) {
+// checkDrains checks the draining nodes that have changed. It evaluates the system jobs of a node
+// that runs nothing else, and completes the drain of an empty node.
+func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(l.drains)) {
 		if !l.drains[id] {
 			continue
 		}
 		l.drains[id] = false
 		drain := l.nodes[id].GetDrain()
-		rest, system := leftOn(l.view, id)
+		rest, system := jobsOnNode(l.view, id)
 		switch {
 		case len(rest) > 0:
 		case len(system) > 0 && !drain.GetIgnoreSystem():
 			for _, key := range system {
-				l.mark(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
+				l.schedule(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
 			}
 		case l.awaitsDisks(id):
 		default:
 			done := proto.Clone(drain).(*berthv1.Drain)
 			done.DoneTime = timestamppb.New(now)
-			l.drainDone(ctx, now, id, done)
+			l.completeDrain(ctx, now, id, done)
 		}
 	}
 }
@@ -89,8 +89,8 @@ func (d drains) recheck(j *job) {
 	}
 }
 
-// drainDone proposes the completion of a drain. A failure is retried by the next check.
-func (l *Loop) drainDone(ctx context.Context, now time.Time, id string, done *berthv1.Drain) {
+// completeDrain proposes the completion of a drain. A failure is retried by the next check.
+func (l *Loop) completeDrain(ctx context.Context, now time.Time, id string, done *berthv1.Drain) {
 	l.inFlight++
 	f := &proposal{entry: &entry{}, drainedNode: id}
 	go func() {
@@ -101,8 +101,8 @@ func (l *Loop) drainDone(ctx context.Context, now time.Time, id string, done *be
 	}()
 }
 
-// leftOn returns the jobs with live allocations on a node, with system jobs listed separately.
-func leftOn(view *state.View, node string) (rest, system []jobKey) {
+// jobsOnNode returns the jobs with live allocations on a node, with system jobs listed separately.
+func jobsOnNode(view *state.View, node string) (rest, system []jobKey) {
 	for a := range view.AllocRowsByNode(node) {
 		if a.Terminal() {
 			continue
@@ -120,7 +120,7 @@ func leftOn(view *state.View, node string) (rest, system []jobKey) {
 // occupied returns the Input.Occupied function for a view.
 func occupied(view *state.View) func(node string) bool {
 	return func(node string) bool {
-		rest, _ := leftOn(view, node)
+		rest, _ := jobsOnNode(view, node)
 		return len(rest) > 0
 	}
 }

@@ -14,12 +14,12 @@ import (
 )
 
 // drain starts a drain. A deadline of 0 means none.
-func (c *cluster) drain(name string, deadline time.Duration, amend ...func(*berthv1.Drain)) {
+func (c *cluster) drain(name string, deadline time.Duration, modify ...func(*berthv1.Drain)) {
 	d := &berthv1.Drain{StartTime: timestamppb.Now()}
 	if deadline != 0 {
 		d.Deadline = timestamppb.New(time.Now().Add(deadline))
 	}
-	for _, a := range amend {
+	for _, a := range modify {
 		a(d)
 	}
 	c.changeNode(name, &berthv1.NodesChanged{Drain: d})
@@ -55,8 +55,8 @@ func (c *cluster) wantDrained(name string, done bool) {
 func system(j *berthv1.Job)  { j.Type = berthv1.Job_system }
 func asBatch(j *berthv1.Job) { j.Type = berthv1.Job_batch }
 
-func TestADrainEmptiesANodeWithinTheBudget(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestDrainRespectsBudget(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		c.node("n2", 1000, 8000)
 		c.register(newJob("logs", 1, 100, system))
@@ -97,7 +97,7 @@ func TestADrainEmptiesANodeWithinTheBudget(t *testing.T) {
 }
 
 func TestDrainKeepsUnplaceableUntilDeadline(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 2000, 8000)
 		c.node("n2", 1000, 8000)
 		c.register(newJob("web", 2, 1000))
@@ -129,8 +129,8 @@ func TestDrainKeepsUnplaceableUntilDeadline(t *testing.T) {
 }
 
 // A drain waits for batch jobs. Cancelling it leaves the remaining allocations in place.
-func TestADrainWaitsForBatchJobsAndCanBeEnded(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestDrainWaitsForBatchJobsAndCanBeCancelled(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 2000, 8000)
 		c.register(newJob("sum", 1, 1000, asBatch))
 		c.register(newJob("web", 1, 1000))
@@ -153,8 +153,8 @@ func TestADrainWaitsForBatchJobsAndCanBeEnded(t *testing.T) {
 }
 
 // If the quota has no space for a successor, the allocation is stopped first.
-func TestADrainWithinAQuotaStopsFirst(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestDrainWithFullQuotaStopsFirst(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceSet{NamespaceSet: &berthv1.Namespace{
 			Name: "default", Quota: &berthv1.Quota{CpuMilli: 2000}}}})
 		c.node("n1", 2000, 8000)
@@ -169,7 +169,7 @@ func TestADrainWithinAQuotaStopsFirst(t *testing.T) {
 }
 
 // A drain continues under a new leader, and its completion is retried if the log fails.
-func TestADrainOutlivesItsLeader(t *testing.T) {
+func TestDrainSurvivesLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		stop := c.lead()

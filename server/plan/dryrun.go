@@ -16,26 +16,26 @@ import (
 // DryRun returns the outcome for each group if the job were registered now. It works on a private
 // fleet and changes nothing. It ignores held capacity, which only Loop.DryRun knows.
 func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.GroupOutcome, error) {
-	return runDry(view, spec, now, nil)
+	return simulate(view, spec, now, nil)
 }
 
 // DryRun is like the function DryRun, but respects the capacity and quota that are held for other
 // jobs. It is safe for concurrent use while Run runs.
 func (l *Loop) DryRun(ctx context.Context, spec *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
-	return runDry(l.cfg.Store.View(), spec, time.Now(), func(d *dryRun, units []*askSet) error {
-		return l.call(ctx, &request{run: func(now time.Time) { l.copyHolds(d, units, now) }})
+	return simulate(l.cfg.Store.View(), spec, time.Now(), func(d *dryRun, sets []*askSet) error {
+		return l.call(ctx, &request{run: func(now time.Time) { l.copyHolds(d, sets, now) }})
 	})
 }
 
-// copyHolds gives a dry run the holds that its job may not use.
-func (l *Loop) copyHolds(d *dryRun, units []*askSet, now time.Time) {
+// copyHolds copies to a dry run's fleet the holds that its job may not use.
+func (l *Loop) copyHolds(d *dryRun, sets []*askSet, now time.Time) {
 	key := jobKey{d.spec.GetNamespace(), d.spec.GetName()}
 	j := &job{key: key, priority: d.spec.GetPriority(), maxRunTime: d.spec.GetMaxRunTime().AsDuration()}
 	known := l.jobs[key]
 	if known != nil {
 		j.seq = known.seq
 	}
-	asks, _ := startUnit(units[:1])
+	asks, _ := minimalAsks(sets[:1])
 	d.rank = l.rank(j, asks)
 	l.protectQueue(&d.rank, now)
 	access := l.access(j, asks, true)
@@ -49,11 +49,11 @@ func (l *Loop) copyHolds(d *dryRun, units []*askSet, now time.Time) {
 	}
 }
 
-// runDry evaluates a job on a private fleet. If prepare is not nil, it is called before placement.
-func runDry(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dryRun, []*askSet) error) ([]*berthv1.GroupOutcome, error) {
+// simulate evaluates a job on a private fleet. If prepare is not nil, it is called before placement.
+func simulate(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dryRun, []*askSet) error) ([]*berthv1.GroupOutcome, error) {
 	fleet := fleetOf(view, now)
 	j := &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
-	next := asNext(spec, view.Job(spec.GetNamespace(), spec.GetName()))
+	next := nextVersion(spec, view.Job(spec.GetNamespace(), spec.GetName()))
 	for _, g := range next.GetGroups() {
 		if _, err := j.compile(next, g); err != nil {
 			return nil, err
@@ -67,26 +67,26 @@ func runDry(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dr
 	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
-	units := groupAsks(result.Asks, compiler(j, next))
-	if len(units) == 0 {
+	sets := groupAsks(result.Asks, compiler(j, next))
+	if len(sets) == 0 {
 		return result.Groups, nil
 	}
-	if prepare != nil && units[0].problem == nil {
-		if err := prepare(&d, units); err != nil {
+	if prepare != nil && sets[0].compileErr == nil {
+		if err := prepare(&d, sets); err != nil {
 			return nil, err
 		}
 	}
 	if next.GetGang() {
-		d.place(units, true)
+		d.place(sets, true)
 		return result.Groups, nil
 	}
-	for _, unit := range units {
-		if unit.resizes {
-			if unit = d.resize(unit); unit.left == 0 {
+	for _, set := range sets {
+		if set.resizes {
+			if set = d.resize(set); set.remaining == 0 {
 				continue
 			}
 		}
-		d.place([]*askSet{unit}, unit.group.Gang)
+		d.place([]*askSet{set}, set.group.Gang)
 	}
 	return result.Groups, nil
 }
@@ -94,7 +94,7 @@ func runDry(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dr
 // Rollout describes how a job would be rolled out if it were registered now, one line per group.
 func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string) {
 	stored := view.Job(spec.GetNamespace(), spec.GetName())
-	next := asNext(spec, stored)
+	next := nextVersion(spec, stored)
 	if next == stored || spec.GetType() != berthv1.Job_service && spec.GetType() != berthv1.Job_system {
 		return nil
 	}
@@ -109,19 +109,19 @@ func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string
 }
 
 // resize resizes the allocations that fit their nodes, and returns the other asks.
-func (d *dryRun) resize(unit *askSet) *askSet {
+func (d *dryRun) resize(set *askSet) *askSet {
 	var rest []reconcile.Ask
-	for _, ask := range unit.asks {
-		to, err := d.fleet.Resize(unit.group, ask.Previous)
+	for _, ask := range set.asks {
+		to, err := d.fleet.Resize(set.group, ask.Previous)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
 		}
 		d.occupancy.resizing[ask.Previous.GetId()] = &resize{to: to}
-		o := d.outcomes[unit.name()]
+		o := d.outcomes[set.name()]
 		o.Updated, o.Wanted = o.Updated+1, o.Wanted-1
 	}
-	return unit.replacing(rest)
+	return set.replacing(rest)
 }
 
 // dryRun holds a private fleet and the outcomes of the placements on it.
@@ -137,66 +137,66 @@ type dryRun struct {
 	rank  queuepolicy.Job
 }
 
-// place places asks, all or none if together is set. A replacement may use its predecessor's
+// place places asks, all or none if atomic is set. A replacement may use its predecessor's
 // resources. For the remainder, place finds preemption victims.
-func (d *dryRun) place(units []*askSet, together bool) {
-	if _, need := startUnit(units); !units[0].replaces && d.quota.blocks(d.fleet.Quotas(), d.rank, &need) {
-		for _, unit := range units {
-			d.outcomes[unit.name()].Explanation = d.quota.explanation()
+func (d *dryRun) place(sets []*askSet, atomic bool) {
+	if _, need := minimalAsks(sets); !sets[0].replaces && d.quota.blocks(d.fleet.Quotas(), d.rank, &need) {
+		for _, set := range sets {
+			d.outcomes[set.name()].Explanation = d.quota.explanation()
 		}
 		return
 	}
-	asks := make([]*scheduler.Ask, len(units))
-	for i, unit := range units {
-		for _, a := range unit.asks {
+	asks := make([]*scheduler.Ask, len(sets))
+	for i, set := range sets {
+		for _, a := range set.asks {
 			if a.Replaces {
 				d.trial.TakeOut(a.Previous)
-				d.outcomes[unit.name()].Stopped++
+				d.outcomes[set.name()].Stopped++
 			}
 		}
-		asks[i] = unit.ask(unit.left, false)
+		asks[i] = set.ask(set.remaining, false)
 	}
-	placements, unplaced := placeOn(d.fleet, asks, together)
+	placements, unplaced := placeOn(d.fleet, asks, atomic)
 	for _, p := range placements {
-		d.outcomes[units[p.Ask].take(p).Group.GetName()].Placed++
+		d.outcomes[sets[p.Ask].take(p).Group.GetName()].Placed++
 	}
 	if len(unplaced) == 0 {
 		return
 	}
 	var rest []*askSet
 	for _, u := range unplaced {
-		o := d.outcomes[units[u.Ask].name()]
+		o := d.outcomes[sets[u.Ask].name()]
 		o.Explanation = u.Explanation
 		o.Stopped -= min(o.GetStopped(), uint32(u.Count))
-		rest = append(rest, units[u.Ask])
+		rest = append(rest, sets[u.Ask])
 	}
-	if together {
-		rest = units
+	if atomic {
+		rest = sets
 	}
-	for _, unit := range rest {
-		for _, a := range unit.asks {
+	for _, set := range rest {
+		for _, a := range set.asks {
 			if a.Replaces {
 				d.trial.PutBack(a.Previous) // it keeps running
 			}
 		}
 	}
-	d.preempt(rest, together)
+	d.preempt(rest, atomic)
 }
 
 // preempt lists the victims for asks that do not fit, or else completes their explanations.
-func (d *dryRun) preempt(rest []*askSet, together bool) {
+func (d *dryRun) preempt(rest []*askSet, atomic bool) {
 	var ways []preemption
 	if preempts(d.spec, d.config) {
-		ways = findPreemptions(d.trial, rest, d.spec.GetPriority(), maxDryRunPreemptions, together)
+		ways = findPreemptions(d.trial, rest, d.spec.GetPriority(), maxDryRunPreemptions, atomic)
 	}
 	if len(ways) == 0 {
-		// enrich undoes its trial, so it needs a separate one.
-		enrich(d.fleet, d.occupancy, d.occupancy.trial(d.fleet), d.spec, d.config, rest,
-			func(unit *askSet) *berthv1.Explanation { return d.outcomes[unit.name()].GetExplanation() }, together)
+		// completeExplanations undoes its trial, so it needs a separate one.
+		completeExplanations(d.fleet, d.occupancy, d.occupancy.trial(d.fleet), d.spec, d.config, rest,
+			func(set *askSet) *berthv1.Explanation { return d.outcomes[set.name()].GetExplanation() }, atomic)
 	}
 	for _, way := range ways {
 		for _, v := range way.Victims {
-			addPreemption(d.outcomes[way.unit.name()], v)
+			addPreemption(d.outcomes[way.set.name()], v)
 		}
 	}
 }
@@ -204,9 +204,9 @@ func (d *dryRun) preempt(rest []*askSet, together bool) {
 // maxDryRunPreemptions limits the instances for which a dry run searches for victims.
 const maxDryRunPreemptions = 512
 
-// asNext returns the job as it would be stored: the stored job if it is unchanged and has not failed, otherwise
-// the next version.
-func asNext(spec, stored *berthv1.Job) *berthv1.Job {
+// nextVersion returns the job as it would be stored: the stored job if it is unchanged and has not
+// failed, otherwise the next version.
+func nextVersion(spec, stored *berthv1.Job) *berthv1.Job {
 	if stored != nil && !stored.GetStopped() && !stored.Failed() && proto.Equal(specOf(spec), specOf(stored)) {
 		return stored
 	}

@@ -10,19 +10,19 @@ import (
 
 // A gang has its own entry. The earlier entry that marks its predecessors lost must commit first,
 // however slow it is, or an index would be wanted twice.
-func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestEntriesCommitInPlanOrder(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		for _, n := range []string{"n1", "n2", "n3"} {
 			c.node(n, 1000, 4000)
 		}
 		c.register(newJob("g", 2, 1000, func(j *berthv1.Job) { j.Groups[0].Gang = true }))
 		c.settle(time.Second)
-		news := 0
+		entries := 0
 		c.mu.Lock()
 		c.fail = func(e *berthv1.LogEntry) error {
 			if len(e.GetPlan().GetChanges()) > 0 {
 				time.Sleep(10 * logDelay)
-				if news++; len(c.allocs("g")) != 2 {
+				if entries++; len(c.allocs("g")) != 2 {
 					t.Errorf("the successor was committed before its predecessor's loss:\n%s", c.describe("g"))
 				}
 			}
@@ -31,7 +31,7 @@ func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
 		c.mu.Unlock()
 		c.setNode(c.allocs("g")[0].GetNodeName(), berthv1.Node_down)
 		c.settle(time.Second)
-		if c.wantRunning("g", 2); news == 0 || len(c.allocs("g")) != 3 {
+		if c.wantRunning("g", 2); entries == 0 || len(c.allocs("g")) != 3 {
 			t.Errorf("nothing was replaced:\n%s", c.describe("g"))
 		}
 	})
@@ -40,7 +40,7 @@ func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
 // During a leadership change, every entry fails immediately. The rollback frees capacity and
 // quota, which must not wake blocked jobs in a busy loop.
 func TestFailedProposalsAreDelayed(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.quota("default", &berthv1.Quota{CpuMilli: 2000})
 		c.node("n1", 4000, 4000)
 		tries := 0

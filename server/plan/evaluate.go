@@ -21,14 +21,15 @@ type work struct {
 	trigger    berthv1.Evaluation_Trigger
 	evals      []*berthv1.Evaluation // the pending evaluations that this work answers
 	silent     bool                  // skip explanations
-	handed     []*askSet             // asks for the external scheduler
+	external   []*askSet             // asks for the external scheduler
 	now        time.Time             // start of the evaluation
 	placed     int
-	left       int  // instances that could not be placed
-	did        bool // anything was proposed
-	spilled    bool // the plan spans several entries
+	unplaced   int  // instances that could not be placed
+	proposed   bool // anything was proposed
+	multiEntry bool // the plan spans several entries
 	dropped    bool // abandoned; the job is evaluated again
-	// preempting of the left instances will fit once awaited allocations have exited.
+	// preempting counts the unplaced instances that will fit once the awaited allocations have
+	// exited.
 	preempting, awaited int
 	open                *entry
 	// keptWaiting is set if the job's asks stayed in the queue without an attempt to place them.
@@ -47,41 +48,41 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
 	result := reconcile.Reconcile(in)
-	l.stats.looks.Add(1)
+	l.stats.evaluations.Add(1)
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,
 		changes: result.Changes, evals: j.evals, now: now,
 		asks:       groupAsks(result.Asks, compiler(j, spec)),
-		deployment: result.Deployment, left: result.Held,
+		deployment: result.Deployment, unplaced: result.Held,
 	}
 	for _, g := range result.Groups {
 		w.outcomes[g.GetGroup()] = g
 	}
 	retried := l.blocked.Get(j.key.inQueue()) != nil
-	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && now.Sub(j.explained) < explainEvery
+	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && now.Sub(j.explained) < explainInterval
 	switch {
 	case len(j.evals) > 0:
 		w.evalID = j.evals[len(j.evals)-1].GetId()
 	case j.blockedEval != nil:
 		w.evalID = j.blockedEval.GetId()
-	case len(w.changes)+len(w.asks)+w.left > 0:
+	case len(w.changes)+len(w.asks)+w.unplaced > 0:
 		w.evalID = l.cfg.NewID()
 	}
 	if w.keptWaiting = l.keepsWaiting(j, w.asks); w.keptWaiting {
-		for _, unit := range w.asks {
-			w.left += unit.left
+		for _, set := range w.asks {
+			w.unplaced += set.remaining
 		}
 		w.asks, w.silent = nil, true
 	} else {
 		l.blocked.Remove(j.key.inQueue())
 		delete(l.yielded, j)
 	}
-	if len(j.evals) == 0 && l.sharing() {
+	if len(j.evals) == 0 && l.fairShareActive() {
 		w.rival = j.rival
 	}
 	j.evals, j.rolling, j.retry, j.rival, j.wakeOrder = nil, result.Rolling, false, "", 0
 	if !result.Wake.IsZero() {
-		l.mark(j, result.Wake, berthv1.Evaluation_timer)
+		l.schedule(j, result.Wake, berthv1.Evaluation_timer)
 	}
 	return w
 }
@@ -100,43 +101,43 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 	}
 	w.changes = w.changes[n:]
 	for n < slice && len(w.asks) > 0 {
-		unit := w.asks[0]
-		if unit.resizes && unit.problem == nil && !l.paused {
-			n += l.resize(j, b, unit, slice-n)
-			if unit.left == 0 {
+		set := w.asks[0]
+		if set.resizes && set.compileErr == nil && !l.paused {
+			n += l.resize(j, b, set, slice-n)
+			if set.remaining == 0 {
 				w.asks = w.asks[1:]
 			}
 			continue
 		}
-		if unit.stopsFirst && unit.problem == nil && !l.paused {
-			n += l.stopAhead(j, b, unit)
+		if set.stopsFirst && set.compileErr == nil && !l.paused {
+			n += l.stopAhead(j, b, set)
 			w.asks = w.asks[1:]
 			continue
 		}
-		if w.handsOver(unit) {
+		if w.deferToExternal(set) {
 			continue
 		}
 		switch {
-		case unit.problem != nil:
-			l.blockedBy(j, unit, &berthv1.Explanation{Remedies: []string{"fix the job: " + unit.problem.Error()}})
+		case set.compileErr != nil:
+			l.blockedBy(j, set, &berthv1.Explanation{Remedies: []string{"fix the job: " + set.compileErr.Error()}})
 			w.asks = w.asks[1:]
 		case l.paused:
-			l.blockedBy(j, unit, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})
+			l.blockedBy(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})
 			w.asks = w.asks[1:]
 		case w.spec.GetGang():
 			n += l.placeGang(j, b, w.asks)
 			w.asks = nil
-		case unit.group.Gang:
+		case set.group.Gang:
 			n += l.placeGang(j, b, w.asks[:1])
 			w.asks = w.asks[1:]
-		case w.rival != "" && unit.asks[0].Node == "" && !unit.replaces:
-			if n += l.placeSome(j, b, unit, min(slice-n, l.fairCount(j, unit, w.rival))); unit.left > 0 {
-				l.yield(j, unit)
+		case w.rival != "" && set.asks[0].Node == "" && !set.replaces:
+			if n += l.placeSome(j, b, set, min(slice-n, l.fairCount(j, set, w.rival))); set.remaining > 0 {
+				l.yield(j, set)
 			}
 			w.asks = w.asks[1:]
 		default:
-			n += l.placeSome(j, b, unit, slice-n)
-			if unit.left == 0 {
+			n += l.placeSome(j, b, set, slice-n)
+			if set.remaining == 0 {
 				w.asks = w.asks[1:]
 			}
 		}
@@ -145,23 +146,23 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 }
 
 // blockedBy blocks asks for a reason that no node change can resolve.
-func (l *Loop) blockedBy(j *job, unit *askSet, e *berthv1.Explanation) {
-	j.work.unplaced(unit, e)
-	l.wait(j, []*askSet{unit}, nil)
+func (l *Loop) blockedBy(j *job, set *askSet, e *berthv1.Explanation) {
+	j.work.markUnplaced(set, e)
+	l.wait(j, []*askSet{set}, nil)
 }
 
-func (w *work) unplaced(unit *askSet, e *berthv1.Explanation) {
-	w.left += unit.left
-	if o := w.outcomes[unit.name()]; o != nil && e != nil {
+func (w *work) markUnplaced(set *askSet, e *berthv1.Explanation) {
+	w.unplaced += set.remaining
+	if o := w.outcomes[set.name()]; o != nil && e != nil {
 		o.Explanation = e
 	}
 }
 
 // blockedReason returns the status reason of a blocked evaluation.
 func (w *work) blockedReason() string {
-	text := reconcile.Plural(w.left, "instance") + " could not be placed"
+	text := reconcile.Plural(w.unplaced, "instance") + " could not be placed"
 	if w.awaited > 0 {
-		text += fmt.Sprintf("; %d of them wait for %s to exit", min(w.preempting, w.left), reconcile.Plural(w.awaited, "allocation"))
+		text += fmt.Sprintf("; %d of them wait for %s to exit", min(w.preempting, w.unplaced), reconcile.Plural(w.awaited, "allocation"))
 	}
 	return text
 }

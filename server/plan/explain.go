@@ -12,10 +12,10 @@ import (
 )
 
 // Explaining a blocked job visits every node, so an explanation is refreshed at most every
-// explainEvery. Jobs with identical asks share an explanation for shareFor.
+// explainInterval. Jobs with identical asks share an explanation for explanationTTL.
 const (
-	explainEvery = 10 * time.Second
-	shareFor     = time.Second
+	explainInterval = 10 * time.Second
+	explanationTTL  = time.Second
 )
 
 // maxExplained limits the instances for which an explanation searches for victims.
@@ -24,21 +24,21 @@ const maxExplained = 64
 // maxNamed bounds the allocations that a remedy names.
 const maxNamed = 2
 
-// enrich adds to the explanations of unplaced asks: which allocations hold the missing resources,
-// and which priority would preempt them. t is a fresh trial on the fleet.
-func enrich(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*askSet,
-	explained func(*askSet) *berthv1.Explanation, together bool) {
-	for _, unit := range units {
-		if e := explained(unit); e != nil {
+// completeExplanations adds to the explanations of unplaced asks: which allocations hold the
+// missing resources, and which priority would preempt them. t is a fresh trial on the fleet.
+func completeExplanations(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet,
+	explained func(*askSet) *berthv1.Explanation, atomic bool) {
+	for _, set := range sets {
+		if e := explained(set); e != nil {
 			scheduler.NameHolders(f, e, c.on)
 		}
 	}
-	remedy := priorityRemedy(t, spec, config, units, together)
-	for _, unit := range units {
-		if e := explained(unit); e != nil && remedy != "" {
+	remedy := priorityRemedy(t, spec, config, sets, atomic)
+	for _, set := range sets {
+		if e := explained(set); e != nil && remedy != "" {
 			e.Remedies = append([]string{remedy}, e.GetRemedies()...)
 		}
-		if !together {
+		if !atomic {
 			break // independent asks are explained one at a time
 		}
 	}
@@ -46,18 +46,18 @@ func enrich(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.
 
 // priorityRemedy returns a remedy that names the priority needed, its victims and the number of instances
 // placed, or "".
-func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*askSet, together bool) string {
+func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet, atomic bool) string {
 	left := 0
-	for _, unit := range units {
-		left += unit.left
+	for _, set := range sets {
+		left += set.remaining
 	}
-	ways := findPreemptions(t, units, abovePriorities, maxExplained, together)
+	ways := findPreemptions(t, sets, abovePriorities, maxExplained, atomic)
 	defer t.Undo()
 	if len(ways) == 0 {
 		return ""
 	}
 	needed := highestOf(ways[0])
-	if together {
+	if atomic {
 		for _, way := range ways {
 			needed = max(needed, highestOf(way))
 		}
@@ -79,7 +79,7 @@ func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.Sched
 		victims = append(victims[:maxNamed], fmt.Sprintf("%d more", more))
 	}
 	what := fmt.Sprintf("place %d", places)
-	if places >= left && left > 1 || together {
+	if places >= left && left > 1 || atomic {
 		what = fmt.Sprintf("place all %d", left)
 	}
 	condition := fmt.Sprintf("priority %d or more", needed+1)
@@ -106,64 +106,64 @@ func highestOf(way preemption) (p uint32) {
 	return p
 }
 
-// enrich completes the explanation of a blocked job, unless a recent one can be reused.
-func (l *Loop) enrich(j *job, rest []*askSet, together bool) {
+// completeExplanation completes the explanation of a blocked job, unless a recent one can be reused.
+func (l *Loop) completeExplanation(j *job, rest []*askSet, atomic bool) {
 	w := j.work
 	if w.silent || rest[0].overQuota {
 		return
 	}
 	key := ""
-	if !together {
-		if key = shareKey(w.spec, rest[0]); l.recall(key, w.now) != nil {
+	if !atomic {
+		if key = explanationKey(w.spec, rest[0]); l.lookupExplanation(key, w.now) != nil {
 			return
 		}
 	}
 	l.withAccess(l.access(j, asksOf(rest, true), false), func() {
-		enrich(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
-			func(unit *askSet) *berthv1.Explanation { return w.outcomes[unit.name()].GetExplanation() }, together)
+		completeExplanations(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
+			func(set *askSet) *berthv1.Explanation { return w.outcomes[set.name()].GetExplanation() }, atomic)
 	})
-	if !together {
-		l.remember(key, w.outcomes[rest[0].name()].GetExplanation(), w.now)
+	if !atomic {
+		l.cacheExplanation(key, w.outcomes[rest[0].name()].GetExplanation(), w.now)
 	}
 }
 
-// recallFor returns a recent explanation for identical asks, or nil.
-func (l *Loop) recallFor(j *job, unit *askSet) *berthv1.Explanation {
-	if j.work.silent || len(l.shared) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
+// cachedExplanationFor returns a recent explanation for identical asks, or nil.
+func (l *Loop) cachedExplanationFor(j *job, set *askSet) *berthv1.Explanation {
+	if j.work.silent || len(l.explanations) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
 		return nil
 	}
-	return l.recall(shareKey(j.work.spec, unit), j.work.now)
+	return l.lookupExplanation(explanationKey(j.work.spec, set), j.work.now)
 }
 
-// shareKey returns a key that is equal for asks with the same explanation.
-func shareKey(spec *berthv1.Job, unit *askSet) string {
-	return fmt.Sprint(unit.left, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(unit, dependsOnJob(spec, unit)))
+// explanationKey returns a key that is equal for asks with the same explanation.
+func explanationKey(spec *berthv1.Job, set *askSet) string {
+	return fmt.Sprint(set.remaining, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(set, dependsOnJob(spec, set)))
 }
 
-// shared is a cached explanation.
-type shared struct {
+// cachedExplanation is a cached explanation.
+type cachedExplanation struct {
 	at   time.Time
 	tick uint64 // valid until capacity is freed
 	e    *berthv1.Explanation
 }
 
-// maxShared limits the size of the cache.
-const maxShared = 256
+// maxCachedExplanations limits the size of the cache.
+const maxCachedExplanations = 256
 
-// recall returns a copy of a valid cached explanation, or nil.
-func (l *Loop) recall(key string, now time.Time) *berthv1.Explanation {
-	if s, ok := l.shared[key]; ok && s.tick == l.tick && now.Sub(s.at) < shareFor {
+// lookupExplanation returns a copy of a valid cached explanation, or nil.
+func (l *Loop) lookupExplanation(key string, now time.Time) *berthv1.Explanation {
+	if s, ok := l.explanations[key]; ok && s.tick == l.tick && now.Sub(s.at) < explanationTTL {
 		return proto.Clone(s.e).(*berthv1.Explanation)
 	}
 	return nil
 }
 
-func (l *Loop) remember(key string, e *berthv1.Explanation, now time.Time) {
-	if len(l.shared) >= maxShared {
-		clear(l.shared)
+func (l *Loop) cacheExplanation(key string, e *berthv1.Explanation, now time.Time) {
+	if len(l.explanations) >= maxCachedExplanations {
+		clear(l.explanations)
 	}
 	if e != nil {
-		l.shared[key] = shared{now, l.tick, e}
+		l.explanations[key] = cachedExplanation{now, l.tick, e}
 	}
 }
 

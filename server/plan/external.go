@@ -59,8 +59,8 @@ type offered struct {
 
 // left counts the instances that are still to be placed.
 func (o *offered) left() (n int) {
-	for _, unit := range o.asks {
-		n += unit.left
+	for _, set := range o.asks {
+		n += set.remaining
 	}
 	return n
 }
@@ -68,14 +68,14 @@ func (o *offered) left() (n int) {
 // find returns the ask set that contains an instance, and the index of its ask. The ask of a
 // system job must match the node.
 func (o *offered) find(p *berthv1.PlannedInstance) (*askSet, int) {
-	for _, unit := range o.asks {
-		if unit.left == 0 || unit.name() != p.GetGroup() {
+	for _, set := range o.asks {
+		if set.remaining == 0 || set.name() != p.GetGroup() {
 			continue
 		}
-		for i, a := range unit.asks {
+		for i, a := range set.asks {
 			in := p.GetIndex() >= a.Index && int64(p.GetIndex()) < int64(a.Index)+int64(a.Count)
 			if in && (a.Node == "" || a.Node == p.GetNodeId()) {
-				return unit, i
+				return set, i
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func (i *askSet) pull(at int, index uint32) reconcile.Ask {
 	a := i.asks[at]
 	one := a
 	one.Index, one.Count = index, 1
-	i.left--
+	i.remaining--
 	rest := i.asks[:at:at]
 	if before := a; index > a.Index {
 		before.Count = int(index - a.Index)
@@ -103,8 +103,8 @@ func (i *askSet) pull(at int, index uint32) reconcile.Ask {
 
 // wanted returns the unplaced instances in their API form, and whether the list is truncated.
 func (o *offered) wanted() (out []*berthv1.WantedInstances, more bool) {
-	for _, unit := range o.asks {
-		for _, a := range unit.asks {
+	for _, set := range o.asks {
+		for _, a := range set.asks {
 			if len(out) == maxWanted {
 				return out, true
 			}
@@ -124,19 +124,19 @@ func (o *offered) wanted() (out []*berthv1.WantedInstances, more bool) {
 	return out, false
 }
 
-// handOver offers a job's asks to its external scheduler and reports whether there are any. If so,
-// the job's evaluation stays pending until they are placed.
-func (l *Loop) handOver(j *job, b *batch) bool {
+// offerToExternal offers a job's asks to its external scheduler and reports whether there are any.
+// If so, the job's evaluation stays pending until they are placed.
+func (l *Loop) offerToExternal(j *job, b *batch) bool {
 	w := j.work
-	if j.offer != nil && (len(w.handed) == 0 || j.offer.evalID != w.evalID) {
+	if j.offer != nil && (len(w.external) == 0 || j.offer.evalID != w.evalID) {
 		reason := "the job has no instances to place"
-		if len(w.handed) > 0 {
+		if len(w.external) > 0 {
 			reason = "evaluation " + w.evalID + " took over"
 		}
 		l.cfg.External.Withdraw(j.key.namespace, j.key.name, reason)
 		j.offer = nil
 	}
-	if len(w.handed) == 0 {
+	if len(w.external) == 0 {
 		return false
 	}
 	l.jobStatus(j, b)
@@ -149,7 +149,7 @@ func (l *Loop) handOver(j *job, b *batch) bool {
 		b.evaluation(j, &berthv1.Evaluation{Id: w.evalID, Namespace: j.key.namespace, Job: j.key.name,
 			JobVersion: w.spec.GetVersion(), Trigger: w.trigger})
 	}
-	j.offer = &offered{evalID: w.evalID, spec: w.spec, asks: w.handed, groups: w.result.Groups, trigger: w.trigger}
+	j.offer = &offered{evalID: w.evalID, spec: w.spec, asks: w.external, groups: w.result.Groups, trigger: w.trigger}
 	l.offer(j)
 	return true
 }
@@ -223,8 +223,8 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	eval := &berthv1.Evaluation{Id: o.evalID, Namespace: j.key.namespace, Job: j.key.name, JobVersion: o.spec.GetVersion(),
 		Trigger: o.trigger, Status: berthv1.Evaluation_blocked, StatusReason: r.reason.Text}
 	left := map[string]bool{}
-	for _, unit := range o.asks {
-		left[unit.name()] = left[unit.name()] || unit.left > 0
+	for _, set := range o.asks {
+		left[set.name()] = left[set.name()] || set.remaining > 0
 	}
 	for _, g := range o.groups {
 		g = proto.CloneOf(g)
@@ -236,7 +236,7 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	}
 	fitEvaluation(eval)
 	j.evals = slices.DeleteFunc(j.evals, func(e *berthv1.Evaluation) bool { return e.GetId() == eval.GetId() })
-	if j.blockedEval == nil || !sameAnswer(eval, j.blockedEval) || eval.GetStatusReason() != j.blockedEval.GetStatusReason() {
+	if j.blockedEval == nil || !sameResult(eval, j.blockedEval) || eval.GetStatusReason() != j.blockedEval.GetStatusReason() {
 		b.evaluation(j, eval)
 		j.blockedEval = eval
 	}
@@ -252,26 +252,26 @@ func (noopExternal) Stirred()                        {}
 func (noopExternal) Reset()                          {}
 
 // gangOf returns the size of the gang that an ask set belongs to, or 0 if it is not in a gang.
-func (o *offered) gangOf(unit *askSet) (n int) {
+func (o *offered) gangOf(set *askSet) (n int) {
 	switch {
 	case o.spec.GetGang():
 		return o.left()
-	case unit.asks[0].Group.GetGang():
+	case set.asks[0].Group.GetGang():
 		for _, other := range o.asks {
-			if other.name() == unit.name() {
-				n += other.left
+			if other.name() == set.name() {
+				n += other.remaining
 			}
 		}
 	}
 	return n
 }
 
-// handsOver sets asks aside for the job's external scheduler, and reports whether it did.
-func (w *work) handsOver(unit *askSet) bool {
-	if !IsExternal(w.spec) || unit.problem != nil {
+// deferToExternal sets asks aside for the job's external scheduler, and reports whether it did.
+func (w *work) deferToExternal(set *askSet) bool {
+	if !IsExternal(w.spec) || set.compileErr != nil {
 		return false
 	}
-	w.handed, w.asks = append(w.handed, unit), w.asks[1:]
+	w.external, w.asks = append(w.external, set), w.asks[1:]
 	return true
 }
 

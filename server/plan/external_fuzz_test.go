@@ -31,7 +31,7 @@ func FuzzExternalPlan(f *testing.F) {
 		if proto.Unmarshal(data, q) != nil || len(q.GetPlacements())+len(q.GetStops()) > 50 {
 			return
 		}
-		withExternal(t, func(c *cluster, b *board) {
+		withExternal(t, func(c *cluster, b *fakeExternal) {
 			c.node("n1", 4000, 4000)
 			c.node("n2", 4000, 4000, func(n *berthv1.Node) { n.Drivers = nil })
 			c.register(newJob("web", 3, 500, external(func(j *berthv1.Job) {

@@ -25,7 +25,7 @@ type planExecutor struct {
 // tentative is a placement that is in the fleet but has not been proposed.
 type tentative struct {
 	at    int // position in the plan
-	unit  *askSet
+	set   *askSet
 	ask   reconcile.Ask
 	index uint32
 	p     scheduler.Placement
@@ -57,14 +57,14 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 		l.noteOvertaking(access, p.GetCommitted().GetNodeId())
 	}
 	c.stops(b)
-	if !w.did {
+	if !w.proposed {
 		j.evals, j.work = w.evals, nil // nothing to propose
 		c.finish()
 		r.reply <- nil
 		return
 	}
 	if c.finish(); c.out.GetDone() {
-		l.answer(j, b, now)
+		l.recordResult(j, b, now)
 		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "everything is placed")
 		j.offer = nil
 	} else {
@@ -95,13 +95,13 @@ func (c *planExecutor) placements(b *batch) {
 	sets, order := map[string][]int{}, []string{}
 	for at, p := range c.r.plan.Placements {
 		key := ""
-		switch unit, _ := c.o.find(p); {
+		switch set, _ := c.o.find(p); {
 		case c.r.plan.Atomic || c.o.spec.GetGang():
 			key = "all"
-		case unit != nil && c.o.gangOf(unit) > 0:
+		case set != nil && c.o.gangOf(set) > 0:
 			key = "group " + p.GetGroup()
 		default:
-			c.settle(b, c.try([]int{at}), false)
+			c.propose(b, c.try([]int{at}), false)
 			continue
 		}
 		if sets[key] == nil {
@@ -110,31 +110,31 @@ func (c *planExecutor) placements(b *batch) {
 		sets[key] = append(sets[key], at)
 	}
 	for _, key := range order {
-		if done := c.together(sets[key]); done != nil {
+		if done := c.tryAtomic(sets[key]); done != nil {
 			b.flush()
-			c.settle(b, done, true)
+			c.propose(b, done, true)
 		}
 	}
 }
 
-// together tries an atomic set of placements. It returns nil unless all of them fit.
-func (c *planExecutor) together(set []int) []tentative {
+// tryAtomic tries an atomic set of placements. It returns nil unless all of them fit.
+func (c *planExecutor) tryAtomic(set []int) []tentative {
 	done := c.try(set)
 	missing := 0
 	if len(done) == len(set) {
 		in := map[*askSet]bool{}
 		for _, t := range done {
-			if gang := c.o.gangOf(t.unit); !in[t.unit] && gang > c.placedOf(t.unit, done) {
+			if gang := c.o.gangOf(t.set); !in[t.set] && gang > c.placedOf(t.set, done) {
 				missing = gang
 			}
-			in[t.unit] = true
+			in[t.set] = true
 		}
 		if missing == 0 {
 			return done
 		}
 	}
 	for _, t := range done {
-		c.l.fleet.Undo(t.unit.group, t.p)
+		c.l.fleet.Undo(t.set.group, t.p)
 		if missing > 0 {
 			c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements",
 				"the plan has %d instances of a gang of %d", len(done), missing))
@@ -146,9 +146,9 @@ func (c *planExecutor) together(set []int) []tentative {
 }
 
 // placedOf counts the tentative placements that belong to an ask set's gang.
-func (c *planExecutor) placedOf(unit *askSet, done []tentative) (n int) {
+func (c *planExecutor) placedOf(set *askSet, done []tentative) (n int) {
 	for _, t := range done {
-		if c.o.spec.GetGang() || t.unit.name() == unit.name() {
+		if c.o.spec.GetGang() || t.set.name() == set.name() {
 			n++
 		}
 	}
@@ -159,17 +159,17 @@ func (c *planExecutor) placedOf(unit *askSet, done []tentative) (n int) {
 func (c *planExecutor) try(set []int) (done []tentative) {
 	for _, at := range set {
 		p := c.r.plan.Placements[at]
-		unit, i := c.o.find(p)
+		set, i := c.o.find(p)
 		twice := false
 		for _, t := range done {
-			twice = twice || t.unit == unit && t.index == p.GetIndex() && t.ask.Node == unit.asks[i].Node // unit is not nil if it matches
+			twice = twice || t.set == set && t.index == p.GetIndex() && t.ask.Node == set.asks[i].Node // set is not nil if it matches
 		}
 		var x *berthv1.PlanConflict
 		switch {
-		case unit == nil || twice:
+		case set == nil || twice:
 			x = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "placements", "%s[%d] is not wanted, or is already placed", p.GetGroup(), p.GetIndex())
-		case unit.problem != nil:
-			x = conflict(berthv1.PlanConflict_not_allowed, problem.Conflict, "placements", "%s", unit.problem)
+		case set.compileErr != nil:
+			x = conflict(berthv1.PlanConflict_not_allowed, problem.Conflict, "placements", "%s", set.compileErr)
 		case c.l.paused:
 			x = conflict(berthv1.PlanConflict_paused, problem.Conflict, "placements", "the scheduler is paused")
 		case c.r.plan.Revision > c.l.view.Revision():
@@ -179,42 +179,42 @@ func (c *planExecutor) try(set []int) (done []tentative) {
 			c.conflict(at, x)
 			continue
 		}
-		placed, x := c.place(unit, unit.asks[i], p)
+		placed, x := c.place(set, set.asks[i], p)
 		if x != nil {
 			c.conflict(at, x)
 			continue
 		}
-		done = append(done, tentative{at: at, unit: unit, ask: unit.asks[i], index: p.GetIndex(), p: placed})
+		done = append(done, tentative{at: at, set: set, ask: set.asks[i], index: p.GetIndex(), p: placed})
 	}
 	return done
 }
 
 // place places one instance. The built-in scheduler chooses the node and the grant if the plan
 // omits them.
-func (c *planExecutor) place(unit *askSet, ask reconcile.Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
+func (c *planExecutor) place(set *askSet, ask reconcile.Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
 	f := c.l.fleet
 	switch {
 	case p.GetNodeId() == "" && p.GetAssignment() != nil:
 		return scheduler.Placement{}, conflict(berthv1.PlanConflict_wrong_grant, problem.Invalid, "node_id", "node_id is required with an assignment")
 	case p.GetNodeId() != "" && p.GetAssignment() != nil:
-		placed, err := f.PlaceExact(unit.group, p.GetNodeId(), p.GetAssignment())
+		placed, err := f.PlaceExact(set.group, p.GetNodeId(), p.GetAssignment())
 		if err != nil {
 			return placed, c.misfit(err, p)
 		}
 		return placed, nil
 	}
-	one := &scheduler.Ask{Group: unit.group, Count: 1, Penalised: unit.penalised}
+	one := &scheduler.Ask{Group: set.group, Count: 1, Penalised: set.penalised}
 	switch {
 	case p.GetNodeId() != "":
-		if err := f.CheckNode(unit.group, p.GetNodeId()); err != nil {
+		if err := f.CheckNode(set.group, p.GetNodeId()); err != nil {
 			return scheduler.Placement{}, c.misfit(err, p)
 		}
 		one.Nodes = []string{p.GetNodeId()}
 	case ask.Node != "":
 		one.Nodes = []string{ask.Node}
 	}
-	if unit.group.Gang { // placed singly; together checks that the gang is complete
-		alone := *unit.group
+	if set.group.Gang { // placed singly; tryAtomic checks that the gang is complete
+		alone := *set.group
 		alone.Gang = false
 		one.Group = &alone
 	}
@@ -237,17 +237,17 @@ func (c *planExecutor) place(unit *askSet, ask reconcile.Ask, p *berthv1.Planned
 	return placed[0], nil
 }
 
-// settle proposes tentative placements.
-func (c *planExecutor) settle(b *batch, done []tentative, together bool) {
+// propose proposes tentative placements.
+func (c *planExecutor) propose(b *batch, done []tentative, atomic bool) {
 	started := 0
-	if together {
-		started = b.begin()
+	if atomic {
+		started = b.beginAtomic()
 	}
 	for _, t := range done {
 		// Earlier placements may have split the asks.
 		p := c.r.plan.Placements[t.at]
-		unit, i := c.o.find(p)
-		id := c.l.propose(c.j, b, unit.pull(i, t.index), t.p).String()
+		set, i := c.o.find(p)
+		id := c.l.propose(c.j, b, set.pull(i, t.index), t.p).String()
 		c.r.outcome.allocs[id] = t.at
 		c.out.Placements[t.at].Result = &berthv1.PlacementResult_Committed{Committed: &berthv1.CommittedPlacement{
 			AllocId: id, NodeId: t.p.NodeID, NodeName: t.p.NodeName, Assignment: t.p.Assignment}}
@@ -255,10 +255,10 @@ func (c *planExecutor) settle(b *batch, done []tentative, together bool) {
 			o.Placed++
 		}
 	}
-	if together && len(done) > 0 {
-		b.together(started)
+	if atomic && len(done) > 0 {
+		b.endAtomic(started)
 	}
-	c.o.asks = slices.DeleteFunc(c.o.asks, func(unit *askSet) bool { return unit.left == 0 })
+	c.o.asks = slices.DeleteFunc(c.o.asks, func(set *askSet) bool { return set.remaining == 0 })
 }
 
 func conflict(reason berthv1.PlanConflict_Reason, kind problem.Kind, field, format string, args ...any) *berthv1.PlanConflict {
@@ -302,7 +302,7 @@ const maxHolders = 16
 // are none, it returns those in the grant's NUMA cells.
 func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
 	var wanted parsedGrant
-	if wanted.take(p.GetAssignment()) != nil {
+	if wanted.parse(p.GetAssignment()) != nil {
 		return nil
 	}
 	var near []string
@@ -311,10 +311,10 @@ func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
 			continue
 		}
 		var held parsedGrant
-		if held.take(a.GetAssignment()) != nil {
+		if held.parse(a.GetAssignment()) != nil {
 			continue
 		}
-		switch exactly, cell := wanted.meets(&held); {
+		switch exactly, cell := wanted.overlaps(&held); {
 		case exactly && len(ids) < maxHolders:
 			ids = append(ids, a.GetId())
 		case cell && len(near) < maxHolders:

@@ -54,8 +54,8 @@ func (c *planExecutor) breaksGang(a *berthv1.Alloc) bool {
 
 // replaces reports whether an offered instance replaces the allocation.
 func (o *offered) replaces(id string) bool {
-	for _, unit := range o.asks {
-		for _, a := range unit.asks {
+	for _, set := range o.asks {
+		for _, a := range set.asks {
 			if a.Replaces && a.Previous.GetId() == id {
 				return true
 			}
@@ -92,11 +92,11 @@ func (c *planExecutor) preemptable(a *berthv1.Alloc) *berthv1.PlanConflict {
 // parsedGrant is a parsed assignment.
 type parsedGrant struct{ grant topology.Grant }
 
-func (t *parsedGrant) take(a *berthv1.Assignment) error { return scheduler.GrantInto(&t.grant, a) }
+func (t *parsedGrant) parse(a *berthv1.Assignment) error { return scheduler.GrantInto(&t.grant, a) }
 
-// meets reports whether two grants conflict on a CPU, device, port or volume, and whether they
+// overlaps reports whether two grants conflict on a CPU, device, port or volume, and whether they
 // share a NUMA cell.
-func (t *parsedGrant) meets(o *parsedGrant) (exactly, cell bool) {
+func (t *parsedGrant) overlaps(o *parsedGrant) (exactly, cell bool) {
 	for i := range t.grant.Cells {
 		for k := range o.grant.Cells {
 			if a, b := &t.grant.Cells[i], &o.grant.Cells[k]; a.Cell == b.Cell {

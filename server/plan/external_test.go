@@ -18,32 +18,32 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// board is an External that keeps the newest offer of each job.
-type board struct {
+// fakeExternal is an External that keeps the newest offer of each job.
+type fakeExternal struct {
 	mu        sync.Mutex
 	offers    map[string]Offer
 	withdrawn map[string]string
 	stirred   int
 }
 
-func (b *board) Offer(o Offer) {
+func (b *fakeExternal) Offer(o Offer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.offers[o.Evaluation.GetJob().GetName()] = o
 	delete(b.withdrawn, o.Evaluation.GetJob().GetName())
 }
 
-func (b *board) Withdraw(_, job, reason string) {
+func (b *fakeExternal) Withdraw(_, job, reason string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.offers, job)
 	b.withdrawn[job] = reason
 }
 
-func (b *board) Stirred() { b.mu.Lock(); b.stirred++; b.mu.Unlock() }
-func (b *board) Reset()   { b.mu.Lock(); clear(b.offers); b.mu.Unlock() }
+func (b *fakeExternal) Stirred() { b.mu.Lock(); b.stirred++; b.mu.Unlock() }
+func (b *fakeExternal) Reset()   { b.mu.Lock(); clear(b.offers); b.mu.Unlock() }
 
-func (b *board) offer(t testing.TB, job string) Offer {
+func (b *fakeExternal) offer(t testing.TB, job string) Offer {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -54,10 +54,10 @@ func (b *board) offer(t testing.TB, job string) Offer {
 	return o
 }
 
-// withExternal runs a loop with a board.
-func withExternal(t *testing.T, test func(c *cluster, b *board)) {
+// withExternal runs a loop with a fakeExternal.
+func withExternal(t *testing.T, test func(c *cluster, b *fakeExternal)) {
 	synctest.Test(t, func(t *testing.T) {
-		c, b := newCluster(t), &board{offers: map[string]Offer{}, withdrawn: map[string]string{}}
+		c, b := newCluster(t), &fakeExternal{offers: map[string]Offer{}, withdrawn: map[string]string{}}
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
 		c.loop = New(Config{Store: c.store, Proposer: c, External: b, Logger: slog.New(slog.DiscardHandler)})
@@ -73,16 +73,16 @@ func withExternal(t *testing.T, test func(c *cluster, b *board)) {
 	})
 }
 
-func external(amend ...func(*berthv1.Job)) func(*berthv1.Job) {
+func external(modify ...func(*berthv1.Job)) func(*berthv1.Job) {
 	return func(j *berthv1.Job) {
 		j.Scheduler = "mine"
-		for _, a := range amend {
+		for _, a := range modify {
 			a(j)
 		}
 	}
 }
 
-func (c *cluster) submit(b *board, job string, p *Plan) *berthv1.SubmitPlanResponse {
+func (c *cluster) submit(b *fakeExternal, job string, p *Plan) *berthv1.SubmitPlanResponse {
 	c.t.Helper()
 	resp, err := c.loop.Submit(context.Background(), "default", job, b.offer(c.t, job).Evaluation.GetEvaluationId(), p)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *cluster) wantResults(r *berthv1.SubmitPlanResponse, want string) {
 }
 
 func TestExternalJobIsOfferedAndPlaced(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		eval := c.register(newJob("web", 3, 500, external()))
@@ -169,7 +169,7 @@ func TestExternalJobIsOfferedAndPlaced(t *testing.T) {
 }
 
 func TestExternalJobIsStillReconciled(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		c.register(newJob("web", 2, 500, external()))
@@ -213,7 +213,7 @@ func TestExternalJobIsStillReconciled(t *testing.T) {
 }
 
 func TestExternalConflicts(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000, func(n *berthv1.Node) { n.Drivers = nil })
 		pinned := func(j *berthv1.Job) { j.Groups[0].Tasks[0].Resources = &berthv1.Resources{Cores: 3, MemoryMib: 64} }
@@ -249,7 +249,7 @@ func TestExternalConflicts(t *testing.T) {
 }
 
 func TestExternalGangsAndAtomicPlans(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("gang", 3, 1000, external(func(j *berthv1.Job) { j.Groups[0].Gang = true })))
 		c.register(newJob("web", 3, 1000, external()))
@@ -271,8 +271,8 @@ func TestExternalGangsAndAtomicPlans(t *testing.T) {
 	})
 }
 
-func TestExternalStopsFollowTheRulesOfPreemption(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+func TestExternalStopsFollowPreemptionRules(t *testing.T) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		prio := func(n uint32) func(*berthv1.Job) { return func(j *berthv1.Job) { j.Priority = n } }
 		c.register(newJob("low", 3, 1000, prio(10)))
@@ -280,8 +280,8 @@ func TestExternalStopsFollowTheRulesOfPreemption(t *testing.T) {
 		c.settle(time.Second)
 		c.register(newJob("vip", 1, 1000, external(prio(60))))
 		c.settle(time.Second)
-		low, unit := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
-		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{unit, "nonsense", low, low}}),
+		low, set := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
+		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{set, "nonsense", low, low}}),
 			"[stop:not_preemptable stop:not_wanted stop stop:not_wanted]")
 		c.settle(time.Second)
 		if a := c.store.View().Alloc(low); a.GetDesired() != berthv1.Alloc_evict || a.GetPreemptedBy() != "default/vip/g" {
@@ -294,8 +294,8 @@ func TestExternalStopsFollowTheRulesOfPreemption(t *testing.T) {
 	})
 }
 
-func TestExternalStopsLeaveNoPartOfAGang(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+func TestExternalStopsDoNotSplitGang(t *testing.T) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 3000, 4000)
 		c.register(newJob("gang", 2, 1000, func(j *berthv1.Job) { j.Priority, j.Groups[0].Gang = 10, true }))
 		c.settle(time.Second)
@@ -309,7 +309,7 @@ func TestExternalStopsLeaveNoPartOfAGang(t *testing.T) {
 }
 
 func TestExternalReasonsAreShown(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		eval := c.register(newJob("web", 1, 500, external()))
 		c.settle(time.Second)
@@ -335,7 +335,7 @@ func TestExternalReasonsAreShown(t *testing.T) {
 }
 
 func TestExternalTwoGroups(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		eval := c.register(newJob("web", 1, 500, external(func(j *berthv1.Job) {
 			second := proto.CloneOf(j.Groups[0])
@@ -356,7 +356,7 @@ func TestExternalTwoGroups(t *testing.T) {
 }
 
 func TestExternalSystemJob(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		c.register(newJob("sys", 1, 500, external(func(j *berthv1.Job) { j.Type = berthv1.Job_system })))
@@ -370,7 +370,7 @@ func TestExternalSystemJob(t *testing.T) {
 
 // Concurrent external and built-in placements never grant a resource twice.
 func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
-	withExternal(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
 		rnd := rand.New(rand.NewPCG(3, 5))
 		for i := range 6 {
 			c.node(fmt.Sprint("n", i), 8000, 8000)
@@ -411,9 +411,9 @@ func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
 }
 
 // Submit returns when the loop exits.
-func TestExternalPlanWhenTheTermEnds(t *testing.T) {
+func TestExternalPlanOnLeadershipLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, b := newCluster(t), &board{offers: map[string]Offer{}, withdrawn: map[string]string{}}
+		c, b := newCluster(t), &fakeExternal{offers: map[string]Offer{}, withdrawn: map[string]string{}}
 		ctx, cancel := context.WithCancel(context.Background())
 		c.loop = New(Config{Store: c.store, Proposer: c, External: b, Logger: slog.New(slog.DiscardHandler)})
 		done := make(chan error)
@@ -424,11 +424,11 @@ func TestExternalPlanWhenTheTermEnds(t *testing.T) {
 		p := &Plan{Placements: []*berthv1.PlannedInstance{at(0, "n1")}}
 		time.AfterFunc(logDelay/2, cancel) // while the plan is in flight
 		if _, err := c.loop.Submit(context.Background(), "default", "web", eval, p); !problem.Is(err, problem.Unavailable) {
-			t.Errorf("in the middle: %v", err)
+			t.Errorf("Submit while the loop exits: %v", err)
 		}
 		<-done
 		if _, err := c.loop.Submit(context.Background(), "default", "web", eval, p); !errors.Is(err, consensus.ErrNotLeader) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("Submit after the loop has exited: %v", err)
 		}
 	})
 }

@@ -19,14 +19,14 @@ type stagedGang struct {
 	refused []fsm.Refusal
 }
 
-// begin starts an atomic section and returns the argument for together.
-func (b *batch) begin() int {
+// beginAtomic starts an atomic section and returns the argument for endAtomic.
+func (b *batch) beginAtomic() int {
 	b.flush()
 	return len(b.full)
 }
 
-// together makes the entries since begin commit atomically.
-func (b *batch) together(started int) {
+// endAtomic makes the entries since beginAtomic commit atomically.
+func (b *batch) endAtomic(started int) {
 	b.flush()
 	entries := b.full[started:]
 	for _, e := range entries {
@@ -58,8 +58,8 @@ func (l *Loop) finishPart(g *stagedGang, f *proposal) bool {
 	return true
 }
 
-// written processes committed entries and rolls back the placements that the FSM refused.
-func (l *Loop) written(entries []*entry, refused []fsm.Refusal) {
+// onCommitted processes committed entries and rolls back the placements that the FSM refused.
+func (l *Loop) onCommitted(entries []*entry, refused []fsm.Refusal) {
 	n := 0
 	for _, e := range entries {
 		n += e.placements()
@@ -75,8 +75,8 @@ func (l *Loop) written(entries []*entry, refused []fsm.Refusal) {
 	}
 }
 
-// notWritten rolls back the placements and resizes of failed entries.
-func (l *Loop) notWritten(entries []*entry, err error) {
+// onFailed rolls back the placements and resizes of failed entries.
+func (l *Loop) onFailed(entries []*entry, err error) {
 	n := 0
 	for _, e := range entries {
 		n += e.placements()

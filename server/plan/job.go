@@ -25,7 +25,7 @@ type job struct {
 
 	due     time.Time // time of the next evaluation, or zero
 	queued  bool      // it is in Loop.ready
-	again   bool      // it became due during an evaluation
+	requeue bool      // it became due during an evaluation
 	rolling bool      // older allocations wait for newer ones to run
 	bounded bool      // a group has a disruption budget
 	// placementGroups are the placement groups that the job belongs to.
@@ -103,8 +103,8 @@ func (l *Loop) job(namespace, name string) *job {
 	return j
 }
 
-// mark schedules an evaluation no later than at.
-func (l *Loop) mark(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
+// schedule schedules an evaluation no later than at.
+func (l *Loop) schedule(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
 	j.trigger = trigger
 	if j.due.IsZero() || at.Before(j.due) {
 		j.due = at
@@ -116,9 +116,9 @@ func (l *Loop) mark(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
 func (l *Loop) enqueue(j *job) {
 	switch {
 	case j.queued:
-		j.again = j.again || j.work != nil
+		j.requeue = j.requeue || j.work != nil
 	case j.busy():
-		j.again = true
+		j.requeue = true
 	default:
 		l.push(j)
 	}

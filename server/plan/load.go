@@ -18,7 +18,7 @@ func (l *Loop) load(view *state.View) {
 	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
 	l.system, l.demand = map[*job]struct{}{}, demand{}
 	l.queueState, l.quotas = newQueueState(), newQuotas()
-	clear(l.shared)
+	clear(l.explanations)
 	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
 	l.occupancy.resizing = l.resizing
 	l.configure(view.SchedulerConfig())

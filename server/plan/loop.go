@@ -45,8 +45,8 @@ type Tuning struct {
 	// be at least Round. Default: 2048.
 	Aloft int
 	// Slice is the number of instances placed for one job before the next job runs. Similar jobs
-	// choose the same nodes in turn, so small slices give each entry many instances on few nodes.
-	// Default: 64.
+	// choose the same nodes in turn, so with small slices each entry has many instances on few
+	// nodes. Default: 64.
 	Slice int
 	// Round is the number of instances placed before the loop processes results and changes.
 	// Default: 1024.
@@ -108,9 +108,9 @@ type Loop struct {
 	drains    drains
 
 	queueState
-	// occupancy lists the candidates for preemption, and shared caches recent explanations.
-	occupancy *occupancy
-	shared    map[string]shared
+	// occupancy lists the candidates for preemption, and explanations caches recent explanations.
+	occupancy    *occupancy
+	explanations map[string]cachedExplanation
 
 	// pending has the placements that the view does not show yet.
 	pending map[rows.ID]placed
@@ -129,7 +129,7 @@ type Loop struct {
 	requests       chan *request
 	deferred       []*request
 	notifyExternal bool
-	ended          chan struct{} // closed when Run returns
+	done           chan struct{} // closed when Run returns
 
 	stats counters
 }
@@ -172,14 +172,14 @@ func New(cfg Config) *Loop {
 		cfg.External = noopExternal{}
 	}
 	return &Loop{
-		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, shared: map[string]shared{},
-		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), ended: make(chan struct{}),
+		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, explanations: map[string]cachedExplanation{},
+		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), done: make(chan struct{}),
 	}
 }
 
 // Run schedules jobs until ctx is cancelled, then waits for the proposals in flight.
 func (l *Loop) Run(ctx context.Context) error {
-	defer close(l.ended)
+	defer close(l.done)
 	defer func() {
 		for ; l.inFlight > 0; l.inFlight-- {
 			<-l.completed
@@ -197,7 +197,7 @@ func (l *Loop) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		watch := l.cfg.Store.Watch(state.Topic{Table: state.TableAny})
 		l.catchUp(time.Now())
-		l.drained(ctx, time.Now())
+		l.checkDrains(ctx, time.Now())
 		l.round(ctx, time.Now())
 		if l.hasWork() {
 			watch.Close()

@@ -18,7 +18,7 @@ import (
 func (c *cluster) wantRunning(name string, n int) {
 	c.t.Helper()
 	if got := c.running(name); got != n {
-		c.t.Fatalf("%d of %s run, want %d:\n%s", got, name, n, c.describe(name))
+		c.t.Fatalf("%d instances of %s are running, want %d:\n%s", got, name, n, c.describe(name))
 	}
 }
 
@@ -39,7 +39,7 @@ func (c *cluster) wantEval(id string, s berthv1.Evaluation_Status) *berthv1.Eval
 }
 
 func TestServiceLifecycle(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		eval := c.register(newJob("web", 3, 500))
@@ -83,7 +83,7 @@ func TestServiceLifecycle(t *testing.T) {
 }
 
 func TestFailuresAreRescheduledWithBackOff(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		c.register(newJob("web", 1, 500))
@@ -109,7 +109,7 @@ func TestFailuresAreRescheduledWithBackOff(t *testing.T) {
 }
 
 func TestBatchRunsToCompletion(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("sum", 3, 500, func(j *berthv1.Job) { j.Type = berthv1.Job_batch }))
 		c.settle(time.Second)
@@ -147,7 +147,7 @@ func TestBatchRunsToCompletion(t *testing.T) {
 }
 
 func TestSystemJobFollowsNodes(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("sys", 1, 500, func(j *berthv1.Job) { j.Type = berthv1.Job_system }))
 		c.settle(time.Second)
@@ -179,7 +179,7 @@ func TestSystemJobFollowsNodes(t *testing.T) {
 // A blocked job is not evaluated after irrelevant changes, but Why still reflects the current
 // fleet.
 func TestWhyReflectsCurrentFleet(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		why := func() *berthv1.Evaluation {
 			e, err := c.loop.Why(context.Background(), "default", "b")
 			if err != nil {
@@ -221,8 +221,8 @@ func TestWhyReflectsCurrentFleet(t *testing.T) {
 	})
 }
 
-func TestBlockedJobIsPlacedWhenThereIsRoom(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestBlockedJobIsPlacedWhenCapacityIsFreed(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("a", 3, 1000))
 		c.settle(time.Second)
@@ -246,8 +246,8 @@ func TestBlockedJobIsPlacedWhenThereIsRoom(t *testing.T) {
 	})
 }
 
-func TestLostNodeIsReplacedAndComesBack(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestLostNodeReconnects(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		wait := func(policy string) func(j *berthv1.Job) {
@@ -289,7 +289,7 @@ func TestLostNodeIsReplacedAndComesBack(t *testing.T) {
 }
 
 func TestUnplaceableUpdateKeepsOldVersion(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("web", 4, 1000))
 		c.settle(time.Second)
@@ -320,7 +320,7 @@ func TestUnplaceableUpdateKeepsOldVersion(t *testing.T) {
 }
 
 func TestGangIsPlacedWhole(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		gang := func(j *berthv1.Job) { j.Groups[0].Gang = true }
 		eval := c.register(newJob("gang", 5, 1000, gang))
@@ -348,7 +348,7 @@ func TestGangIsPlacedWhole(t *testing.T) {
 }
 
 func TestStoppedBatchRunsAgain(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		sum := newJob("sum", 1, 500, func(j *berthv1.Job) { j.Type = berthv1.Job_batch })
 		c.register(sum)
@@ -365,8 +365,8 @@ func TestStoppedBatchRunsAgain(t *testing.T) {
 }
 
 // Placements of failed entries are retried, without losses or duplicates.
-func TestRefusedEntriesAreTriedAgain(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestFailedEntriesAreRetried(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		for i := range 10 {
 			c.node(fmt.Sprint("n", i), 64000, 64000)
 		}
@@ -415,7 +415,7 @@ func TestNewLeaderContinues(t *testing.T) {
 }
 
 func TestPausedPlacesNothing(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		pause := func(on bool) {
 			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: &berthv1.SchedulerConfig{Paused: on}}})
 		}
@@ -433,7 +433,7 @@ func TestPausedPlacesNothing(t *testing.T) {
 }
 
 func TestGarbageIsCollected(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		c.register(newJob("a", 2, 100))
@@ -457,7 +457,7 @@ func TestGarbageIsCollected(t *testing.T) {
 }
 
 func TestDryRunChangesNothing(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("a", 2, 1000))
 		c.settle(time.Second)

@@ -14,8 +14,8 @@ import (
 
 const reasonMoved = "it was moved to another node"
 
-// move is a Migrate request.
-type move struct {
+// migrateRequest is a Migrate request.
+type migrateRequest struct {
 	alloc, node string
 	restart     bool // replace the allocation if it cannot migrate live
 }
@@ -24,7 +24,7 @@ type move struct {
 // nodeID is empty, and returns when the placement is durable. With restart, an allocation that
 // cannot migrate live is stopped and replaced. Migrate is safe for concurrent use while Run runs.
 func (l *Loop) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, restart bool) (*berthv1.CommittedPlacement, error) {
-	r := &request{namespace: a.GetNamespace(), job: a.GetJob(), move: &move{a.GetId(), nodeID, restart}}
+	r := &request{namespace: a.GetNamespace(), job: a.GetJob(), move: &migrateRequest{a.GetId(), nodeID, restart}}
 	if err := l.call(ctx, r); err != nil {
 		return nil, err
 	}
@@ -117,11 +117,11 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	if len(placements) > 0 {
 		return placements[0], nil
 	}
-	return none, noPlace(a, unplaced[0].Explanation)
+	return none, noCapacityError(a, unplaced[0].Explanation)
 }
 
-// noPlace converts an explanation into the error for the caller of Migrate.
-func noPlace(a *berthv1.Alloc, x *berthv1.Explanation) error {
+// noCapacityError converts an explanation into the error for the caller of Migrate.
+func noCapacityError(a *berthv1.Alloc, x *berthv1.Explanation) error {
 	var why []string
 	for _, f := range x.GetFailed() {
 		why = append(why, fmt.Sprintf("%s: %s", reconcile.Plural(int(f.GetNodes()), "node"), f.GetDetail()))

@@ -11,7 +11,7 @@ import (
 
 // An allocation that cannot migrate live restarts on the named node, or is left unchanged.
 func TestMigrateByRestart(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("web", 1, 1000))
 		c.register(newJob("kept", 1, 1000, func(j *berthv1.Job) {
@@ -23,14 +23,14 @@ func TestMigrateByRestart(t *testing.T) {
 		c.settle(time.Second)
 		for _, test := range []struct {
 			job, node string
-			anew      bool
+			restart   bool
 			want      string
 		}{
 			{"web", "n2", false, "cannot migrate live"},
 			{"web", "full", true, "fits on no other node"},
 			{"kept", "n2", true, "a disruption budget protects"},
 		} {
-			_, err := c.loop.Migrate(context.Background(), c.allocs(test.job)[0], nodeID(test.node), test.anew)
+			_, err := c.loop.Migrate(context.Background(), c.allocs(test.job)[0], nodeID(test.node), test.restart)
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("%v: %v", test, err)
 			}

@@ -24,12 +24,12 @@ func TestOversubscribedClusterConverges(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { squeeze(t, rand.New(rand.NewPCG(seed, 2))) })
+			synctest.Test(t, func(t *testing.T) { runOversubscribed(t, rand.New(rand.NewPCG(seed, 2))) })
 		})
 	}
 }
 
-func squeeze(t *testing.T, r *rand.Rand) {
+func runOversubscribed(t *testing.T, r *rand.Rand) {
 	const nodes, jobs = 5, 6
 	c := newCluster(t)
 	stop := c.lead()
@@ -79,7 +79,7 @@ func squeeze(t *testing.T, r *rand.Rand) {
 			c.mu.Unlock()
 		}
 		if r.IntN(3) > 0 {
-			c.rest(200)
+			c.runUntilStable(200)
 		}
 		time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
 		for _, err := range append(c.fsm.AuditQuotas(), fsm.Audit(c.store.View())...) {
@@ -90,10 +90,10 @@ func squeeze(t *testing.T, r *rand.Rand) {
 
 // drawJob returns a function that builds one random job with different counts.
 func drawJob(name string, r *rand.Rand) func(count uint32) *berthv1.Job {
-	amend := []func(*berthv1.Job){priority(uint32(10 * (1 + r.IntN(8))))}
+	modify := []func(*berthv1.Job){priority(uint32(10 * (1 + r.IntN(8))))}
 	for _, may := range []struct {
-		in    int // probability 1/in
-		amend func(*berthv1.Job)
+		in     int // probability 1/in
+		modify func(*berthv1.Job)
 	}{
 		{4, func(j *berthv1.Job) { j.Groups[0].Gang = true }},
 		{5, func(j *berthv1.Job) { j.Constraints = []*berthv1.Constraint{{Operator: "distinct_hosts"}} }},
@@ -102,11 +102,11 @@ func drawJob(name string, r *rand.Rand) func(count uint32) *berthv1.Job {
 		{6, func(j *berthv1.Job) { j.Type = berthv1.Job_batch }},
 	} {
 		if r.IntN(may.in) == 0 {
-			amend = append(amend, may.amend)
+			modify = append(modify, may.modify)
 		}
 	}
 	milli := uint32(300 * (1 + r.IntN(8)))
-	return func(count uint32) *berthv1.Job { return newJob(name, count, milli, amend...) }
+	return func(count uint32) *berthv1.Job { return newJob(name, count, milli, modify...) }
 }
 
 // restore rebuilds the state from a snapshot, like a restarting server.
@@ -121,15 +121,15 @@ func (c *cluster) restore() {
 	}
 }
 
-// rest runs the agents until nothing changes, for at most most steps.
-func (c *cluster) rest(most int) {
+// runUntilStable runs the agents until nothing changes, for at most limit steps.
+func (c *cluster) runUntilStable(limit int) {
 	c.t.Helper()
-	for range most {
+	for range limit {
 		time.Sleep(5 * logDelay)
 		synctest.Wait()
 		if !c.agents() {
 			return
 		}
 	}
-	c.t.Fatalf("no convergence after %d steps", most)
+	c.t.Fatalf("no convergence after %d steps", limit)
 }

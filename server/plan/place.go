@@ -12,29 +12,29 @@ import (
 )
 
 // placeSome places up to max instances. If one does not fit, the rest are blocked too.
-func (l *Loop) placeSome(j *job, b *batch, unit *askSet, max int) int {
-	name, perNode := unit.name(), unit.asks[0].Node != ""
-	switch hold, blocks := l.heldQuota(j, []*askSet{unit}); {
+func (l *Loop) placeSome(j *job, b *batch, set *askSet, max int) int {
+	name, perNode := set.name(), set.asks[0].Node != ""
+	switch hold, blocks := l.heldQuota(j, []*askSet{set}); {
 	case blocks:
-		rest := *unit
-		unit.asks, unit.left = nil, 0
+		rest := *set
+		set.asks, set.remaining = nil, 0
 		l.waitForQuota(j, []*askSet{&rest}, hold)
 		return 1
 	case hold.isHead:
 		max = 1 // check each instance against the quota that the head needs
 	}
-	at := l.placePreferred(j, b, unit)
+	at := l.placePreferred(j, b, set)
 	if o := j.work.outcomes[name]; o != nil {
 		o.Placed += uint32(at)
 	}
-	n := min(unit.left, max)
+	n := min(set.remaining, max)
 	if n == 0 {
 		return at
 	}
-	recalled := l.recallFor(j, unit)
-	placements, unplaced := l.place(j, false, unit.ask(n, j.work.silent || recalled != nil))
+	recalled := l.cachedExplanationFor(j, set)
+	placements, unplaced := l.place(j, false, set.ask(n, j.work.silent || recalled != nil))
 	for _, p := range placements {
-		l.propose(j, b, unit.take(p), p)
+		l.propose(j, b, set.take(p), p)
 	}
 	if o := j.work.outcomes[name]; o != nil {
 		o.Placed += uint32(len(placements))
@@ -42,28 +42,28 @@ func (l *Loop) placeSome(j *job, b *batch, unit *askSet, max int) int {
 	if len(unplaced) == 0 {
 		return n
 	}
-	rest := &askSet{group: unit.group, penalised: unit.penalised, replaces: unit.replaces, moves: unit.moves, overQuota: unplaced[0].OverQuota}
+	rest := &askSet{group: set.group, penalised: set.penalised, replaces: set.replaces, moves: set.moves, overQuota: unplaced[0].OverQuota}
 	if perNode { // the other asks are for other nodes, and may still fit
 		for _, node := range unplaced[0].Nodes {
-			rest.asks = append(rest.asks, unit.take(scheduler.Placement{NodeID: node}))
-			rest.left++
+			rest.asks = append(rest.asks, set.take(scheduler.Placement{NodeID: node}))
+			rest.remaining++
 		}
 	} else {
-		rest.asks, rest.left = unit.asks, unit.left
-		unit.asks, unit.left = nil, 0
+		rest.asks, rest.remaining = set.asks, set.remaining
+		set.asks, set.remaining = nil, 0
 	}
 	if recalled == nil {
 		recalled = unplaced[0].Explanation
 	}
-	j.work.unplaced(rest, recalled)
+	j.work.markUnplaced(rest, recalled)
 	l.handleUnplaced(j, b, []*askSet{rest}, false)
 	return n
 }
 
 // placeGang places all of the asks or none.
 func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
-	for _, unit := range gang {
-		n += unit.left
+	for _, set := range gang {
+		n += set.remaining
 	}
 	if hold, blocks := l.heldQuota(j, gang); blocks {
 		l.waitForQuota(j, gang, hold)
@@ -73,17 +73,17 @@ func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
 	if len(unplaced) > 0 {
 		for _, u := range unplaced {
 			gang[u.Ask].overQuota = u.OverQuota
-			j.work.unplaced(gang[u.Ask], u.Explanation)
+			j.work.markUnplaced(gang[u.Ask], u.Explanation)
 		}
-		for i, unit := range gang {
+		for i, set := range gang {
 			if !slices.ContainsFunc(unplaced, func(u scheduler.Unplaced) bool { return u.Ask == i }) {
-				j.work.unplaced(unit, partOfGang(unplaced, gang))
+				j.work.markUnplaced(set, partOfGang(unplaced, gang))
 			}
 		}
 		l.handleUnplaced(j, b, gang, true)
 		return n
 	}
-	started := b.begin()
+	started := b.beginAtomic()
 	for _, p := range placements {
 		ask := gang[p.Ask].take(p)
 		l.propose(j, b, ask, p)
@@ -91,7 +91,7 @@ func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
 			o.Placed++
 		}
 	}
-	b.together(started)
+	b.endAtomic(started)
 	return n
 }
 
@@ -105,12 +105,12 @@ func partOfGang(unplaced []scheduler.Unplaced, gang []*askSet) *berthv1.Explanat
 }
 
 // waitForQuota blocks asks behind the job that their namespace's free quota is held for.
-func (l *Loop) waitForQuota(j *job, units []*askSet, hold quotaHold) {
-	for _, unit := range units {
-		unit.overQuota = true
-		j.work.unplaced(unit, hold.explanation())
+func (l *Loop) waitForQuota(j *job, sets []*askSet, hold quotaHold) {
+	for _, set := range sets {
+		set.overQuota = true
+		j.work.markUnplaced(set, hold.explanation())
 	}
-	l.wait(j, units, nil)
+	l.wait(j, sets, nil)
 }
 
 // place places asks in the capacity that is free, or is held but open to the job. If that would
@@ -150,17 +150,17 @@ func placeOn(f *scheduler.Fleet, asks []*scheduler.Ask, gang bool) ([]scheduler.
 // makes space, or else preempts. The asks then wait in the queue.
 func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 	stopped := false
-	for _, unit := range rest {
+	for _, set := range rest {
 		switch {
-		case unit.moves && !gang:
-			l.stopFirst(j, b, unit, true)
-		case unit.replaces && (!gang || len(rest) == 1):
-			stopped = l.stopPredecessors(j, b, unit) || stopped
+		case set.moves && !gang:
+			l.stopFirst(j, b, set, true)
+		case set.replaces && (!gang || len(rest) == 1):
+			stopped = l.stopPredecessors(j, b, set) || stopped
 		}
 	}
 	served := l.preempt(j, b, rest, gang, !stopped)
 	if l.wait(j, rest, served); len(served) == 0 && !stopped {
-		l.enrich(j, rest, gang)
+		l.completeExplanation(j, rest, gang)
 	}
 }
 

@@ -50,10 +50,10 @@ func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) placed {
 	return placed{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assign: p.Assignment}
 }
 
-// rowsAbove reports whether one more row may take the entry above most bytes.
-func (e *entry) rowsAbove(most int, p scheduler.Placement, extra *berthv1.Alloc) bool {
+// rowsAbove reports whether one more row may take the entry above limit bytes.
+func (e *entry) rowsAbove(limit int, p scheduler.Placement, extra *berthv1.Alloc) bool {
 	const cohort = 512 // four names, usually short
-	return e.size+e.rows.Size()+len(p.NodeID)+proto.Size(p.Assignment)+proto.Size(extra)+cohort > most
+	return e.size+e.rows.Size()+len(p.NodeID)+proto.Size(p.Assignment)+proto.Size(extra)+cohort > limit
 }
 
 // placements returns the number of placements in an entry.

@@ -19,35 +19,35 @@ func preempts(spec *berthv1.Job, config *berthv1.SchedulerConfig) bool {
 	return spec != nil && !config.GetNoPreemption() && (spec.Preempt == nil || spec.GetPreempt())
 }
 
-// preemption is the place that one instance of a set gets once some allocations have exited.
+// preemption is the placement that one instance of a set gets once some allocations have exited.
 type preemption struct {
-	unit *askSet
+	set *askSet
 	scheduler.Way
 }
 
-// findPreemptions finds places in a trial by preempting below a priority. A gang gets places for all
-// its instances or for none; other sets for at most most instances each.
-func findPreemptions(t *scheduler.Trial, units []*askSet, priority uint32, most int, gang bool) (found []preemption) {
+// findPreemptions plans placements in a trial by preempting below a priority. A gang gets all its
+// instances placed or none; other sets get at most limit instances each.
+func findPreemptions(t *scheduler.Trial, sets []*askSet, priority uint32, limit int, gang bool) (found []preemption) {
 	if gang {
-		ways, _ := t.PreemptGang(asksOf(units, true), priority)
+		ways, _ := t.PreemptGang(asksOf(sets, true), priority)
 		for _, way := range ways {
-			found = append(found, preemption{units[way.Ask], way})
+			found = append(found, preemption{sets[way.Ask], way})
 		}
 		return found
 	}
-	for _, unit := range units {
-		for _, way := range t.Preempt(unit.ask(min(unit.left, most), true), priority) {
-			found = append(found, preemption{unit, way})
+	for _, set := range sets {
+		for _, way := range t.Preempt(set.ask(min(set.remaining, limit), true), priority) {
+			found = append(found, preemption{set, way})
 		}
 	}
 	return found
 }
 
 // asksOf returns the scheduler's asks for all instances of the sets.
-func asksOf(units []*askSet, silent bool) []*scheduler.Ask {
-	asks := make([]*scheduler.Ask, len(units))
-	for i, unit := range units {
-		asks[i] = unit.ask(unit.left, silent)
+func asksOf(sets []*askSet, silent bool) []*scheduler.Ask {
+	asks := make([]*scheduler.Ask, len(sets))
+	for i, set := range sets {
+		asks[i] = set.ask(set.remaining, silent)
 	}
 	return asks
 }
@@ -55,17 +55,17 @@ func asksOf(units []*askSet, silent bool) []*scheduler.Ask {
 // maxPreempting limits the instances of a job that one evaluation preempts for.
 const maxPreempting = 512
 
-// preempt finds places for asks that do not fit, evicts the victims and claims the capacity. The
-// job's own stopping allocations are tried first, even if evict is false. It returns the number of
-// places for each set.
-func (l *Loop) preempt(j *job, b *batch, units []*askSet, gang, evict bool) map[*askSet]int {
-	w, asks := j.work, asksOf(units, true)
+// preempt plans placements for asks that do not fit, evicts the victims and claims the capacity.
+// The job's own stopping allocations are tried first, even if evict is false. It returns the
+// number of planned instances for each set.
+func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*askSet]int {
+	w, asks := j.work, asksOf(sets, true)
 	access := l.access(j, asks, false)
 	search := func(on func(string) []scheduler.Holder, priority uint32) (found []preemption) {
 		l.withAccess(access, func() {
 			trial := scheduler.NewTrial(l.fleet, on, l.occupancy.budget)
 			defer trial.Undo()
-			found = findPreemptions(trial, units, priority, maxPreempting, gang)
+			found = findPreemptions(trial, sets, priority, maxPreempting, gang)
 		})
 		return found
 	}
@@ -74,11 +74,11 @@ func (l *Loop) preempt(j *job, b *batch, units []*askSet, gang, evict bool) map[
 		found = search(func(node string) []scheduler.Holder { return own[node] }, 0)
 	}
 	left := 0
-	for _, unit := range units {
-		left += unit.left
+	for _, set := range sets {
+		left += set.remaining
 	}
 	if len(found) == left {
-		w.explainPredecessors(units)
+		w.explainPredecessors(sets)
 	} else if evict && preempts(w.spec, l.view.SchedulerConfig()) {
 		found = search(l.occupancy.on, j.priority)
 	}
@@ -88,11 +88,11 @@ func (l *Loop) preempt(j *job, b *batch, units []*askSet, gang, evict bool) map[
 	served, ways := map[*askSet]int{}, make([]scheduler.Way, len(found))
 	for i, p := range found {
 		l.evict(j, b, p)
-		served[p.unit]++
+		served[p.set]++
 		ways[i] = p.Way
 		l.noteOvertaking(access, p.NodeID)
 	}
-	clear(l.shared)
+	clear(l.explanations)
 	l.claim(j, access.rank, asks, ways)
 	return served
 }
@@ -108,9 +108,9 @@ func (l *Loop) stoppingOwn(j *job) map[string][]scheduler.Holder {
 	return own
 }
 
-func (w *work) explainPredecessors(units []*askSet) {
-	for _, unit := range units {
-		if o := w.outcomes[unit.name()]; o != nil {
+func (w *work) explainPredecessors(sets []*askSet) {
+	for _, set := range sets {
+		if o := w.outcomes[set.name()]; o != nil {
 			o.Explanation = &berthv1.Explanation{Needs: o.GetExplanation().GetNeeds(), Nodes: o.GetExplanation().GetNodes(), Failed: []*berthv1.FailedCheck{{
 				Check: checkPredecessor, Detail: "waiting for the job's previous allocations to exit", Nodes: o.GetExplanation().GetNodes(),
 			}}}
@@ -128,7 +128,7 @@ const (
 // those that were evicted for the same group earlier.
 func (l *Loop) evict(j *job, b *batch, p preemption) {
 	w := j.work
-	by, outcome := j.key.namespace+"/"+j.key.name+"/"+p.unit.name(), w.outcomes[p.unit.name()]
+	by, outcome := j.key.namespace+"/"+j.key.name+"/"+p.set.name(), w.outcomes[p.set.name()]
 	w.preempting++
 	for _, v := range p.Victims {
 		reason := fmt.Sprintf(reasonPreempted, by, j.priority)

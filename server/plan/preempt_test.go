@@ -47,7 +47,7 @@ func (c *cluster) evaluate(name string) string {
 }
 
 func TestLowPriorityIsPreempted(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("low", 4, 1000, priority(20)))
 		c.settle(time.Second)
@@ -105,7 +105,7 @@ func TestLowPriorityIsPreempted(t *testing.T) {
 }
 
 func TestPreemptionLimits(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("low", 4, 1000, priority(20), func(j *berthv1.Job) {
 			j.Groups[0].Disruption = &berthv1.Disruption{MaxUnavailable: "25%"}
@@ -147,7 +147,7 @@ func TestPreemptionLimits(t *testing.T) {
 }
 
 func TestDisruptionBudgetChangesInPlace(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("low", 2, 1000, priority(20)))
 		c.settle(time.Second)
@@ -168,7 +168,7 @@ func TestDisruptionBudgetChangesInPlace(t *testing.T) {
 }
 
 func TestPreemptionIsConfigured(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		set := func(off bool) {
 			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: &berthv1.SchedulerConfig{NoPreemption: off}}})
 		}
@@ -187,7 +187,7 @@ func TestPreemptionIsConfigured(t *testing.T) {
 }
 
 func TestGangPreemptsAllOrNothing(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		for i := range 3 {
 			c.node(fmt.Sprint("n", i), 4000, 4000)
 		}
@@ -222,7 +222,7 @@ func TestGangPreemptsAllOrNothing(t *testing.T) {
 }
 
 func TestGangOverGroups(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		two := func(milli uint32) *berthv1.Job {
 			return newJob("pair", 2, milli, func(j *berthv1.Job) {
@@ -248,7 +248,7 @@ func TestGangOverGroups(t *testing.T) {
 }
 
 func TestSystemJobPreempts(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
 		c.register(newJob("low", 8, 1000, priority(20)))
@@ -264,7 +264,7 @@ func TestSystemJobPreempts(t *testing.T) {
 }
 
 // After a leader change at any point, the new leader continues with the same victims.
-func TestPreemptionSurvivesItsLeader(t *testing.T) {
+func TestPreemptionSurvivesLeaderChange(t *testing.T) {
 	for after := range 12 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)
@@ -318,7 +318,7 @@ func TestPreemptionSurvivesItsLeader(t *testing.T) {
 
 // Unrelated changes do not trigger evaluations of a blocked job.
 func TestUnrelatedChangesCauseNoEvaluations(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("gpu", 4000, 4000, func(n *berthv1.Node) { n.Pool = "gpus" })
 		c.register(newJob("full", 4, 1000))
@@ -339,9 +339,9 @@ func TestUnrelatedChangesCauseNoEvaluations(t *testing.T) {
 		}
 		c.report(berthv1.Alloc_complete, c.allocs("full")[0].GetId()) // too little for any
 		pass(time.Minute)
-		looks := int(c.loop.Stats().Looks - before.Looks)
-		if looks > 10 { // for the jobs whose instances exited
-			t.Errorf("%d evaluations", looks)
+		evaluations := int(c.loop.Stats().Looks - before.Looks)
+		if evaluations > 10 { // for the jobs whose instances exited
+			t.Errorf("%d evaluations", evaluations)
 		}
 		before = c.loop.Stats()
 		c.node("gpu", 4000, 4000, func(n *berthv1.Node) { n.Pool, n.Meta = "gpus", map[string]string{"a": "b"} })
@@ -364,7 +364,7 @@ func TestUnrelatedChangesCauseNoEvaluations(t *testing.T) {
 
 // The queue is ordered by priority, then by waiting time.
 func TestQueueIsInOrder(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		no := false
 		c.register(newJob("full", 1, 1000, priority(99)))
@@ -392,11 +392,11 @@ func TestNoBlockedJobWouldFit(t *testing.T) {
 		seeds = 2
 	}
 	for seed := range seeds {
-		synctest.Test(t, func(t *testing.T) { crowded(t, rand.New(rand.NewPCG(seed, 7))) })
+		synctest.Test(t, func(t *testing.T) { runCrowded(t, rand.New(rand.NewPCG(seed, 7))) })
 	}
 }
 
-func crowded(t *testing.T, r *rand.Rand) {
+func runCrowded(t *testing.T, r *rand.Rand) {
 	c := newCluster(t)
 	stop := c.lead()
 	defer func() { stop() }()
@@ -477,7 +477,7 @@ func requireNoneWouldFit(t *testing.T, c *cluster) {
 		}
 		if g := groups[0]; g.GetPlaced() > 0 || len(g.GetPreemptions()) > 0 {
 			t.Fatalf("%s is blocked, but %d of %d would fit, preempting %v\n%s%s", j.GetName(), g.GetPlaced(), g.GetWanted(), g.GetPreemptions(),
-				c.describe(j.GetName()), everything(view.Allocs("")))
+				c.describe(j.GetName()), describeAll(view.Allocs("")))
 		}
 	}
 	for _, err := range fsm.Audit(view) {
@@ -485,7 +485,7 @@ func requireNoneWouldFit(t *testing.T, c *cluster) {
 	}
 }
 
-func everything(allocs func(func(*berthv1.Alloc) bool)) string {
+func describeAll(allocs func(func(*berthv1.Alloc) bool)) string {
 	var b strings.Builder
 	for a := range allocs {
 		if !a.Ended() {
@@ -497,7 +497,7 @@ func everything(allocs func(func(*berthv1.Alloc) bool)) string {
 }
 
 // A gang that spans several entries is committed whole or not at all, whichever entry is lost.
-func TestLargeGangIsWrittenWhole(t *testing.T) {
+func TestLargeGangCommitsAtomically(t *testing.T) {
 	const size = 1200
 	for _, lost := range []string{"nothing", "an entry", "the leader"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -525,7 +525,7 @@ func TestLargeGangIsWrittenWhole(t *testing.T) {
 			for range 30 {
 				pass(10 * time.Millisecond)
 				if n := len(c.allocs("gang")); n != 0 && n != size {
-					t.Fatalf("%s lost: %d of a gang of %d are there", lost, n, size)
+					t.Fatalf("%s lost: %d of %d gang members were committed", lost, n, size)
 				}
 				if lost == "the leader" && stagedGang.Load() == 2 {
 					stop()

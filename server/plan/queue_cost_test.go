@@ -34,7 +34,7 @@ var backlogs = map[string]func(i int) *berthv1.Job{
 // drainBacklog queues n jobs and completes one allocation at a time until none is left.
 func drainBacklog(t testing.TB, n int, job func(int) *berthv1.Job) Stats {
 	c := newCluster(t)
-	c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Debounce: time.Nanosecond}})
+	c.loop = New(Config{Store: c.store, Proposer: instantLog{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Debounce: time.Nanosecond}})
 	c.loop.load(c.store.View())
 	c.fairShare(&berthv1.Namespace{Name: "a"}, &berthv1.Namespace{Name: "b"}, &berthv1.Namespace{Name: "limited", Quota: &berthv1.Quota{CpuMilli: 2000}})
 	c.node("n1", 4000, 1<<20)

@@ -97,7 +97,7 @@ func (c *cluster) wantQueue(want string) {
 		got = append(got, fmt.Sprintf("%s:%s", j.GetJob(), j.GetReason()))
 	}
 	if strings.Join(got, " ") != want {
-		c.t.Fatalf("queue is %q, want %q\n%s", strings.Join(got, " "), want, everything(c.store.View().Allocs("")))
+		c.t.Fatalf("queue is %q, want %q\n%s", strings.Join(got, " "), want, describeAll(c.store.View().Allocs("")))
 	}
 }
 
@@ -112,7 +112,7 @@ func TestLargeJobDoesNotStarve(t *testing.T) {
 	} {
 		for _, limit := range []string{"node", "quota"} {
 			t.Run(name+"/"+limit, func(t *testing.T) {
-				leads(t, func(c *cluster) {
+				withLoop(t, func(c *cluster) {
 					c.node("n1", 4000, 4000)
 					if limit == "quota" {
 						c.node("n2", 4000, 4000)
@@ -140,7 +140,7 @@ func TestLargeJobDoesNotStarve(t *testing.T) {
 
 // Only a job that is certain to finish before the head can start may use the held capacity.
 func TestBackfill(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("running", 1, 1000, runsFor(55*time.Second), limitedTo(time.Minute)))
 		c.runBatch(time.Second)
@@ -166,7 +166,7 @@ func TestBackfill(t *testing.T) {
 }
 
 func TestHoldCoversOnlyWhatIsNeeded(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		memory := func(mib uint64) func(*berthv1.Job) {
 			return func(j *berthv1.Job) { j.Groups[0].Tasks[0].Resources.MemoryMib = mib }
@@ -187,8 +187,8 @@ func TestHoldCoversOnlyWhatIsNeeded(t *testing.T) {
 
 // Waiting does not help a job that is too large, or that needs the capacity of a service. The hold
 // goes to the next job.
-func TestHopelessJobsHoldNothing(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestUnschedulableJobsHoldNothing(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("service", 1, 1000))
 		c.runBatch(time.Second)
@@ -230,7 +230,7 @@ func TestHoldFollowsPriorityNodesAndLeaders(t *testing.T) {
 }
 
 func TestResumeReplacesThePausedReason(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		for _, paused := range []bool{true, false} {
 			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: &berthv1.SchedulerConfig{Paused: paused}}})
@@ -247,7 +247,7 @@ func TestResumeReplacesThePausedReason(t *testing.T) {
 
 func TestFairShareServesTheLowestShare(t *testing.T) {
 	for fair, want := range map[bool]int{true: 1, false: 0} {
-		leads(t, func(c *cluster) {
+		withLoop(t, func(c *cluster) {
 			c.namespace(&berthv1.Namespace{Name: "a"})
 			c.namespace(&berthv1.Namespace{Name: "b"})
 			if fair {
@@ -277,7 +277,7 @@ func TestFairShareFollowsWeights(t *testing.T) {
 	for _, nodes := range []int{1, 16} {
 		for _, jobs := range []int{1, 200} {
 			t.Run(fmt.Sprintf("%d nodes, %d jobs", nodes, jobs), func(t *testing.T) {
-				leads(t, func(c *cluster) {
+				withLoop(t, func(c *cluster) {
 					c.fairShare(&berthv1.Namespace{Name: "a"}, &berthv1.Namespace{Name: "b", Weight: 3})
 					for i := range nodes {
 						c.node(fmt.Sprint("n", i), uint64(16000/nodes), 64000)
@@ -306,7 +306,7 @@ func TestFairShareFollowsWeights(t *testing.T) {
 }
 
 func TestIdleQuotaIsBorrowedAndReclaimed(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		quota := &berthv1.Quota{CpuMilli: 2000}
 		c.namespace(&berthv1.Namespace{Name: "owner", Quota: quota})
 		c.namespace(&berthv1.Namespace{Name: "default", Quota: quota})
@@ -314,7 +314,7 @@ func TestIdleQuotaIsBorrowedAndReclaimed(t *testing.T) {
 		want := func(step string, borrower, owner int) {
 			t.Helper()
 			if c.runBatch(2 * time.Second); c.live("default") != borrower || c.live("owner") != owner {
-				t.Fatalf("%s: want %d and %d allocations:\n%s", step, borrower, owner, everything(c.store.View().Allocs("")))
+				t.Fatalf("%s: want %d and %d allocations:\n%s", step, borrower, owner, describeAll(c.store.View().Allocs("")))
 			}
 		}
 		c.register(newJob("greedy", 6, 1000, priority(90)))
@@ -337,7 +337,7 @@ func TestIdleQuotaIsBorrowedAndReclaimed(t *testing.T) {
 
 func TestPriorityPreemptsInAFullQuota(t *testing.T) {
 	for _, nodeMilli := range []uint64{2000, 8000} {
-		leads(t, func(c *cluster) {
+		withLoop(t, func(c *cluster) {
 			c.node("n1", nodeMilli, 4000)
 			c.quota("default", &berthv1.Quota{CpuMilli: 2000})
 			c.register(newJob("low", 2, 1000, priority(10)))
@@ -356,7 +356,7 @@ func TestPriorityPreemptsInAFullQuota(t *testing.T) {
 }
 
 func TestPreemptedGangIsRequeuedWhole(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 2000, 4000)
 		c.node("n2", 2000, 4000)
 		c.register(newJob("gang", 4, 1000, runsFor(time.Hour), asGang, priority(10)))
@@ -375,7 +375,7 @@ func TestPreemptedGangIsRequeuedWhole(t *testing.T) {
 
 // A free node in a rack that is too small for the gang does not hide the victims in another rack.
 func TestGangPreemptsInTheRackThatFits(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		rack := func(name string) func(*berthv1.Node) {
 			return func(n *berthv1.Node) { n.Meta = map[string]string{"rack": name} }
 		}
@@ -389,7 +389,7 @@ func TestGangPreemptsInTheRackThatFits(t *testing.T) {
 		}))
 		c.settle(2 * time.Second)
 		if c.on("n2", "gang") != 1 || c.on("n3", "gang") != 1 {
-			t.Fatal(everything(c.store.View().Allocs("")))
+			t.Fatal(describeAll(c.store.View().Allocs("")))
 		}
 	})
 }
@@ -397,7 +397,7 @@ func TestGangPreemptsInTheRackThatFits(t *testing.T) {
 // An update that needs its predecessor's port holds that port, and not the rest of the node.
 func TestUpdateWaitsForItsPredecessor(t *testing.T) {
 	for _, preempt := range []bool{true, false} {
-		leads(t, func(c *cluster) {
+		withLoop(t, func(c *cluster) {
 			c.node("n1", 4000, 4000)
 			withPort := func(name, version string) *berthv1.Job {
 				return newJob(name, 1, 100, func(j *berthv1.Job) {
@@ -427,7 +427,7 @@ func TestUpdateWaitsForItsPredecessor(t *testing.T) {
 }
 
 func TestMaxRunTimeFailsTheJobUntilItIsSubmittedAgain(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		job := newJob("slow", 2, 1000, asBatch, limitedTo(time.Minute))
 		c.register(job)
@@ -505,7 +505,7 @@ func runStream(t *testing.T, r *rand.Rand) {
 	unfinished := func(j *berthv1.Job) bool { return j.GetStatus() != berthv1.Job_dead }
 	for step := 0; slices.ContainsFunc(slices.Collect(c.store.View().Jobs("", "")), unfinished); step++ {
 		if c.runBatch(3 * time.Second); step == 100 {
-			t.Fatalf("jobs are left: %v\n%s", c.queue().GetJobs(), everything(c.store.View().Allocs("")))
+			t.Fatalf("jobs are left: %v\n%s", c.queue().GetJobs(), describeAll(c.store.View().Allocs("")))
 		}
 	}
 	c.wantQueue("")

@@ -60,7 +60,7 @@ func (q *quotas) runsBelow(namespace string, priority uint32) bool {
 	return false
 }
 
-// loadQuotas gives a fleet without allocations the settings of all namespaces.
+// loadQuotas loads the settings of all namespaces into a fleet without allocations.
 func (l *Loop) loadQuotas(now time.Time) {
 	for ns := range l.view.Namespaces() {
 		l.quotas.changed[ns.GetName()] = true
@@ -68,7 +68,7 @@ func (l *Loop) loadQuotas(now time.Time) {
 	l.updateQuotas(now, func(string) iter.Seq[*berthv1.Alloc] { return func(func(*berthv1.Alloc) bool) {} })
 }
 
-// updateQuotas gives the fleet the settings of the changed namespaces. allocsIn yields the
+// updateQuotas applies the settings of the changed namespaces to the fleet. allocsIn yields the
 // allocations of a namespace that the fleet has.
 func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berthv1.Alloc]) {
 	q := &l.quotas
@@ -242,12 +242,12 @@ func (h quotaHold) explanation() *berthv1.Explanation {
 
 // heldQuota returns the hold that keeps a job's asks from using the free quota, if there is one.
 // Replacements are exempt, because their predecessors release what they take.
-func (l *Loop) heldQuota(j *job, units []*askSet) (quotaHold, bool) {
+func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	h := l.quotaHoldIn(j.key.namespace)
-	if h.job == nil || h.job == j || units[0].replaces || units[0].asks[0].Incoming {
+	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming {
 		return quotaHold{}, false
 	}
-	_, need := startUnit(units)
+	_, need := minimalAsks(sets)
 	blocks := h.blocks(l.fleet.Quotas(), l.rank(j, nil), &need)
 	h.job.holdsQuota = h.job.holdsQuota || blocks
 	return h, blocks

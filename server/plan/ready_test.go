@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestASmallJobDoesNotWaitForLargeOnes(t *testing.T) {
+func TestSmallJobDoesNotWaitForLargeOnes(t *testing.T) {
 	var q readyQueue
 	large := make([]*job, 100)
 	for i := range large {
@@ -43,7 +43,7 @@ func TestASmallJobDoesNotWaitForLargeOnes(t *testing.T) {
 
 // The instances in flight are limited, which bounds the wait of a new job.
 func TestSmallJobUnderLoadIsPlacedSoon(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		until := func(ok func() bool) {
 			t.Helper()
 			for range 5000 {
@@ -60,11 +60,11 @@ func TestSmallJobUnderLoadIsPlacedSoon(t *testing.T) {
 		c.register(newJob("large", 30000, 10))
 		until(func() bool { return c.store.View().AllocCount() > 1000 })
 		c.register(newJob("small", 1, 10))
-		came := c.store.View().Revision()
+		arrived := c.store.View().Revision()
 		until(func() bool { return len(c.allocs("small")) > 0 })
 		placed, between := c.allocs("small")[0].GetCreateRevision(), 0
 		for a := range c.store.View().AllocRowsByJob("default", "large") {
-			if a.CreateRevision() > came && a.CreateRevision() < placed {
+			if a.CreateRevision() > arrived && a.CreateRevision() < placed {
 				between++
 			}
 		}

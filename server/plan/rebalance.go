@@ -14,12 +14,12 @@ const defaultMoves = 1000
 // Rebalance returns moves that would free whole nodes. It works on a private fleet and changes
 // nothing.
 func Rebalance(view *state.View, q *berthv1.PlanRebalanceRequest, now time.Time) *berthv1.RebalancePlan {
-	most := int(q.GetMaxMoves())
-	if most == 0 {
-		most = defaultMoves
+	limit := int(q.GetMaxMoves())
+	if limit == 0 {
+		limit = defaultMoves
 	}
 	m := movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*mover{}}
-	return scheduler.Rebalance(fleetOf(view, now), m.on, q.GetNodePool(), most)
+	return scheduler.Rebalance(fleetOf(view, now), m.on, q.GetNodePool(), limit)
 }
 
 // movers decides which allocations of a view can be moved.
@@ -31,8 +31,8 @@ type movers struct {
 
 // mover is a compiled group, with the reason if its instances cannot be moved.
 type mover struct {
-	group *scheduler.Group
-	stays string
+	group        *scheduler.Group
+	pinnedReason string
 }
 
 func (m *movers) on(node string) (list []scheduler.Mover) {
@@ -47,7 +47,7 @@ func (m *movers) on(node string) (list []scheduler.Mover) {
 
 func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
 	of := m.of(a)
-	mover := scheduler.Mover{Alloc: a, Group: of.group, Stays: of.stays}
+	mover := scheduler.Mover{Alloc: a, Group: of.group, Stays: of.pinnedReason}
 	switch {
 	case mover.Stays != "":
 	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running:
@@ -69,28 +69,28 @@ func (m *movers) of(a *berthv1.Alloc) *mover {
 	m.groups[key] = found
 	switch t := job.GetType(); {
 	case g == nil || job.GetStopped():
-		found.stays = "one of its allocations is stopping"
+		found.pinnedReason = "one of its allocations is stopping"
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
-		found.stays = "a system job runs on it"
+		found.pinnedReason = "a system job runs on it"
 	case t == berthv1.Job_batch:
-		found.stays = "a batch job runs on it, and would restart"
+		found.pinnedReason = "a batch job runs on it, and would restart"
 	case g.GetStateful() != nil:
-		found.stays = "a stateful instance runs on it"
+		found.pinnedReason = "a stateful instance runs on it"
 	case len(g.GetVolumes()) > 0:
-		found.stays = "an allocation uses one of its volumes"
+		found.pinnedReason = "an allocation uses one of its volumes"
 	case g.GetWholeNode():
-		found.stays = "a job has the whole node"
+		found.pinnedReason = "a job has the whole node"
 	case job.GetGang() || g.GetGang():
-		found.stays = "a gang runs on it"
+		found.pinnedReason = "a gang runs on it"
 	case m.occupancy.budget(key) < 1:
-		found.stays = "a disruption budget protects one of its allocations"
+		found.pinnedReason = "a disruption budget protects one of its allocations"
 	}
 	if g == nil {
 		return found
 	}
 	var err error
-	if found.group, err = scheduler.Compile(job, g); err != nil && found.stays == "" {
-		found.stays = "a job on it has an invalid spec"
+	if found.group, err = scheduler.Compile(job, g); err != nil && found.pinnedReason == "" {
+		found.pinnedReason = "a job on it has an invalid spec"
 	}
 	return found
 }

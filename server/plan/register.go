@@ -30,53 +30,53 @@ const (
 	registerSize         = maxPlan / 4
 )
 
-// errAlone means that the job must be registered without placements.
-var errAlone = errors.New("the job must be registered without placements")
+// errRegisterSeparately means that the job must be registered without placements.
+var errRegisterSeparately = errors.New("the job must be registered without placements")
 
 // Register commits a job, together with its placements where possible. It is safe for concurrent
 // use while Run runs.
-func (l *Loop) Register(ctx context.Context, fact *berthv1.JobRegistered) (fsm.Result, error) {
-	if simple(fact) {
-		if result, err := l.registerPlaced(ctx, fact); !errors.Is(err, errAlone) {
+func (l *Loop) Register(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
+	if isSimpleJob(command) {
+		if result, err := l.registerPlaced(ctx, command); !errors.Is(err, errRegisterSeparately) {
 			return result, err
 		}
 	}
 	return l.cfg.Proposer.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: fact}
+		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: command}
 	}))
 }
 
-// registerPlaced asks the loop to register and place a job. After errAlone, nothing has been
-// proposed.
-func (l *Loop) registerPlaced(ctx context.Context, fact *berthv1.JobRegistered) (fsm.Result, error) {
+// registerPlaced asks the loop to register and place a job. After errRegisterSeparately, nothing
+// has been proposed.
+func (l *Loop) registerPlaced(ctx context.Context, command *berthv1.JobRegistered) (fsm.Result, error) {
 	reply := make(chan error, 1)
-	r := &request{namespace: fact.GetJob().GetNamespace(), job: fact.GetJob().GetName(), registers: fact, reply: reply}
+	r := &request{namespace: command.GetJob().GetNamespace(), job: command.GetJob().GetName(), registers: command, reply: reply}
 	timeout := time.NewTimer(registerTimeout)
 	defer timeout.Stop()
 	select {
 	case l.requests <- r:
-	case <-l.ended:
-		return fsm.Result{}, errAlone
+	case <-l.done:
+		return fsm.Result{}, errRegisterSeparately
 	case <-timeout.C:
-		return fsm.Result{}, errAlone
+		return fsm.Result{}, errRegisterSeparately
 	}
 	select {
 	case err := <-reply:
 		return r.result, err
 	case <-ctx.Done():
 		return fsm.Result{}, context.Cause(ctx)
-	case <-l.ended:
+	case <-l.done:
 	}
 	select {
 	case err := <-reply:
 		return r.result, err
 	default: // the loop answers every proposal before it exits
-		return fsm.Result{}, errAlone
+		return fsm.Result{}, errRegisterSeparately
 	}
 }
 
-// simple reports whether a job is new, small, not a gang and placed by the built-in scheduler.
-func simple(f *berthv1.JobRegistered) bool {
+// isSimpleJob reports whether a job is new, small, not a gang and placed by the built-in scheduler.
+func isSimpleJob(f *berthv1.JobRegistered) bool {
 	job, count := f.GetJob(), uint64(0)
 	for _, g := range job.GetGroups() {
 		if count += uint64(g.GetCount()); g.GetGang() {
@@ -91,28 +91,28 @@ func simple(f *berthv1.JobRegistered) bool {
 // register plans a job that the view does not have, and adds its registration to the entry with
 // its placements.
 func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time) {
-	fact, spec := r.registers, r.registers.GetJob()
+	command, spec := r.registers, r.registers.GetJob()
 	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || l.inFlight+len(b.full) > registerMaxInFlight {
-		r.answer(errAlone)
+		r.answer(errRegisterSeparately)
 		return
 	}
 	// The FSM stores this time and its own revision. The provisional revision yields IDs that no
 	// earlier job with this name has used.
 	spec.SubmitTime, spec.CreateRevision = timestamppb.New(now), l.view.Revision()+1
 	j := l.job(r.namespace, r.job)
-	j.registering, j.evals, j.trigger = spec, []*berthv1.Evaluation{fact.GetEvaluation()}, fact.GetEvaluation().GetTrigger()
+	j.registering, j.evals, j.trigger = spec, []*berthv1.Evaluation{command.GetEvaluation()}, command.GetEvaluation().GetTrigger()
 	l.trackSpec(j, spec)
 	if j.work = l.evaluate(j, now); !l.fitsNow(j) {
 		j.work = nil
 		l.unregistered(j)
-		r.answer(errAlone)
+		r.answer(errRegisterSeparately)
 		return
 	}
 	b.flush()
-	e := b.entryFor(j, proto.Size(fact))
+	e := b.entryFor(j, proto.Size(command))
 	l.process(ctx, j, b, now)
 	b.flush()
-	fact.Evaluation = nil // the plan carries the finished evaluation
+	command.Evaluation = nil // the plan carries the finished evaluation
 	e.registers = r
 }
 
@@ -120,17 +120,17 @@ func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time
 func (l *Loop) fitsNow(j *job) bool {
 	w, n := j.work, 0
 	asks := make([]*scheduler.Ask, len(w.asks))
-	for i, unit := range w.asks {
-		if unit.problem != nil {
+	for i, set := range w.asks {
+		if set.compileErr != nil {
 			return false
 		}
 		if hold, blocks := l.heldQuota(j, w.asks[i:i+1]); blocks || hold.isHead {
 			return false
 		}
-		asks[i] = unit.ask(unit.left, true)
-		n += unit.left
+		asks[i] = set.ask(set.remaining, true)
+		n += set.remaining
 	}
-	if n == 0 || n > min(registerMaxInstances, l.cfg.Tuning.Slice) || w.left > 0 || len(w.changes) > 0 {
+	if n == 0 || n > min(registerMaxInstances, l.cfg.Tuning.Slice) || w.unplaced > 0 || len(w.changes) > 0 {
 		return false
 	}
 	placements, unplaced := l.place(j, false, asks...)

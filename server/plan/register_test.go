@@ -41,8 +41,8 @@ func (c *cluster) failing(f func(*berthv1.LogEntry) error) {
 	c.fail = f
 }
 
-func TestANewJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestRegisterAndPlaceInOneEntry(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.settle(time.Second)
 		before := c.entries
@@ -71,8 +71,8 @@ func TestANewJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 }
 
 // A job that does not fit is registered alone, and is blocked like any other.
-func TestAJobWithoutRoomIsRegisteredAlone(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestRegisterWithoutCapacity(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		eval := c.mustRun(newJob("web", 3, 500))
 		c.settle(time.Second)
@@ -85,8 +85,8 @@ func TestAJobWithoutRoomIsRegisteredAlone(t *testing.T) {
 }
 
 // Of two concurrent registrations of one name, one is refused and its grants are released.
-func TestTheNameIsTakenWhileAJobIsRegistered(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestConcurrentRegistrationsOfOneName(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.settle(time.Second)
 		external := newJob("web", 1, 600)
@@ -111,8 +111,8 @@ func TestTheNameIsTakenWhileAJobIsRegistered(t *testing.T) {
 }
 
 // A failed registration leaves no state behind.
-func TestARegistrationThatFails(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestFailedRegistration(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.settle(time.Second)
 		c.failing(func(*berthv1.LogEntry) error { return problem.New(problem.Unavailable, "", "the disk is slow") })
@@ -132,16 +132,16 @@ func TestARegistrationThatFails(t *testing.T) {
 
 // A registration during a leader change gets a definite result, and the next leader accepts its
 // placements.
-func TestTheLeaderIsLostWhileAJobIsRegistered(t *testing.T) {
+func TestRegistrationDuringLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		stop := c.lead()
 		c.node("n1", 4000, 4000)
 		c.settle(time.Second)
-		told := make(chan error)
+		notified := make(chan error)
 		go func() {
 			_, err := c.run(newJob("web", 1, 500))
-			told <- err
+			notified <- err
 		}()
 		time.Sleep(logDelay / 2)
 		stopped := make(chan struct{})
@@ -149,7 +149,7 @@ func TestTheLeaderIsLostWhileAJobIsRegistered(t *testing.T) {
 			stop()
 			close(stopped)
 		}()
-		if err := <-told; err != nil || len(c.allocs("web")) != 1 {
+		if err := <-notified; err != nil || len(c.allocs("web")) != 1 {
 			t.Errorf("%v\n%s", err, c.describe("web"))
 		}
 		<-stopped
@@ -208,7 +208,7 @@ func TestReloadDuringRegistration(t *testing.T) {
 
 // Nothing else causes an evaluation here, so the placement itself must set the timer.
 func TestMaxRunTimeStopsAJobThatHasNoOtherEvents(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.settle(time.Second)
 		c.mustRun(newJob("direct", 1, 1000, asBatch, limitedTo(time.Minute)))

@@ -18,8 +18,8 @@ type request struct {
 	evalID         string
 	plan           *Plan
 	reason         *Reason
-	move           *move
-	why            *why
+	move           *migrateRequest
+	why            *whyRequest
 	run            func(now time.Time) // called by the loop
 	registers      *berthv1.JobRegistered
 	reply          chan error
@@ -33,7 +33,7 @@ func (l *Loop) call(ctx context.Context, r *request) error {
 	r.reply = reply
 	select {
 	case l.requests <- r:
-	case <-l.ended:
+	case <-l.done:
 		return fmt.Errorf("leadership was lost: %w", consensus.ErrNotLeader)
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -41,7 +41,7 @@ func (l *Loop) call(ctx context.Context, r *request) error {
 	select {
 	case err := <-reply:
 		return err
-	case <-l.ended:
+	case <-l.done:
 		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
 			WithRemedy("the request may have been applied: register and claim again to see what is still wanted")
 	case <-ctx.Done():

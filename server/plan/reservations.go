@@ -32,7 +32,7 @@ func (l *Loop) reserve(now time.Time) {
 	if len(changed) > 0 {
 		l.epoch++
 		for j := range l.system {
-			l.mark(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
+			l.schedule(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
 		}
 	}
 }

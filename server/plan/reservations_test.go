@@ -16,8 +16,8 @@ func (c *cluster) quota(namespace string, q *berthv1.Quota) {
 }
 
 // The start and the end of a reservation trigger placement without any state change.
-func TestReservationsBeginAndEndByTheClock(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestReservationStartAndEnd(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 2000, 4000)
 		now := time.Now()
 		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ReservationSet{ReservationSet: &berthv1.Reservation{Name: "night", NodeIds: []string{nodeID("n1")},
@@ -54,7 +54,7 @@ func TestReservationsBeginAndEndByTheClock(t *testing.T) {
 }
 
 // A new leader restores the reservation timer, and deleting a reservation frees its nodes.
-func TestReservationOutlivesItsLeader(t *testing.T) {
+func TestReservationSurvivesLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		stop := c.lead()
@@ -86,7 +86,7 @@ func TestReservationOutlivesItsLeader(t *testing.T) {
 // A job blocked by its quota is evaluated only when its namespace's usage falls or its quota
 // changes.
 func TestQuotaChangeWakesBlockedJobs(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		c.quota("default", &berthv1.Quota{CpuMilli: 2000})
 		c.quota("other", &berthv1.Quota{CpuMilli: 1000})
@@ -96,12 +96,12 @@ func TestQuotaChangeWakesBlockedJobs(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("first", 2)
 		c.wantRunning("second", 0)
-		looks := c.loop.Stats().Looks
+		evaluations := c.loop.Stats().Looks
 		c.quota("other", &berthv1.Quota{CpuMilli: 9000})
 		c.node("n2", 8000, 8000)
 		c.settle(time.Second)
-		if n := c.loop.Stats().Looks; n != looks {
-			t.Errorf("%d evaluations after a change in another namespace", n-looks)
+		if n := c.loop.Stats().Looks; n != evaluations {
+			t.Errorf("%d evaluations after a change in another namespace", n-evaluations)
 		}
 		c.stop("first", false)
 		c.settle(time.Second)

@@ -25,11 +25,11 @@ func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 	return c
 }
 
-// resize resizes up to most instances in place. Those that do not fit their nodes are queued for
+// resize resizes up to limit instances in place. Those that do not fit their nodes are queued for
 // replacement after the job's other asks.
-func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
-	n, rest := min(len(unit.asks), most), []reconcile.Ask(nil)
-	for _, ask := range unit.asks[:n] {
+func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
+	n, rest := min(len(set.asks), limit), []reconcile.Ask(nil)
+	for _, ask := range set.asks[:n] {
 		now := l.view.Alloc(ask.Previous.GetId())
 		if now == nil || !now.Wanted() || now.Terminal() {
 			continue // that change triggers another evaluation
@@ -37,7 +37,7 @@ func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
 		if l.resizing[now.GetId()] != nil {
 			continue
 		}
-		to, err := l.fleet.Resize(unit.group, now)
+		to, err := l.fleet.Resize(set.group, now)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
@@ -51,13 +51,13 @@ func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
 			l.resizing[now.GetId()] = &resize{e, to}
 			l.occupancy.invalidate(now.GetNodeId())
 		}
-		if o := j.work.outcomes[unit.name()]; o != nil {
+		if o := j.work.outcomes[set.name()]; o != nil {
 			o.Updated, o.Wanted = o.Updated+1, o.Wanted-1
 		}
 	}
-	unit.asks, unit.left = unit.asks[n:], unit.left-n
+	set.asks, set.remaining = set.asks[n:], set.remaining-n
 	if len(rest) > 0 {
-		j.work.asks = append(j.work.asks, unit.replacing(rest))
+		j.work.asks = append(j.work.asks, set.replacing(rest))
 	}
 	return n
 }
@@ -65,7 +65,7 @@ func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
 // replacing returns a copy of the set for asks that could not be resized.
 func (i *askSet) replacing(asks []reconcile.Ask) *askSet {
 	rest := *i
-	rest.asks, rest.left, rest.resizes = asks, len(asks), false
+	rest.asks, rest.remaining, rest.resizes = asks, len(asks), false
 	return &rest
 }
 

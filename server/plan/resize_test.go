@@ -32,8 +32,8 @@ func (c *cluster) granted(name string) (mib []uint64) {
 	return mib
 }
 
-// fills measures the fleet's free capacity in instances of 100 MiB.
-func (c *cluster) fills() int {
+// freeSlots measures the fleet's free capacity in instances of 100 MiB.
+func (c *cluster) freeSlots() int {
 	c.register(sized("filler", 100, 1, 100))
 	c.settle(time.Second)
 	n := c.running("filler")
@@ -44,7 +44,7 @@ func (c *cluster) fills() int {
 
 // A resize that fits the node happens in place, and the fleet and the state agree on it.
 func TestLimitsChangeInPlace(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
 		c.register(sized("web", 4, 100, 500))
 		c.settle(time.Second)
@@ -54,22 +54,22 @@ func TestLimitsChangeInPlace(t *testing.T) {
 			c.settle(time.Second)
 			for i, a := range c.allocs("web") {
 				if a.GetId() != before[i].GetId() || a.GetStatus() != berthv1.Alloc_running || c.granted("web")[i] != memory {
-					t.Fatalf("with %d MiB it is\n%s", memory, c.describe("web"))
+					t.Fatalf("allocations with %d MiB:\n%s", memory, c.describe("web"))
 				}
 			}
-			if got, want := c.fills(), (4000-4*int(memory))/100; got != want {
-				t.Errorf("beside 4 of %d MiB %d of 100 fit, not %d", memory, got, want)
+			if got, want := c.freeSlots(), (4000-4*int(memory))/100; got != want {
+				t.Errorf("next to 4 instances of %d MiB, %d of 100 MiB fit, want %d", memory, got, want)
 			}
 		}
 		if c.refused > 0 {
-			t.Errorf("%d were refused", c.refused)
+			t.Errorf("%d placements refused", c.refused)
 		}
 	})
 }
 
 // An allocation whose new size does not fit its node is replaced elsewhere.
-func TestLimitsThatDoNotFitReplace(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestResizeFallsBackToReplacement(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 1000, canResize)
 		c.register(sized("web", 1, 100, 400))
 		c.register(sized("other", 1, 100, 400))
@@ -106,7 +106,7 @@ func TestLimitsThatDoNotFitReplace(t *testing.T) {
 
 // A stateful instance whose new size fits its node is not stopped.
 func TestLimitsOfStatefulGroups(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 1000, canResize)
 		stateful := func(memory uint64) *berthv1.Job {
 			j := sized("db", 2, 100, memory)
@@ -124,14 +124,14 @@ func TestLimitsOfStatefulGroups(t *testing.T) {
 		c.register(stateful(700)) // one fits after the other has exited
 		c.settle(2 * time.Second)
 		if got := c.granted("db"); !slices.Equal(got, []uint64{700, 700}) || c.refused > 0 {
-			t.Errorf("%d were refused; it is\n%s", c.refused, c.describe("db"))
+			t.Errorf("%d placements refused:\n%s", c.refused, c.describe("db"))
 		}
 	})
 }
 
 // A failed resize is rolled back and retried, also after a leader change.
-func TestLimitsThatAreNotWritten(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestFailedResizeIsRetried(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
 		c.register(sized("web", 4, 100, 500))
 		c.settle(time.Second)
@@ -150,7 +150,7 @@ func TestLimitsThatAreNotWritten(t *testing.T) {
 		if got := c.granted("web"); failures != 3 || !slices.Equal(got, []uint64{800, 800, 800, 800}) {
 			t.Errorf("after %d failures: %v", failures, got)
 		}
-		if got := c.fills(); got != 8 {
+		if got := c.freeSlots(); got != 8 {
 			t.Errorf("%d of 100 MiB fit", got)
 		}
 	})
@@ -159,7 +159,7 @@ func TestLimitsThatAreNotWritten(t *testing.T) {
 // An allocation that is stopped while its resize is in flight is not resized, and both grants are
 // released.
 func TestResizeOfStoppedAllocation(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
 		c.register(sized("web", 1, 100, 500))
 		c.settle(time.Second)
@@ -180,7 +180,7 @@ func TestResizeOfStoppedAllocation(t *testing.T) {
 		if got := c.describe("web"); !once || !strings.Contains(got, "v2 on n1: run, running") {
 			t.Errorf("it is\n%s", got)
 		}
-		if got := c.fills(); got != 10 {
+		if got := c.freeSlots(); got != 10 {
 			t.Errorf("%d of 100 MiB fit", got)
 		}
 	})
@@ -189,7 +189,7 @@ func TestResizeOfStoppedAllocation(t *testing.T) {
 // Live config fields change in place. Other fields replace the allocation, and the plan names
 // them.
 func TestConfigsChangeInPlace(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, func(n *berthv1.Node) {
 			n.Drivers = []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, Capabilities: []string{"update"}}}
 		})

@@ -55,7 +55,7 @@ func TestImageChangeIsPaced(t *testing.T) {
 		"stateful": func(j *berthv1.Job) { j.Groups[0].Stateful = &berthv1.Stateful{Order: "ordered"} },
 		"system":   func(j *berthv1.Job) { j.Type, j.Groups[0].Count = berthv1.Job_system, nil },
 	} {
-		leads(t, func(c *cluster) {
+		withLoop(t, func(c *cluster) {
 			c.enableRestarts()
 			for _, node := range []string{"n1", "n2", "n3"} {
 				c.containerNode(node)
@@ -76,7 +76,7 @@ func TestImageChangeIsPaced(t *testing.T) {
 }
 
 func TestWhichChangesRestartInPlace(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		want := func(text string, change func(*berthv1.Task)) {
 			t.Helper()
 			job := newJob("web", 1, 100, withImage("web:2"))

@@ -26,15 +26,15 @@ func deploymentChanged(before, after *berthv1.Deployment) bool {
 // revert resubmits an older version of a job whose rollout failed. The FSM rejects the entry if
 // the job has changed in the meantime.
 func (l *Loop) revert(ctx context.Context, j *job, failed, to *berthv1.Job, now time.Time) {
-	back := reconcile.Revert(failed, to)
-	fact := &berthv1.JobRegistered{Job: back, Check: true, CheckRevision: failed.GetSpecRevision(), Evaluation: &berthv1.Evaluation{
-		Id: l.cfg.NewID(), Namespace: j.key.namespace, Job: j.key.name, JobVersion: back.GetVersion(), Trigger: berthv1.Evaluation_job_changed}}
+	reverted := reconcile.Revert(failed, to)
+	command := &berthv1.JobRegistered{Job: reverted, Check: true, CheckRevision: failed.GetSpecRevision(), Evaluation: &berthv1.Evaluation{
+		Id: l.cfg.NewID(), Namespace: j.key.namespace, Job: j.key.name, JobVersion: reverted.GetVersion(), Trigger: berthv1.Evaluation_job_changed}}
 	j.inFlight++
 	l.inFlight++
 	go func() {
 		f := &proposal{entry: &entry{jobs: map[jobKey]struct{}{j.key: {}}}}
 		f.result, f.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: fact}
+			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: command}
 		}))
 		if f.err == nil {
 			f.err = f.result.Err

@@ -51,7 +51,7 @@ func (l *Loop) round(ctx context.Context, now time.Time) {
 	}
 	l.serve(ctx, b, now)
 	l.send(ctx, b)
-	l.gauge()
+	l.updateGauges()
 }
 
 // hasWork reports whether another round would make progress.
@@ -98,7 +98,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 			return 0 // deleted in the meantime
 		}
 		if j.inFlight > 0 || b.has(j) {
-			j.again = true // its last plan is not in the view yet
+			j.requeue = true // its last plan is not in the view yet
 			return 0
 		}
 		j.work = l.evaluate(j, now)
@@ -108,7 +108,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	switch {
 	case w.dropped:
 		j.evals = append(w.evals, j.evals...) // still pending
-		j.work, j.again = nil, true
+		j.work, j.requeue = nil, true
 		j.ageClaims()
 		l.evaluated(j)
 		l.repeatIfDue(j, b)
@@ -116,21 +116,21 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	case len(w.changes)+len(w.asks) > 0:
 		l.push(j) // behind the others
 		return n
-	case w.spilled && (j.inFlight > 0 || b.has(j)):
+	case w.multiEntry && (j.inFlight > 0 || b.has(j)):
 		return n // resumed when all its entries have completed
 	}
-	if !l.handOver(j, b) {
-		l.answer(j, b, now)
+	if !l.offerToExternal(j, b) {
+		l.recordResult(j, b, now)
 	}
 	j.work = nil
 	l.evaluated(j)
 	l.releaseClaims(j)
 	l.updateHead(j, w)
-	if j.holdsQuota && (w.left == 0 || w.placed > 0 || len(w.evals) > 0) {
+	if j.holdsQuota && (w.unplaced == 0 || w.placed > 0 || len(w.evals) > 0) {
 		j.holdsQuota = false
 		l.quotaFreed(j.key.namespace) // the jobs behind it may use the rest
 	}
-	if w.left == 0 {
+	if w.unplaced == 0 {
 		j.seq = 0
 		j.spec, j.groups = nil, nil // cheap to recompile, and there may be very many jobs
 	}
@@ -147,19 +147,19 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 // repeatIfDue requeues a job that became due during its evaluation. If it has entries in flight,
 // resume does that later.
 func (l *Loop) repeatIfDue(j *job, b *batch) {
-	if j.again && j.inFlight == 0 && !b.has(j) {
-		j.again = false
+	if j.requeue && j.inFlight == 0 && !b.has(j) {
+		j.requeue = false
 		l.push(j)
 	}
 }
 
-// answer records an evaluation's result: in the newest pending evaluation, in the blocked one, or
-// in a new one if the job changed without either.
-func (l *Loop) answer(j *job, b *batch, now time.Time) {
+// recordResult records an evaluation's result: in the newest pending evaluation, in the blocked
+// one, or in a new one if the job changed without either.
+func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	w := j.work
 	l.jobStatus(j, b)
 	wasBlocked := j.blockedEval
-	asked := len(w.evals) > 0 || w.did || (w.left > 0) != (wasBlocked != nil) || w.left > 0 && !w.silent
+	asked := len(w.evals) > 0 || w.proposed || (w.unplaced > 0) != (wasBlocked != nil) || w.unplaced > 0 && !w.silent
 	if !asked || w.spec == nil || w.evalID == "" {
 		return
 	}
@@ -168,14 +168,14 @@ func (l *Loop) answer(j *job, b *batch, now time.Time) {
 	if n := len(w.evals); n > 0 {
 		eval.Trigger = w.evals[n-1].GetTrigger()
 	}
-	if w.left > 0 {
+	if w.unplaced > 0 {
 		eval.Status, eval.StatusReason = berthv1.Evaluation_blocked, w.blockedReason()
 		if !w.silent {
 			j.explained = now
 		}
 		w.keepExplanations(wasBlocked)
-		l.queuePlace(j, eval.GetGroups())
-		if len(w.evals) == 0 && !w.did && sameAnswer(eval, wasBlocked) {
+		l.addQueuePosition(j, eval.GetGroups())
+		if len(w.evals) == 0 && !w.proposed && sameResult(eval, wasBlocked) {
 			return
 		}
 	}
@@ -183,7 +183,7 @@ func (l *Loop) answer(j *job, b *batch, now time.Time) {
 	b.evaluation(j, eval)
 	l.supersede(j, b, eval)
 	j.blockedEval = nil
-	if w.left > 0 {
+	if w.unplaced > 0 {
 		j.blockedEval = eval
 	}
 }
@@ -213,8 +213,8 @@ func (w *work) keepExplanations(old *berthv1.Evaluation) {
 	}
 }
 
-// sameAnswer reports whether a adds nothing to the blocked evaluation b.
-func sameAnswer(a, b *berthv1.Evaluation) bool {
+// sameResult reports whether a adds nothing to the blocked evaluation b.
+func sameResult(a, b *berthv1.Evaluation) bool {
 	if b == nil || a.GetStatus() != b.GetStatus() || len(a.GetGroups()) != len(b.GetGroups()) {
 		return false
 	}
@@ -237,8 +237,8 @@ func sameExplanation(a, b *berthv1.Explanation) bool {
 	return proto.Equal(c, b)
 }
 
-// queuePlace adds the job's queue position to its explanations.
-func (l *Loop) queuePlace(j *job, groups []*berthv1.GroupOutcome) {
+// addQueuePosition adds the job's queue position to its explanations.
+func (l *Loop) addQueuePosition(j *job, groups []*berthv1.GroupOutcome) {
 	order, rank, length := l.order(), l.rank(j, nil), l.blocked.Len()+1
 	if queued := l.blocked.Get(j.key.inQueue()); queued != nil {
 		rank, length = l.blocked.Rank(order, queued), length-1

@@ -12,10 +12,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func stateful(order string, amend ...func(*berthv1.Group)) func(*berthv1.Job) {
+func stateful(order string, modify ...func(*berthv1.Group)) func(*berthv1.Job) {
 	return func(j *berthv1.Job) {
 		j.Groups[0].Stateful = &berthv1.Stateful{Order: order}
-		for _, a := range amend {
+		for _, a := range modify {
 			a(j.Groups[0])
 		}
 	}
@@ -43,7 +43,7 @@ func (c *cluster) watchOrdinals(name string, d time.Duration) {
 				continue
 			}
 			if holder[a.GetIndex()] != "" {
-				c.t.Fatalf("two of one index:\n%s", c.describe(name))
+				c.t.Fatalf("two allocations have the same index:\n%s", c.describe(name))
 			}
 			holder[a.GetIndex()] = a.GetId()
 		}
@@ -54,7 +54,7 @@ func (c *cluster) watchOrdinals(name string, d time.Duration) {
 func TestStatefulGroupLifecycle(t *testing.T) {
 	for _, order := range []string{"ordered", "parallel"} {
 		t.Run(order, func(t *testing.T) {
-			leads(t, func(c *cluster) {
+			withLoop(t, func(c *cluster) {
 				for _, n := range []string{"n1", "n2", "n3"} {
 					c.node(n, 4000, 4000)
 				}
@@ -87,7 +87,7 @@ func TestStatefulGroupLifecycle(t *testing.T) {
 
 // An instance whose successor would not fit keeps running, with an explanation.
 func TestUnplaceableStatefulInstanceKeepsRunning(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.node("n2", 500, 4000)
 		c.register(newJob("db", 1, 1000, stateful("ordered")))
@@ -115,8 +115,8 @@ func (c *cluster) wantExplained(name string) {
 	c.t.Fatalf("%s has no explanation", name)
 }
 
-func TestAStatefulInstanceWaitsForItsLostNode(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestStatefulInstanceWaitsForLostNode(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.register(newJob("db", 1, 1000, stateful("ordered")))
 		c.watchOrdinals("db", time.Second)
@@ -141,8 +141,8 @@ func TestAStatefulInstanceWaitsForItsLostNode(t *testing.T) {
 	})
 }
 
-func TestAStatefulInstanceIsReplacedWhenItsAgentHasStoppedIt(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestStatefulInstanceIsReplacedAfterFencing(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.register(newJob("db", 1, 1000, stateful("ordered", stopAfter(time.Minute))))
 		c.settle(time.Second)
@@ -167,8 +167,8 @@ func TestAStatefulInstanceIsReplacedWhenItsAgentHasStoppedIt(t *testing.T) {
 
 // A VM on shared storage is replaced early, because the successor's agent waits for the lease. A
 // node that returns sooner keeps its VM.
-func TestAnInstanceOnSharedStorageIsReplacedSoon(t *testing.T) {
-	leads(t, func(c *cluster) {
+func TestSharedStorageInstanceIsReplacedEarly(t *testing.T) {
+	withLoop(t, func(c *cluster) {
 		machine := func(g *berthv1.Group) {
 			g.Tasks[0].Driver = "qemu"
 			g.Tasks[0].Config, _ = structpb.NewStruct(map[string]any{"image": "x", "storage": "fast"})
@@ -200,7 +200,7 @@ func TestAnInstanceOnSharedStorageIsReplacedSoon(t *testing.T) {
 
 // A lost stateful instance that may still run is not garbage-collected, and neither is its node.
 func TestLostStatefulInstanceIsNotCollected(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.register(newJob("db", 1, 1000, stateful("ordered")))
 		c.settle(time.Second)

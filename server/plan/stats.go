@@ -7,7 +7,8 @@ type Stats struct {
 	// Placed, Refused and Failed count placements that were committed, refused by the FSM, and
 	// part of a failed entry.
 	Placed, Refused, Failed uint64
-	// Looks counts evaluations. Tests counts the checks of a blocked ask against a changed node or quota.
+	// Looks counts evaluations. Tests counts the checks of a blocked ask against a changed node or
+	// quota.
 	Looks, Tests uint64
 	// Holds counts the searches for capacity to hold for the head of the queue.
 	Holds uint64
@@ -16,21 +17,21 @@ type Stats struct {
 }
 
 type counters struct {
-	placed, refused, failed, looks, tests, holds atomic.Uint64
-	ready, blocked, inFlight                     atomic.Int64
+	placed, refused, failed, evaluations, tests, holds atomic.Uint64
+	ready, blocked, inFlight                           atomic.Int64
 }
 
 // Stats returns the current values. It is safe for concurrent use.
 func (l *Loop) Stats() Stats {
 	c := &l.stats
 	return Stats{
-		Placed: c.placed.Load(), Refused: c.refused.Load(), Failed: c.failed.Load(), Looks: c.looks.Load(), Tests: c.tests.Load(),
+		Placed: c.placed.Load(), Refused: c.refused.Load(), Failed: c.failed.Load(), Looks: c.evaluations.Load(), Tests: c.tests.Load(),
 		Holds: c.holds.Load(), Ready: c.ready.Load(), Blocked: c.blocked.Load(), Flying: c.inFlight.Load(),
 	}
 }
 
-// gauge publishes the backlog.
-func (l *Loop) gauge() {
+// updateGauges publishes the backlog.
+func (l *Loop) updateGauges() {
 	l.stats.ready.Store(int64(l.ready.len() + len(l.unvisited)))
 	l.stats.blocked.Store(int64(l.blocked.Len()))
 	l.stats.inFlight.Store(int64(l.inFlight))

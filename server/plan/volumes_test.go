@@ -26,11 +26,11 @@ func claiming(kind, name, access string) func(*berthv1.Job) {
 }
 
 func TestVolumeClaims(t *testing.T) {
-	for pair, together := range map[string]bool{
+	for pair, atomic := range map[string]bool{
 		"single-writer single-writer": false, "single-writer shared": false, "shared single-writer": false,
 		"shared shared": true, "single-writer read-only": true, "read-only single-writer": true,
 	} {
-		leads(t, func(c *cluster) {
+		withLoop(t, func(c *cluster) {
 			first, second, _ := strings.Cut(pair, " ")
 			c.node("n1", 8000, 4000)
 			c.node("n2", 8000, 4000, withVolumes)
@@ -38,8 +38,8 @@ func TestVolumeClaims(t *testing.T) {
 			c.settle(time.Second)
 			c.register(newJob("second", 1, 100, claiming("named", "data", second)))
 			c.settle(time.Second)
-			if got := c.running("second") == 1; got != together || c.running("first") != 1 {
-				t.Errorf("%s: run together = %t, want %t", pair, got, together)
+			if got := c.running("second") == 1; got != atomic || c.running("first") != 1 {
+				t.Errorf("%s: run together = %t, want %t", pair, got, atomic)
 			}
 			c.stop("first", true)
 			c.settle(time.Second)
@@ -51,7 +51,7 @@ func TestVolumeClaims(t *testing.T) {
 }
 
 func TestVolumeExplanations(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, withVolumes)
 		c.register(newJob("db", 1, 100, claiming("named", "data", "")))
 		c.settle(time.Second)
@@ -70,7 +70,7 @@ func TestVolumeExplanations(t *testing.T) {
 }
 
 func TestWriterStaysWithItsVolume(t *testing.T) {
-	leads(t, func(c *cluster) {
+	withLoop(t, func(c *cluster) {
 		want := func(step string, running, allocs int) {
 			t.Helper()
 			if got := c.describe("db"); c.running("db") != running || len(c.allocs("db")) != allocs || strings.Contains(got, "n2") || c.refused > 0 {

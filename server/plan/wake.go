@@ -76,7 +76,7 @@ func (l *Loop) wake(now time.Time) {
 // retry schedules an evaluation that tries to place a job's blocked asks.
 func (l *Loop) retry(j *job, now time.Time) {
 	j.retry = true
-	l.mark(j, now, berthv1.Evaluation_capacity_freed)
+	l.schedule(j, now, berthv1.Evaluation_capacity_freed)
 }
 
 // matcher finds the jobs for one pass over the dirty nodes and quotas.
@@ -108,7 +108,7 @@ func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since
 		c.offeredTo, c.evaluations = j, j.evaluations
 		l.blocked.Offer(w)
 		l.wakeInOrder(j)
-		l.mark(j, l.debounced(j, m.now), berthv1.Evaluation_capacity_freed)
+		l.schedule(j, l.debounced(j, m.now), berthv1.Evaluation_capacity_freed)
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// why is a Why request.
-type why struct {
+// whyRequest is a Why request.
+type whyRequest struct {
 	evaluated bool                // the job has been re-evaluated for this request
 	answer    *berthv1.Evaluation // nil if the job is not blocked
 }
@@ -20,7 +20,7 @@ type why struct {
 // loop. The stored explanation may be old, because a blocked job is evaluated only after a
 // relevant change. Why is safe for concurrent use while Run runs.
 func (l *Loop) Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error) {
-	r := &request{namespace: namespace, job: job, why: &why{}}
+	r := &request{namespace: namespace, job: job, why: &whyRequest{}}
 	if err := l.call(ctx, r); err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (l *Loop) serveWhy(j *job, r *request, now time.Time) bool {
 	}
 	e := proto.CloneOf(j.blockedEval)
 	e.ModifyTime = timestamppb.New(now)
-	l.queuePlace(j, e.GetGroups())
+	l.addQueuePosition(j, e.GetGroups())
 	r.why.answer = e
 	r.reply <- nil
 	return true

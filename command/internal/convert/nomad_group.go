@@ -193,7 +193,7 @@ func (s *nomadScope) disk() {
 	}
 }
 
-// mebibytes returns a size that Nomad gives in MB, by which it means MiB.
+// mebibytes converts a Nomad size, whose unit "MB" means MiB.
 func mebibytes(n *node) string {
 	if n == nil || n.text() == "0" {
 		return ""

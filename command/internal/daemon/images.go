@@ -5,7 +5,7 @@ import (
 	"io"
 )
 
-// clusterImages gives a driver access to the cluster's images. It looks the agent up on each call,
+// clusterImages lets a driver read the cluster's images. It looks the agent up on each call,
 // because drivers are created first and must not import it.
 type clusterImages struct{ d *daemon }
 

@@ -159,8 +159,8 @@ func (h *Host) Save(keys []byte) error {
 	return h.chown()
 }
 
-// chown gives what root has created to the daemon's user: berth for a packaged server, otherwise
-// the owner of the data directory.
+// chown changes the owner of the files that root has created to the daemon's user: berth for a
+// packaged server, otherwise the owner of the data directory.
 func (h *Host) chown() error {
 	var owner unix.Stat_t
 	if err := unix.Stat(h.Config.DataDir, &owner); err != nil || os.Geteuid() != 0 {

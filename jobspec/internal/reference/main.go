@@ -66,7 +66,7 @@ func generate(root string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	w := &writer{comments: comments, places: map[protoreflect.FullName][]string{}}
+	w := &writer{comments: comments, parents: map[protoreflect.FullName][]string{}}
 	job := (&berthv1.Job{}).ProtoReflect().Descriptor()
 	w.collect("job", job)
 	fmt.Fprintf(w, "%s```hcl\n%s```\n\n", head, jobspec.Example(""))
@@ -151,8 +151,8 @@ type writer struct {
 	strings.Builder
 	comments map[protoreflect.FullName]string
 	sections []section
-	// places lists the parent blocks of each block.
-	places map[protoreflect.FullName][]string
+	// parents lists the parent blocks of each block.
+	parents map[protoreflect.FullName][]string
 }
 
 // collect gathers the blocks below a message, once each and outermost first.
@@ -166,8 +166,8 @@ func (w *writer) collect(name string, md protoreflect.MessageDescriptor) {
 			if f.Kind != schema.Block {
 				continue
 			}
-			seen := len(w.places[f.Desc.Message().FullName()]) > 0
-			w.places[f.Desc.Message().FullName()] = append(w.places[f.Desc.Message().FullName()], s.name)
+			seen := len(w.parents[f.Desc.Message().FullName()]) > 0
+			w.parents[f.Desc.Message().FullName()] = append(w.parents[f.Desc.Message().FullName()], s.name)
 			if !seen {
 				queue = append(queue, section{f.Name, f.Message()})
 			}
@@ -201,10 +201,10 @@ func (w *writer) section(s section) {
 		title = fmt.Sprintf("`%s %q`", s.name, s.m.Label.Name)
 	}
 	fmt.Fprintf(w, "### %s\n\n", title)
-	if in := w.places[s.m.Desc.FullName()]; len(in) > 0 {
+	if in := w.parents[s.m.Desc.FullName()]; len(in) > 0 {
 		fmt.Fprintf(w, "In `%s`. ", strings.Join(in, "`, `"))
 	}
-	fmt.Fprintf(w, "%s\n\n", w.about(s.m.Desc))
+	fmt.Fprintf(w, "%s\n\n", w.summary(s.m.Desc))
 	w.WriteString("| Name | Type | Default | Description |\n|---|---|---|---|\n")
 	var enums []*schema.Field
 	for _, f := range s.m.Fields {
@@ -238,8 +238,8 @@ func liveMarker(f *schema.Field) string {
 	return ""
 }
 
-// about returns a message's comment without its leading name.
-func (w *writer) about(md protoreflect.MessageDescriptor) string {
+// summary returns a message's comment without its leading name.
+func (w *writer) summary(md protoreflect.MessageDescriptor) string {
 	text := w.comments[md.FullName()]
 	for _, verb := range []string{" is ", " are ", " "} {
 		if rest, ok := strings.CutPrefix(text, string(md.Name())+verb); ok {
@@ -301,7 +301,7 @@ func defaultOf(f *schema.Field, m *schema.Message) string {
 func (w *writer) describe(f *schema.Field) string {
 	text := w.comments[f.Desc.FullName()]
 	if f.Kind == schema.Block && text == "" {
-		text = w.about(f.Desc.Message())
+		text = w.summary(f.Desc.Message())
 	}
 	if values := f.Values(); len(values) > 0 && f.Desc.Enum() == nil {
 		text = strings.TrimSpace(text + " One of `" + strings.Join(values, "`, `") + "`.")

@@ -77,11 +77,11 @@ func OneOf(words []string) string {
 
 var errType = errors.New("wrong type")
 
-// FromNode converts a node to the field's value, or to one element of a list field. own is set if
-// the proto field name was used, in which case a plain number is in the proto field's unit. Errors
-// omit the field's name: `must be a string, not a list`.
-func (f *Field) FromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
-	v, err := f.fromNode(n, own)
+// FromNode converts a node to the field's value, or to one element of a list field. protoName is
+// set if the proto field name was used, in which case a plain number is in the proto field's unit.
+// Errors omit the field's name: `must be a string, not a list`.
+func (f *Field) FromNode(n *tree.Node, protoName bool) (protoreflect.Value, error) {
+	v, err := f.fromNode(n, protoName)
 	if errors.Is(err, errType) {
 		what := n.Kind.String()
 		if text := n.Text; text != "" && len(text) <= 40 {
@@ -95,13 +95,13 @@ func (f *Field) FromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
 	return v, err
 }
 
-func (f *Field) fromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
+func (f *Field) fromNode(n *tree.Node, protoName bool) (protoreflect.Value, error) {
 	var none protoreflect.Value
 	if n.Kind != tree.Bool && n.Kind != tree.Number && n.Kind != tree.String {
 		return none, errType
 	}
 	if f.Options.GetUnit() != berthv1.Unit_UNIT_NONE {
-		return f.fromQuantity(n, own)
+		return f.fromQuantity(n, protoName)
 	}
 	switch f.Desc.Kind() {
 	case protoreflect.BoolKind:
@@ -139,12 +139,12 @@ func (f *Field) fromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
 	return f.intOf(i)
 }
 
-func (f *Field) fromQuantity(n *tree.Node, own bool) (protoreflect.Value, error) {
+func (f *Field) fromQuantity(n *tree.Node, protoName bool) (protoreflect.Value, error) {
 	var none protoreflect.Value
 	if n.Kind == tree.Bool {
 		return none, errType
 	}
-	if own {
+	if protoName {
 		if i, err := ParseInt(n.Text); err == nil {
 			return f.intOf(i)
 		}

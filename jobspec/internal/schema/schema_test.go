@@ -13,7 +13,7 @@ import (
 )
 
 // Every message of the spec must compile, and its defaults must be valid.
-func TestSchemaIsSound(t *testing.T) {
+func TestSchemaIsValid(t *testing.T) {
 	seen := map[protoreflect.FullName]bool{}
 	var walk func(md protoreflect.MessageDescriptor)
 	walk = func(md protoreflect.MessageDescriptor) {
@@ -146,11 +146,11 @@ func TestInts(t *testing.T) {
 }
 
 // Under the proto field name, a plain number is in that field's unit.
-func TestOwnName(t *testing.T) {
+func TestProtoNameUnit(t *testing.T) {
 	cpu := Of((&berthv1.Resources{}).ProtoReflect().Descriptor()).Lookup("cpu")
-	for own, want := range map[bool]uint64{false: 2000, true: 2} {
-		if v, err := cpu.FromNode(tree.Num("2"), own); err != nil || v.Uint() != want {
-			t.Errorf("own %v: got %v, %v; want %d", own, v, err, want)
+	for protoName, want := range map[bool]uint64{false: 2000, true: 2} {
+		if v, err := cpu.FromNode(tree.Num("2"), protoName); err != nil || v.Uint() != want {
+			t.Errorf("own %v: got %v, %v; want %d", protoName, v, err, want)
 		}
 	}
 }

@@ -9,8 +9,8 @@ const (
 	keepDispatched = 100
 )
 
-// keepOf returns how many successful, and how many failed, children of a job are kept.
-func keepOf(parent *berthv1.Job) int {
+// childrenToKeep returns how many successful, and how many failed, children of a job are kept.
+func childrenToKeep(parent *berthv1.Job) int {
 	switch {
 	case parent.GetSchedule() != nil && parent.GetSchedule().Keep != nil:
 		return int(parent.GetSchedule().GetKeep())
@@ -22,8 +22,8 @@ func keepOf(parent *berthv1.Job) int {
 	return keepDispatched
 }
 
-// family is the set of names of a job's expired children.
-type family map[string]bool
+// expiredChildren is the set of names of a job's expired children.
+type expiredChildren map[string]bool
 
 // expired reports whether a child has expired: enough newer children have the same result, or its
 // parent is gone. Age alone never expires a child.
@@ -36,27 +36,27 @@ func (f *finder) expired(child *berthv1.Job) bool {
 	if !known {
 		expired = f.family(key[0], key[1])
 		if f.families == nil {
-			f.families = map[[2]string]family{}
+			f.families = map[[2]string]expiredChildren{}
 		}
 		f.families[key] = expired
 	}
 	return expired[child.GetName()]
 }
 
-func (f *finder) family(namespace, parent string) family {
+func (f *finder) family(namespace, parent string) expiredChildren {
 	keep := 0
 	if spec := f.view.Job(namespace, parent); spec != nil {
-		keep = keepOf(spec)
+		keep = childrenToKeep(spec)
 	}
-	var well, badly int
-	expired := family{}
+	var succeeded, failed int
+	expired := expiredChildren{}
 	for child := range f.view.Children(namespace, parent) {
 		if child.GetStatus() != berthv1.Job_dead {
 			continue
 		}
-		n := &badly
+		n := &failed
 		if child.GetStatusReason() == berthv1.JobStatusComplete {
-			n = &well
+			n = &succeeded
 		}
 		if *n++; *n > keep {
 			expired[child.GetName()] = true

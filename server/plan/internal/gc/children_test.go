@@ -57,14 +57,14 @@ func TestTenThousandChildrenAreCleanedUp(t *testing.T) {
 	if collected["form.09999"] || collected["form.00000"] || !collected["form.00001"] || collected["form.09990"] || !collected["form.00010"] {
 		t.Error("the oldest children were not collected")
 	}
-	for _, fact := range g.Facts() {
-		if size := proto.Size(fact); size > 60<<10 {
+	for _, command := range g.Facts() {
+		if size := proto.Size(command); size > 60<<10 {
 			t.Errorf("an entry of %d bytes", size)
 		}
 	}
 }
 
-func TestHowManyChildrenAreKept(t *testing.T) {
+func TestChildRetention(t *testing.T) {
 	count := func(s *state.Store, at time.Time) int {
 		return len(Find(s.View(), at, Keep{}.WithDefaults()).Jobs)
 	}
@@ -79,7 +79,7 @@ func TestHowManyChildrenAreKept(t *testing.T) {
 	if n := count(orphans, now); n != 49 {
 		t.Errorf("without their parent %d of 49 are collected", n)
 	}
-	if keepOf(&berthv1.Job{Schedule: &berthv1.Schedule{}}) != keepScheduled || keepOf(&berthv1.Job{Schedule: &berthv1.Schedule{Keep: proto.Uint32(3)}}) != 3 {
+	if childrenToKeep(&berthv1.Job{Schedule: &berthv1.Schedule{}}) != keepScheduled || childrenToKeep(&berthv1.Job{Schedule: &berthv1.Schedule{Keep: proto.Uint32(3)}}) != 3 {
 		t.Error("wrong default for a scheduled job")
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // An allocation with a sticky disk is kept until a successor's task has started, regardless of
 // retention. Without a sticky disk, it expires normally.
-func TestADiskThatIsWantedIsKept(t *testing.T) {
+func TestWantedDiskIsKept(t *testing.T) {
 	id := func(i int) string { return fmt.Sprintf("00000000-0000-4000-8000-%012d", i) }
 	ran := []*berthv1.TaskState{{Task: "t", StartTime: timestamppb.New(now)}}
 	for _, tc := range []struct {
@@ -26,8 +26,8 @@ func TestADiskThatIsWantedIsKept(t *testing.T) {
 	}{
 		{"its successor has not run", true, []bool{true, false}, nil},
 		{"its successor runs", true, []bool{true, true}, []string{id(0)}},
-		{"one that never ran in between", true, []bool{true, false, false}, nil},
-		{"and the next one runs", true, []bool{true, false, true}, []string{id(0), id(1)}},
+		{"an allocation in between never ran", true, []bool{true, false, false}, nil},
+		{"the one after that runs", true, []bool{true, false, true}, []string{id(0), id(1)}},
 		{"no sticky disk", false, []bool{true, false}, []string{id(0)}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestADiskThatIsWantedIsKept(t *testing.T) {
 
 // The disk of a stopped, purged or scaled-down instance is kept for its version's recycle period,
 // regardless of retention, unless it is discarded.
-func TestADiskIsRecycled(t *testing.T) {
+func TestDiskRecyclePeriod(t *testing.T) {
 	const id, day = "00000000-0000-4000-8000-000000000001", 24 * time.Hour
 	for _, tc := range []struct {
 		name string

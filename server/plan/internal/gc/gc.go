@@ -84,7 +84,7 @@ type finder struct {
 	claims *lineage.Index
 	// dead has the jobs being collected, and families the expired children by parent.
 	dead     map[[2]string]*berthv1.Job
-	families map[[2]string]family
+	families map[[2]string]expiredChildren
 }
 
 func (f *finder) old(at time.Time, keep time.Duration) bool { return f.now.Sub(at) > keep }
@@ -96,7 +96,7 @@ func (f *finder) collectable(r *state.AllocRow) bool {
 // job collects a dead job once none of its allocations can return. For other jobs, it collects
 // replaced allocations and unused versions.
 func (f *finder) job(j *berthv1.Job) {
-	var over, replaced []string
+	var terminal, replaced []string
 	all, newest := true, j.GetSubmitTime().AsTime()
 	used := map[uint64]bool{}
 	for r := range f.view.AllocRowsByJob(j.GetNamespace(), j.GetName()) {
@@ -113,7 +113,7 @@ func (f *finder) job(j *berthv1.Job) {
 			all, used[r.JobVersion()] = false, true
 			continue
 		}
-		over = append(over, a.GetId())
+		terminal = append(terminal, a.GetId())
 		// An allocation that timed out is the only record that its instance has failed.
 		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut()) && f.old(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
@@ -121,8 +121,8 @@ func (f *finder) job(j *berthv1.Job) {
 			used[a.GetJobVersion()] = true
 		}
 	}
-	if j.GetStatus() == berthv1.Job_dead && all && f.overdue(j, newest) {
-		f.out.Allocs = append(f.out.Allocs, over...)
+	if j.GetStatus() == berthv1.Job_dead && all && f.jobExpired(j, newest) {
+		f.out.Allocs = append(f.out.Allocs, terminal...)
 		f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), SpecRevision: j.GetSpecRevision()})
 		if f.dead == nil {
 			f.dead = map[[2]string]*berthv1.Job{}
@@ -139,8 +139,8 @@ func (f *finder) job(j *berthv1.Job) {
 	}
 }
 
-// overdue reports whether a dead job has expired. newest is the time of its last change.
-func (f *finder) overdue(j *berthv1.Job, newest time.Time) bool {
+// jobExpired reports whether a dead job has expired. newest is the time of its last change.
+func (f *finder) jobExpired(j *berthv1.Job, newest time.Time) bool {
 	if j.GetParent() != "" {
 		return f.expired(j)
 	}
@@ -180,18 +180,18 @@ func (f *finder) node(n *berthv1.Node) {
 const batchSize = 200
 
 // Facts splits the garbage into commands that each fit one log entry.
-func (g Garbage) Facts() (facts []*berthv1.Collected) {
+func (g Garbage) Facts() (commands []*berthv1.Collected) {
 	for ids := range slices.Chunk(g.Allocs, batchSize) {
-		facts = append(facts, &berthv1.Collected{AllocIds: ids})
+		commands = append(commands, &berthv1.Collected{AllocIds: ids})
 	}
 	for ids := range slices.Chunk(g.Evaluations, batchSize) {
-		facts = append(facts, &berthv1.Collected{EvaluationIds: ids})
+		commands = append(commands, &berthv1.Collected{EvaluationIds: ids})
 	}
 	for refs := range slices.Chunk(g.Jobs, batchSize/4) {
-		facts = append(facts, &berthv1.Collected{Jobs: refs})
+		commands = append(commands, &berthv1.Collected{Jobs: refs})
 	}
 	for ids := range slices.Chunk(g.Nodes, batchSize) {
-		facts = append(facts, &berthv1.Collected{NodeIds: ids})
+		commands = append(commands, &berthv1.Collected{NodeIds: ids})
 	}
-	return facts
+	return commands
 }

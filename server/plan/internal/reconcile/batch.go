@@ -18,10 +18,10 @@ func Deadline(job *berthv1.Job, a *berthv1.Alloc) time.Time {
 // enforceDeadline stops an allocation that has exceeded max_run_time, and returns the allocation as
 // it will be afterwards.
 func (r *reconciler) enforceDeadline(g *group, a *berthv1.Alloc) *berthv1.Alloc {
-	if r.Job.GetMaxRunTime() == nil || !a.Wanted() || a.Terminal() || r.ended() {
+	if r.Job.GetMaxRunTime() == nil || !a.Wanted() || a.Terminal() || r.wantsNoAllocs() {
 		return a
 	}
-	if deadline := Deadline(r.Job, a); deadline.IsZero() || r.before(deadline, true) {
+	if deadline := Deadline(r.Job, a); deadline.IsZero() || r.waitUntil(deadline, true) {
 		return a
 	}
 	r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: berthv1.ReasonTimedOut})
@@ -31,11 +31,11 @@ func (r *reconciler) enforceDeadline(g *group, a *berthv1.Alloc) *berthv1.Alloc 
 	return stopped
 }
 
-// sortTimedOut classifies an allocation that exceeded max_run_time. It counts as failed, even while
-// it is stopping, so that it is not replaced.
-func (r *reconciler) sortTimedOut(g *group, a *berthv1.Alloc) {
+// classifyTimedOut classifies an allocation that exceeded max_run_time. It counts as failed, even
+// while it is stopping, so that it is not replaced.
+func (r *reconciler) classifyTimedOut(g *group, a *berthv1.Alloc) {
 	if a.GetNextAlloc() == "" {
-		g.ended = append(g.ended, a)
+		g.exited = append(g.exited, a)
 	}
 	switch {
 	case a.Terminal():
@@ -63,7 +63,7 @@ func (r *reconciler) rerun(g *group, a *berthv1.Alloc) bool {
 }
 
 // Superseded returns a function that reports whether an allocation of a batch job has exited and
-// belongs to an earlier run, so that its result says nothing about the current version.
+// belongs to an earlier run, so that its result does not count for the current version.
 func Superseded(job *berthv1.Job, version func(uint64) *berthv1.Job) func(*berthv1.Alloc) bool {
 	r := &reconciler{Input: Input{Job: job, Version: version}}
 	return func(a *berthv1.Alloc) bool {

@@ -29,7 +29,7 @@ func (r *reconciler) canariesFor(g *group) int {
 	for _, a := range g.live {
 		switch {
 		case a.GetCanary():
-		case r.stays(g, a):
+		case r.updatesWithoutDisruption(g, a):
 			return 0
 		default:
 			old = true
@@ -48,7 +48,7 @@ func (r *reconciler) canaries(g *group) {
 		return
 	}
 	isCanary := (*berthv1.Alloc).GetCanary
-	live, away, ended := extract(&g.live, isCanary), extract(&g.away, isCanary), extract(&g.ended, isCanary)
+	live, unreachable, exited := extract(&g.live, isCanary), extract(&g.unreachable, isCanary), extract(&g.exited, isCanary)
 	for index, a := range g.stopped {
 		if a.GetCanary() {
 			delete(g.stopped, index)
@@ -64,35 +64,35 @@ func (r *reconciler) canaries(g *group) {
 			r.stop(g, a, reasonDrained)
 		case g.rollout.promoted(r.deployment) && a.GetJobVersion() == r.Job.GetVersion():
 			r.takeOver(g, a)
-		case r.stays(g, a) && positions.take(a.GetIndex()):
+		case r.updatesWithoutDisruption(g, a) && positions.take(a.GetIndex()):
 			r.live++
 			if a.GetJobVersion() != r.Job.GetVersion() {
 				r.change(a, &berthv1.AllocChange{JobVersion: r.Job.GetVersion()})
 				g.outcome.Updated++
 			}
 		default:
-			r.stop(g, a, r.noCanary())
+			r.stop(g, a, r.canaryStopReason())
 		}
 	}
-	for _, a := range away {
+	for _, a := range unreachable {
 		r.lose(g, a)
 	}
 	if !r.rolling() {
 		return
 	}
-	for i := len(ended) - 1; i >= 0; i-- { // the newest allocation decides for its index
-		a := ended[i]
+	for i := len(exited) - 1; i >= 0; i-- { // the newest allocation decides for its index
+		a := exited[i]
 		if !positions.free(a.GetIndex()) || a.GetJobVersion() != r.Job.GetVersion() {
 			continue
 		}
 		positions.take(a.GetIndex())
 		switch verdict, at := r.reschedule(g, a); verdict {
-		case waits:
+		case verdictDelayed:
 			r.waiting++
 			r.wake(at)
-		case isDue:
-			r.ask(g, Ask{Canary: true, Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.recorded(a)})
-		case exhausted, isDone:
+		case verdictDue:
+			r.ask(g, Ask{Canary: true, Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.rescheduleHistory(a)})
+		case verdictExhausted, verdictComplete:
 		}
 	}
 	for index := range wanted {
@@ -112,8 +112,8 @@ func (r *rollout) promoted(d *berthv1.Deployment) bool {
 	return r != nil && r.state.GetPromoted() && (d.Active() || d.GetStatus() == berthv1.Deployment_successful)
 }
 
-// noCanary returns the reason for stopping a canary.
-func (r *reconciler) noCanary() string {
+// canaryStopReason returns the reason for stopping a canary.
+func (r *reconciler) canaryStopReason() string {
 	if r.deployment.GetStatus() == berthv1.Deployment_failed {
 		return fmt.Sprintf(reasonRolloutFailed, r.Job.GetVersion())
 	}
@@ -125,10 +125,10 @@ func (r *reconciler) noCanary() string {
 func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
 	if !isHealthy(canary) || r.deployment.GetStatus() == berthv1.Deployment_paused {
 		r.live++
-		if g.rollout.beside == nil {
-			g.rollout.beside = map[uint32]bool{}
+		if g.rollout.canaryWaiting == nil {
+			g.rollout.canaryWaiting = map[uint32]bool{}
 		}
-		g.rollout.beside[canary.GetIndex()] = true
+		g.rollout.canaryWaiting[canary.GetIndex()] = true
 		return
 	}
 	for _, old := range extract(&g.live, func(a *berthv1.Alloc) bool { return a.GetIndex() == canary.GetIndex() }) {
@@ -136,7 +136,7 @@ func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
 		g.outcome.Stopped++
 		r.live++
 	}
-	for _, a := range g.away {
+	for _, a := range g.unreachable {
 		if a.GetIndex() == canary.GetIndex() && a.GetNextAlloc() == "" {
 			r.change(a, &berthv1.AllocChange{NextAlloc: canary.GetId()})
 		}
@@ -146,14 +146,14 @@ func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
 }
 
 // extract removes the matching allocations from list and returns them.
-func extract(list *[]*berthv1.Alloc, meant func(*berthv1.Alloc) bool) (out []*berthv1.Alloc) {
+func extract(list *[]*berthv1.Alloc, match func(*berthv1.Alloc) bool) (out []*berthv1.Alloc) {
 	for _, a := range *list {
-		if meant(a) {
+		if match(a) {
 			out = append(out, a)
 		}
 	}
 	if len(out) > 0 {
-		*list = slices.DeleteFunc(slices.Clone(*list), meant)
+		*list = slices.DeleteFunc(slices.Clone(*list), match)
 	}
 	return out
 }

@@ -25,15 +25,15 @@ type rollout struct {
 	strategy *berthv1.UpdateStrategy
 	// state is the group's progress after this evaluation.
 	state *berthv1.DeploymentGroup
-	// steady is set while no instance is updated: canaries await promotion, or the rollout is
+	// frozen is set while no instance is updated: canaries await promotion, or the rollout is
 	// paused or has failed. Lost instances are then replaced with the older version.
-	steady bool
+	frozen bool
 	// complete is set if all instances run the new version and are healthy.
 	complete bool
 	// unhealthy is any unhealthy instance of the new version, or nil.
 	unhealthy *berthv1.Alloc
-	// beside marks the indexes at which a promoted canary waits next to the old instance.
-	beside map[uint32]bool
+	// canaryWaiting marks the indexes at which a promoted canary waits next to the old instance.
+	canaryWaiting map[uint32]bool
 }
 
 // canaries returns the number of canaries that should run.
@@ -44,8 +44,8 @@ func (r *rollout) canaries() int {
 	return int(r.state.GetCanaries())
 }
 
-// rolled reports whether a deployment rolls out the group's versions.
-func rolled(job *berthv1.Job, group *berthv1.Group) bool {
+// usesDeployment reports whether a deployment rolls out the group's versions.
+func usesDeployment(job *berthv1.Job, group *berthv1.Group) bool {
 	return (job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system) && group.GetUpdate() != nil
 }
 
@@ -56,9 +56,9 @@ func deploymentID(job *berthv1.Job) string {
 
 // deploy loads or creates the deployment and updates its status.
 func (r *reconciler) deploy() {
-	made := r.Deployment == nil
+	created := r.Deployment == nil
 	for _, spec := range r.Job.GetGroups() {
-		if !rolled(r.Job, spec) {
+		if !usesDeployment(r.Job, spec) {
 			continue
 		}
 		if r.deployment == nil {
@@ -73,7 +73,7 @@ func (r *reconciler) deploy() {
 			g.rollout.state = &berthv1.DeploymentGroup{Group: spec.GetName()}
 			r.deployment.Groups = append(r.deployment.Groups, g.rollout.state)
 		}
-		if made {
+		if created {
 			g.rollout.state.Canaries = uint32(r.canariesFor(g))
 		}
 	}
@@ -86,8 +86,8 @@ func (r *reconciler) deploy() {
 	r.updateDeploymentStatus()
 	r.eachRollout(func(g *group) {
 		ro := g.rollout
-		ro.steady = r.deployment.GetStatus() != berthv1.Deployment_successful && (r.deployment.GetStatus() != berthv1.Deployment_running || ro.canaries() > 0)
-		if ro.steady {
+		ro.frozen = r.deployment.GetStatus() != berthv1.Deployment_successful && (r.deployment.GetStatus() != berthv1.Deployment_running || ro.canaries() > 0)
+		if ro.frozen {
 			g.base = r.baseOf(g)
 		}
 	})
@@ -110,7 +110,7 @@ func (r *reconciler) baseOf(g *group) *berthv1.Job {
 		}
 	}
 	newest := uint64(0)
-	for _, list := range [][]*berthv1.Alloc{g.live, g.away, g.ended} {
+	for _, list := range [][]*berthv1.Alloc{g.live, g.unreachable, g.exited} {
 		for _, a := range list {
 			if v := a.GetJobVersion(); v != r.Job.GetVersion() && !a.GetCanary() {
 				newest = max(newest, v)
@@ -151,7 +151,7 @@ func (r *reconciler) countHealth(g *group) {
 			}
 		}
 	}
-	for _, a := range g.ended {
+	for _, a := range g.exited {
 		if a.GetJobVersion() == r.Job.GetVersion() && a.GetStatus() == berthv1.Alloc_failed {
 			unhealthy++
 			ro.unhealthy = a
@@ -249,8 +249,8 @@ func (r *reconciler) updateDeploymentStatus() {
 	}
 	var waits []string
 	r.eachRollout(func(g *group) {
-		if why := r.failure(g); why != "" && d.GetStatus() == berthv1.Deployment_running {
-			d.Status, d.StatusReason = berthv1.Deployment_failed, why
+		if reason := r.failure(g); reason != "" && d.GetStatus() == berthv1.Deployment_running {
+			d.Status, d.StatusReason = berthv1.Deployment_failed, reason
 		}
 		if !g.rollout.complete {
 			waits = append(waits, describeProgress(g))
@@ -311,7 +311,7 @@ func (r *reconciler) reverts() bool {
 		return false
 	}
 	for _, g := range r.Job.GetGroups() {
-		if rolled(r.Job, g) && g.GetUpdate().GetAutoRevert() {
+		if usesDeployment(r.Job, g) && g.GetUpdate().GetAutoRevert() {
 			return true
 		}
 	}
@@ -355,9 +355,9 @@ func durationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 
 // Revert returns the successor of newest that has the spec of the older version to.
 func Revert(newest, to *berthv1.Job) *berthv1.Job {
-	back := proto.CloneOf(to)
-	back.Version, back.RevertedTo = newest.GetVersion()+1, to.GetVersion()
-	back.Protected = back.GetProtected() || newest.GetProtected() // a revert never removes protection
-	back.Stable, back.Stopped, back.Purge, back.StatusReason = false, false, false, ""
-	return back
+	reverted := proto.CloneOf(to)
+	reverted.Version, reverted.RevertedTo = newest.GetVersion()+1, to.GetVersion()
+	reverted.Protected = reverted.GetProtected() || newest.GetProtected() // a revert never removes protection
+	reverted.Stable, reverted.Stopped, reverted.Purge, reverted.StatusReason = false, false, false, ""
+	return reverted
 }

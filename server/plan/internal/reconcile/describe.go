@@ -21,12 +21,12 @@ func Describe(in Input, resize func(*berthv1.Group, *berthv1.Alloc) error) (line
 	reverts := r.reverts() && r.Stable() != nil
 	for _, spec := range in.Job.GetGroups() {
 		g := r.groups[spec.GetName()]
-		line := r.changesOf(g, func(a *berthv1.Alloc) error { return resize(spec, a) })
+		line := r.describeChanges(g, func(a *berthv1.Alloc) error { return resize(spec, a) })
 		if line == "" {
 			continue
 		}
 		if spec.GetUpdate() != nil {
-			line += r.rules(g)
+			line += r.describeStrategy(g)
 			if reverts && spec.GetUpdate().GetAutoRevert() {
 				line += fmt.Sprintf("; reverts to version %d if it fails", r.Stable().GetVersion())
 			}
@@ -36,13 +36,13 @@ func Describe(in Input, resize func(*berthv1.Group, *berthv1.Alloc) error) (line
 	return lines
 }
 
-// changesOf describes how many instances are updated and by which method, or returns "". resize
-// resizes an allocation on its node, or returns why the new size does not fit.
-func (r *reconciler) changesOf(g *group, resize func(*berthv1.Alloc) error) string {
+// describeChanges describes how many instances are updated and by which method, or returns "".
+// resize resizes an allocation on its node, or returns why the new size does not fit.
+func (r *reconciler) describeChanges(g *group, resize func(*berthv1.Alloc) error) string {
 	count := r.size(g)
 	have := make([]bool, count)
 	var there, stay, other, recreated int
-	var why string
+	var reason string
 	how := "resized in place"
 	for _, a := range g.live {
 		position, has := r.position(g, a)
@@ -62,70 +62,70 @@ func (r *reconciler) changesOf(g *group, resize func(*berthv1.Alloc) error) stri
 				}
 				break
 			} else if p := (*problem.Error)(nil); errors.As(err, &p) {
-				why = p.Reason
+				reason = p.Reason
 			}
 			recreated++
 		case replaced:
-			if r.between(g, a.GetJobVersion()) == resized {
-				why = cmp.Or(r.resizeObstacle(g, a), "the node does not fit the new version")
+			if r.compareVersions(g, a.GetJobVersion()) == resized {
+				reason = cmp.Or(r.resizeObstacle(g, a), "the node does not fit the new version")
 			}
-			why = cmp.Or(why, r.step(g, a.GetJobVersion()).obstacle)
+			reason = cmp.Or(reason, r.step(g, a.GetJobVersion()).obstacle)
 			recreated++
 		case upToDate:
 		}
 	}
-	if why != "" {
-		why = " (" + why + ")"
+	if reason != "" {
+		reason = " (" + reason + ")"
 	}
-	var words []string
+	var parts []string
 	for _, part := range []struct {
 		n    int
 		what string
-	}{{stay, "in place"}, {other, how}, {recreated, "replaced" + why}, {count - there, "new"}} {
+	}{{stay, "in place"}, {other, how}, {recreated, "replaced" + reason}, {count - there, "new"}} {
 		if part.n > 0 {
-			words = append(words, fmt.Sprintf("%d %s", part.n, part.what))
+			parts = append(parts, fmt.Sprintf("%d %s", part.n, part.what))
 		}
 	}
 	if other+recreated > 0 && g.rollout == nil {
-		words = append(words, "a quarter at a time")
+		parts = append(parts, "a quarter at a time")
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
-// rules describes a group's update strategy.
-func (r *reconciler) rules(g *group) (words string) {
+// describeStrategy describes a group's update strategy.
+func (r *reconciler) describeStrategy(g *group) (parts string) {
 	u, count := g.rollout.strategy, r.size(g)
 	old := false
 	for _, a := range g.live {
-		old = old || !r.stays(g, a)
+		old = old || !r.updatesWithoutDisruption(g, a)
 	}
 	if old {
-		words = ", " + strconv.Itoa(max(1, scheduler.Share(u.GetMaxParallel(), count, 1))) + " at a time"
+		parts = ", " + strconv.Itoa(max(1, scheduler.Share(u.GetMaxParallel(), count, 1))) + " at a time"
 		if d := u.GetStagger().AsDuration(); d > 0 {
-			words += ", " + formatDuration(d) + " apart"
+			parts += ", " + formatDuration(d) + " apart"
 		}
 	}
 	switch {
 	case u.GetHealth() == "manual":
-		words += ", each once it is marked healthy"
+		parts += ", each once it is marked healthy"
 	default:
-		words += ", each healthy for " + formatDuration(durationOr(u.GetMinHealthyTime(), defaultMinHealthy))
+		parts += ", each healthy for " + formatDuration(durationOr(u.GetMinHealthyTime(), defaultMinHealthy))
 	}
 	if n := g.rollout.canaries(); n > 0 {
-		words += "; " + Plural(n, "canary") + " first, promoted "
+		parts += "; " + Plural(n, "canary") + " first, promoted "
 		if n > 1 {
-			words = strings.Replace(words, "canarys", "canaries", 1)
+			parts = strings.Replace(parts, "canarys", "canaries", 1)
 		}
 		switch d := u.GetPromoteAfter().AsDuration(); {
 		case u.GetPromote() != "healthy":
-			words += "manually"
+			parts += "manually"
 		case d > 0:
-			words += "when healthy for " + formatDuration(d)
+			parts += "when healthy for " + formatDuration(d)
 		default:
-			words += "when healthy"
+			parts += "when healthy"
 		}
 	}
-	return words
+	return parts
 }
 
 // defaultMinHealthy matches the default in the schema.
@@ -133,20 +133,20 @@ const defaultMinHealthy = 10 * time.Second
 
 // formatDuration formats a duration as "10 s", "5 min" or "1 h 30 min".
 func formatDuration(d time.Duration) string {
-	var words []string
+	var parts []string
 	for _, unit := range []struct {
 		of   time.Duration
 		name string
 	}{{time.Hour, "h"}, {time.Minute, "min"}} {
 		if n := d / unit.of; n > 0 {
-			words = append(words, fmt.Sprintf("%d %s", n, unit.name))
+			parts = append(parts, fmt.Sprintf("%d %s", n, unit.name))
 			d %= unit.of
 		}
 	}
-	if d > 0 || len(words) == 0 {
-		words = append(words, strconv.FormatFloat(d.Seconds(), 'f', -1, 64)+" s")
+	if d > 0 || len(parts) == 0 {
+		parts = append(parts, strconv.FormatFloat(d.Seconds(), 'f', -1, 64)+" s")
 	}
-	return strings.Join(words, " ")
+	return strings.Join(parts, " ")
 }
 
 // Plural returns a count with its noun, such as "1 node" or "2 nodes".

@@ -28,7 +28,7 @@ func reconcileVM(edit func(*berthv1.Job), a *berthv1.Alloc, node *berthv1.Node) 
 	}).Asks
 }
 
-func TestAVMWaitsForItsHost(t *testing.T) {
+func TestVMWaitsForItsHost(t *testing.T) {
 	for name, tc := range map[string]struct {
 		edit func(*berthv1.Job)
 		down time.Duration
@@ -49,7 +49,7 @@ func TestAVMWaitsForItsHost(t *testing.T) {
 	}
 }
 
-func TestAFailedVMStaysOnlyWhereItHasData(t *testing.T) {
+func TestFailedVMPrefersNodeWithData(t *testing.T) {
 	for preferred, tasks := range map[string][]*berthv1.TaskState{"": nil, "n1": {{StartTime: timestamppb.New(now)}}} {
 		a := &berthv1.Alloc{Status: berthv1.Alloc_failed, RescheduleAfter: timestamppb.New(now), Tasks: tasks}
 		if asks := reconcileVM(nil, a, &berthv1.Node{Status: berthv1.Node_ready}); len(asks) != 1 || asks[0].Preferred != preferred {

@@ -61,7 +61,7 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 			r.ask(g, Ask{Index: a.GetIndex(), Previous: a})
 		case r.toCompletion():
 			stay = append(stay, a)
-		case r.moves(g, a):
+		case r.migratesLive(g, a):
 			stay = append(stay, a)
 		default:
 			leaving = append(leaving, a)
@@ -75,7 +75,7 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 		budget = len(leaving) // a gang moves as a whole
 	}
 	for _, a := range leaving {
-		if r.up(g, a) {
+		if r.available(g, a) {
 			if budget <= 0 {
 				r.result.Rolling = true
 				stay = append(stay, a)
@@ -98,16 +98,17 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 	}
 	up := 0
 	for _, a := range live {
-		if r.up(g, a) {
+		if r.available(g, a) {
 			up++
 		}
 	}
 	return most - max(0, count-up)
 }
 
-// up reports whether an instance is available: it runs, is not being stopped and, with an update
-// strategy, is healthy. If its health is still undecided after the deadline, running is enough.
-func (r *reconciler) up(g *group, a *berthv1.Alloc) bool {
+// available reports whether an instance is available: it runs, is not being stopped and, with an
+// update strategy, is healthy. If its health is still undecided after the deadline, running is
+// enough.
+func (r *reconciler) available(g *group, a *berthv1.Alloc) bool {
 	if a.GetStatus() != berthv1.Alloc_running || a.Updating() || r.Told != nil && r.Told(a.GetId()) {
 		return false
 	}
@@ -125,14 +126,14 @@ func (r *reconciler) up(g *group, a *berthv1.Alloc) bool {
 	if d := strategy.GetHealthyDeadline(); d != nil {
 		deadline = d.AsDuration()
 	}
-	judged := undecidedSince(a)
+	decideBy := undecidedSince(a)
 	for _, t := range a.GetTasks() { // the agent's deadline starts with the tasks
-		if at := t.GetStartTime().AsTime(); t.GetStartTime() != nil && at.After(judged) {
-			judged = at
+		if at := t.GetStartTime().AsTime(); t.GetStartTime() != nil && at.After(decideBy) {
+			decideBy = at
 		}
 	}
-	if judged = judged.Add(deadline + healthReportGrace); r.Now.Before(judged) {
-		r.wake(judged)
+	if decideBy = decideBy.Add(deadline + healthReportGrace); r.Now.Before(decideBy) {
+		r.wake(decideBy)
 		return false
 	}
 	return true

@@ -106,7 +106,7 @@ func drawHeld(r Result, out *strings.Builder) {
 }
 
 // A group can migrate live if it has exactly one VM. Its other tasks restart.
-func TestWhichGroupsMove(t *testing.T) {
+func TestMigratableGroups(t *testing.T) {
 	node := &berthv1.Node{Id: "n", Name: "n", Status: berthv1.Node_ready, Drivers: []*berthv1.DriverInfo{
 		{Name: "qemu", Capabilities: []string{capabilityMigrate}}, {Name: "exec"},
 	}}
@@ -137,7 +137,7 @@ func TestWhichGroupsMove(t *testing.T) {
 }
 
 // A stateful instance is not placed while another allocation with its index may be running.
-func TestNeverTwoOfOneIndex(t *testing.T) {
+func TestIndexNeverRunsTwice(t *testing.T) {
 	asked, fenced := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawWorld(t)

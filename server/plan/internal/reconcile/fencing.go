@@ -30,7 +30,7 @@ func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
 	if r.nodeUp(a) {
 		return true // until its agent reports the exit
 	}
-	return r.before(r.fencedAt(g, a))
+	return r.waitUntil(r.fencedAt(g, a))
 }
 
 // waitsForNode handles an allocation on an unreachable node and reports whether it may still be
@@ -45,25 +45,25 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 		r.lose(g, a)
 		return false
 	}
-	if !r.before(over, known) {
-		r.change(a, lost(awayReason(g.spec)))
+	if !r.waitUntil(over, known) {
+		r.change(a, lost(unreachableReason(g.spec)))
 		g.outcome.Stopped++
 		return false
 	}
 	r.live++
 	if a.GetStatus() != berthv1.Alloc_unknown {
-		why := reasonMayRun
+		reason := reasonMayRun
 		if known {
-			why = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", over.UTC().Format(time.RFC3339), describeFence(g.spec))
+			reason = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", over.UTC().Format(time.RFC3339), describeFence(g.spec))
 		}
-		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: why})
+		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reason})
 	}
 	return true
 }
 
-// before reports whether at is in the future, and if so schedules an evaluation for it. An unknown
-// time never arrives.
-func (r *reconciler) before(at time.Time, known bool) bool {
+// waitUntil reports whether at is in the future, and if so schedules an evaluation for it. An
+// unknown time never arrives.
+func (r *reconciler) waitUntil(at time.Time, known bool) bool {
 	if !known {
 		return true
 	}
@@ -100,8 +100,8 @@ func describeFence(g *berthv1.Group) string {
 	return "its agent has stopped it (on_disconnect.stop_after)"
 }
 
-// awayReason returns the reason for marking an instance on an unreachable node as lost.
-func awayReason(g *berthv1.Group) string {
+// unreachableReason returns the reason for marking an instance on an unreachable node as lost.
+func unreachableReason(g *berthv1.Group) string {
 	if g.Leased() {
 		return reasonLeaseDecides
 	}
@@ -120,8 +120,8 @@ func maxStopTime(g *berthv1.Group) time.Duration {
 	return d
 }
 
-// whyHeld explains why an instance waits for a predecessor that may still be running.
-func (r *reconciler) whyHeld(g *group, holder *berthv1.Alloc) *berthv1.Explanation {
+// explainHeld explains why an instance waits for a predecessor that may still be running.
+func (r *reconciler) explainHeld(g *group, holder *berthv1.Alloc) *berthv1.Explanation {
 	node := r.Node(holder.GetNodeId())
 	name := node.GetName()
 	if name == "" {

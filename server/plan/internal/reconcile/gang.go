@@ -28,7 +28,7 @@ func (r *reconciler) preemptedMembers() map[string]*berthv1.Alloc {
 		key := instance{a.GetGroup(), a.GetIndex()}
 		newest[key] = max(newest[key], a.GetCreateRevision())
 	}
-	slices.SortFunc(r.evicted, byPlace)
+	slices.SortFunc(r.evicted, byIndexAndAge)
 	preempted := map[string]*berthv1.Alloc{}
 	for _, a := range r.evicted {
 		spec := r.Job.GroupNamed(a.GetGroup())
@@ -57,8 +57,8 @@ func (r *reconciler) requeueGangs() (deferred map[string]bool) {
 		if victim == nil {
 			continue
 		}
-		g.ended = slices.DeleteFunc(g.ended, func(a *berthv1.Alloc) bool { return a.GetStatus() == berthv1.Alloc_complete && !a.TimedOut() })
-		for _, a := range slices.Concat(g.live, g.away) {
+		g.exited = slices.DeleteFunc(g.exited, func(a *berthv1.Alloc) bool { return a.GetStatus() == berthv1.Alloc_complete && !a.TimedOut() })
+		for _, a := range slices.Concat(g.live, g.unreachable) {
 			r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_evict.Enum(), DesiredReason: victim.GetDesiredReason(), PreemptedBy: victim.GetPreemptedBy()})
 			g.outcome.Stopped++
 			r.live++

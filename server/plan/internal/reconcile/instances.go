@@ -17,13 +17,13 @@ func (r *reconciler) instances(g *group) {
 	}
 	indexes := indexSet{taken: make([]bool, count)}
 	live, unreported := r.reconnected(g)
-	live = r.excess(g, live, unreported, &indexes)
+	live = r.stopExcess(g, live, unreported, &indexes)
 	live = r.drain(g, live, count)
 	r.disconnected(g, &indexes)
-	r.over(g, &indexes)
+	r.handleExited(g, &indexes)
 	for index := range count {
 		if !indexes.taken[index] {
-			r.fresh(g, uint32(index))
+			r.askForNew(g, uint32(index))
 		}
 	}
 	if g.rollout != nil {
@@ -50,7 +50,7 @@ func (p *indexSet) free(index uint32) bool {
 }
 
 // reconnected chooses between a replaced allocation whose node has reconnected and its successor.
-// unheard has the allocations that their agents have not reported yet, by successor ID.
+// unreported has the allocations that their agents have not reported yet, by successor ID.
 func (r *reconciler) reconnected(g *group) (live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc) {
 	replaced := map[string]*berthv1.Alloc{}
 	for _, a := range g.live {
@@ -123,9 +123,9 @@ func keepsOld(policy string, old, successor *berthv1.Alloc) bool {
 	return false
 }
 
-// excess stops allocations whose index is out of range or taken; the oldest at an index stays. An
-// unheard allocation waits next to its successor if that stays.
-func (r *reconciler) excess(g *group, live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc, indexes *indexSet) []*berthv1.Alloc {
+// stopExcess stops allocations whose index is out of range or taken; the oldest at an index stays.
+// An unreported allocation waits next to its successor if that stays.
+func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc, indexes *indexSet) []*berthv1.Alloc {
 	kept := live[:0:0]
 	position := func(a *berthv1.Alloc) {
 		switch {
@@ -163,7 +163,7 @@ func (r *reconciler) excess(g *group, live []*berthv1.Alloc, unreported map[stri
 // lost_after. Until then it gets a replacement if the policy asks for one.
 func (r *reconciler) disconnected(g *group, indexes *indexSet) {
 	policy := g.onDisconnect()
-	for _, a := range g.away {
+	for _, a := range g.unreachable {
 		until := r.Node(a.GetNodeId()).GetStatusTime().AsTime().Add(policy.GetLostAfter().AsDuration())
 		if int64(a.GetIndex()) >= int64(len(indexes.taken)) || r.Node(a.GetNodeId()) == nil || policy.GetLostAfter().AsDuration() <= 0 || !r.Now.Before(until) {
 			r.lose(g, a)
@@ -186,28 +186,28 @@ func (r *reconciler) disconnected(g *group, indexes *indexSet) {
 	}
 }
 
-// over handles allocations that exited on their own and have no successor.
-func (r *reconciler) over(g *group, indexes *indexSet) {
-	for i := len(g.ended) - 1; i >= 0; i-- { // the newest allocation decides for its index
-		a := g.ended[i]
+// handleExited handles allocations that exited on their own and have no successor.
+func (r *reconciler) handleExited(g *group, indexes *indexSet) {
+	for i := len(g.exited) - 1; i >= 0; i-- { // the newest allocation decides for its index
+		a := g.exited[i]
 		if !indexes.free(a.GetIndex()) || r.outdated(g, a) {
 			continue // the index is taken, or a new version starts afresh
 		}
 		switch verdict, at := r.reschedule(g, a); verdict {
-		case isDone:
+		case verdictComplete:
 			indexes.take(a.GetIndex())
-		case exhausted:
+		case verdictExhausted:
 			indexes.take(a.GetIndex())
 			r.failed++
 			g.missing++
-		case waits:
+		case verdictDelayed:
 			indexes.take(a.GetIndex())
 			r.waiting++
 			g.missing++
 			r.wake(at)
-		case isDue:
+		case verdictDue:
 			indexes.take(a.GetIndex())
-			r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.recorded(a)})
+			r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.rescheduleHistory(a)})
 		}
 	}
 }

@@ -16,32 +16,33 @@ import (
 // group: it has no index, is not counted, and stops when its source does. Its agent either
 // receives the task from the source or reports a failure, which leaves the instance where it was.
 //
-// A drain tries this up to moveTries times before it replaces the instance. `berth alloc migrate`
-// requests it through the plan loop.
+// A drain tries this up to maxMigrationAttempts times before it replaces the instance. `berth alloc
+// migrate` requests it through the plan loop.
 
 const (
 	// capabilityMigrate is the driver capability for live migration.
 	capabilityMigrate = "migrate"
-	// moveTries is the number of failed migrations after which a drain stops the allocation.
-	moveTries = 3
+	// maxMigrationAttempts is the number of failed migrations after which a drain stops the
+	// allocation.
+	maxMigrationAttempts = 3
 	// migrateRetry is how often a drain checks whether a VM has become migratable.
 	migrateRetry = 5 * time.Second
 
-	reasonNoMove = "the migration source has exited or is no longer migrating"
+	reasonNoMigration = "the migration source has exited or is no longer migrating"
 )
 
 // migrations tracks the incoming allocations that have never run.
 type migrations struct {
 	list []*berthv1.Alloc
-	// Both maps are keyed by the source allocation's ID: now has its current successor.
-	now    map[string]*berthv1.Alloc
-	failed map[string]failures
+	// Both maps are keyed by the source allocation's ID. current has its current successor.
+	current map[string]*berthv1.Alloc
+	failed  map[string]failures
 }
 
 // failures counts failed migrations and keeps the reason for the last.
 type failures struct {
-	n   int
-	why string
+	n      int
+	reason string
 }
 
 // classifyIncoming classifies the incoming allocations. One that has taken over counts as an ordinary
@@ -50,7 +51,7 @@ func (r *reconciler) classifyIncoming() {
 	if len(r.incoming.list) == 0 {
 		return
 	}
-	r.incoming.now, r.incoming.failed = map[string]*berthv1.Alloc{}, map[string]failures{}
+	r.incoming.current, r.incoming.failed = map[string]*berthv1.Alloc{}, map[string]failures{}
 	before := map[string]*berthv1.Alloc{}
 	for _, a := range r.incoming.list {
 		before[a.GetPreviousAlloc()] = nil
@@ -65,45 +66,45 @@ func (r *reconciler) classifyIncoming() {
 		stays := old != nil && old.Wanted() && !old.Terminal()
 		switch {
 		case old.MovedTo() == a.GetId():
-			r.sort(a)
+			r.classify(a)
 		case a.Terminal():
 			r.incoming.failed[old.GetId()] = failures{r.incoming.failed[old.GetId()].n + 1, a.GetStatusReason()}
-		case !r.nodeUp(a) && !r.mayComeBack(a):
+		case !r.nodeUp(a) && !r.withinLostAfter(a):
 			r.change(a, lost(r.lostReason(a)))
-		case a.Wanted() && !(stays && !r.ended()):
-			r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonNoMove})
+		case a.Wanted() && !(stays && !r.wantsNoAllocs()):
+			r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonNoMigration})
 			r.live++
 		default:
 			r.live++
 			if a.Wanted() {
-				r.incoming.now[old.GetId()] = a
+				r.incoming.current[old.GetId()] = a
 			}
 		}
 	}
 }
 
-// mayComeBack reports whether an allocation's unreachable node is within lost_after.
-func (r *reconciler) mayComeBack(a *berthv1.Alloc) bool {
+// withinLostAfter reports whether an allocation's unreachable node is within lost_after.
+func (r *reconciler) withinLostAfter(a *berthv1.Alloc) bool {
 	node, g := r.Node(a.GetNodeId()), r.groups[a.GetGroup()]
 	if node == nil || g == nil {
 		return false
 	}
-	return r.before(node.GetStatusTime().AsTime().Add(g.onDisconnect().GetLostAfter().AsDuration()), true)
+	return r.waitUntil(node.GetStatusTime().AsTime().Add(g.onDisconnect().GetLostAfter().AsDuration()), true)
 }
 
-// moves reports whether an instance on a draining node migrates live, and asks for its successor
-// if needed. An instance that an operator could make migratable stays until the deadline if
-// replacing it would lose state.
-func (r *reconciler) moves(g *group, a *berthv1.Alloc) bool {
-	if r.incoming.now[a.GetId()] != nil {
+// migratesLive reports whether an instance on a draining node migrates live, and asks for its
+// successor if needed. An instance that an operator could make migratable stays until the deadline
+// if replacing it would lose state.
+func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
+	if r.incoming.current[a.GetId()] != nil {
 		r.result.Rolling = true
 		return true
 	}
-	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= moveTries || MigrationObstacle(r.Job, g.spec, a, r.Node(a.GetNodeId())) != nil {
+	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= maxMigrationAttempts || MigrationObstacle(r.Job, g.spec, a, r.Node(a.GetNodeId())) != nil {
 		return false
 	}
-	if why := DriverObstacle(a); why != nil {
-		if why.Kind != problem.Conflict || !losesState(g, a) {
+	if reason := DriverObstacle(a); reason != nil {
+		if reason.Kind != problem.Conflict || !losesState(g, a) {
 			return false
 		}
 		r.wake(r.Now.Add(migrateRetry))
@@ -123,17 +124,17 @@ func losesState(g *group, a *berthv1.Alloc) bool {
 // VM.
 func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
 	node := r.Node(a.GetNodeId())
-	if len(movable(g.spec, node)) == 0 {
+	if len(migratableTasks(g.spec, node)) == 0 {
 		return ""
 	}
-	if f := r.incoming.failed[a.GetId()]; f.n >= moveTries {
-		return fmt.Sprintf("%d live migrations failed, the last with: %s", f.n, cmp.Or(f.why, "it was stopped"))
+	if f := r.incoming.failed[a.GetId()]; f.n >= maxMigrationAttempts {
+		return fmt.Sprintf("%d live migrations failed, the last with: %s", f.n, cmp.Or(f.reason, "it was stopped"))
 	}
 	if err := MigrationObstacle(r.Job, g.spec, a, node); err != nil {
 		return problem.From(err).Reason
 	}
-	if why := DriverObstacle(a); why != nil {
-		return why.Reason
+	if reason := DriverObstacle(a); reason != nil {
+		return reason.Reason
 	}
 	return ""
 }
@@ -141,9 +142,9 @@ func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
 // DriverObstacle returns the reason, reported by a driver, why an allocation cannot migrate now, or nil.
 func DriverObstacle(a *berthv1.Alloc) *problem.Error {
 	for _, t := range a.GetTasks() {
-		if why := t.GetStays(); why != nil {
-			return problem.New(problem.Kind(why.GetKind()), "alloc_id", "%s cannot migrate live: %s", a.Name(), why.GetReason()).
-				WithRemedy("%s", why.GetRemedy())
+		if reason := t.GetStays(); reason != nil {
+			return problem.New(problem.Kind(reason.GetKind()), "alloc_id", "%s cannot migrate live: %s", a.Name(), reason.GetReason()).
+				WithRemedy("%s", reason.GetRemedy())
 		}
 	}
 	return nil
@@ -170,7 +171,7 @@ func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, nod
 	case len(g.GetTasks()) > 1 && g.GetStateful() != nil:
 		return unable(problem.Unsupported, "its group is stateful, and its other tasks would run on both nodes for a moment")
 	}
-	vms := movable(g, node)
+	vms := migratableTasks(g, node)
 	switch len(vms) {
 	case 0:
 		return unable(problem.Unsupported, "no driver of its tasks on %s supports live migration", node.GetName())
@@ -181,8 +182,8 @@ func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, nod
 		WithRemedy("put each VM in its own group, or restart them on another node with berth alloc stop -reschedule")
 }
 
-// movable returns the names of a group's tasks whose drivers support live migration.
-func movable(g *berthv1.Group, node *berthv1.Node) (names []string) {
+// migratableTasks returns the names of a group's tasks whose drivers support live migration.
+func migratableTasks(g *berthv1.Group, node *berthv1.Node) (names []string) {
 	for _, t := range g.GetTasks() {
 		if slices.ContainsFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool {
 			return d.GetName() == t.GetDriver() && slices.Contains(d.GetCapabilities(), capabilityMigrate)

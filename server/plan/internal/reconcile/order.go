@@ -10,16 +10,16 @@ import (
 // order sorts a group's allocations by index, then by creation, so that the result does not depend
 // on the order of the input.
 func (g *group) order() {
-	for _, list := range [][]*berthv1.Alloc{g.live, g.away, g.ended} {
+	for _, list := range [][]*berthv1.Alloc{g.live, g.unreachable, g.exited} {
 		if byIndex(list) {
 			continue
 		}
-		slices.SortFunc(list, byPlace)
+		slices.SortFunc(list, byIndexAndAge)
 	}
 }
 
-// byPlace orders allocations by index, then by creation.
-func byPlace(a, b *berthv1.Alloc) int {
+// byIndexAndAge orders allocations by index, then by creation.
+func byIndexAndAge(a, b *berthv1.Alloc) int {
 	return cmp.Or(cmp.Compare(a.GetIndex(), b.GetIndex()), cmp.Compare(a.GetCreateRevision(), b.GetCreateRevision()), cmp.Compare(a.GetId(), b.GetId()))
 }
 

@@ -135,7 +135,7 @@ const (
 // idempotent: once a result has been applied, the next one is empty.
 func Reconcile(in Input) Result {
 	r := newReconciler(in)
-	if r.ended() {
+	if r.wantsNoAllocs() {
 		r.stopAll()
 		return r.finish()
 	}
@@ -170,7 +170,7 @@ func newReconciler(in Input) *reconciler {
 			r.incoming.list = append(r.incoming.list, a)
 			continue
 		}
-		r.sort(a)
+		r.classify(a)
 	}
 	r.classifyIncoming()
 	for _, g := range r.groups {
@@ -200,10 +200,10 @@ type reconciler struct {
 type group struct {
 	spec    *berthv1.Group // nil if the group was removed from the job
 	outcome *berthv1.GroupOutcome
-	// live and away are the wanted allocations on reachable and on unreachable nodes.
-	live, away []*berthv1.Alloc
-	// ended are the allocations that exited on their own and have no successor.
-	ended []*berthv1.Alloc
+	// live and unreachable are the wanted allocations on reachable and on unreachable nodes.
+	live, unreachable []*berthv1.Alloc
+	// exited are the allocations that exited on their own and have no successor.
+	exited []*berthv1.Alloc
 	// stopped has, by index, the allocations of this version that were stopped and have no
 	// successor. `berth alloc stop` expects a replacement; with -reschedule, for any version and
 	// on another node.
@@ -241,14 +241,14 @@ func (r *reconciler) toCompletion() bool {
 	return t == berthv1.Job_batch || t == berthv1.Job_sysbatch
 }
 
-// ended reports whether the job should have no allocations: it is deleted, stopped, a parent, or a
-// finished batch job, whose allocations may already have been garbage-collected.
-func (r *reconciler) ended() bool {
+// wantsNoAllocs reports whether the job should have no allocations: it is deleted, stopped, a
+// parent, or a finished batch job, whose allocations may already have been garbage-collected.
+func (r *reconciler) wantsNoAllocs() bool {
 	return r.Job == nil || r.Job.GetStopped() || r.Job.IsParent() || r.toCompletion() && r.Job.GetStatus() == berthv1.Job_dead
 }
 
-// sort adds an allocation to its group's lists.
-func (r *reconciler) sort(a *berthv1.Alloc) {
+// classify adds an allocation to its group's lists.
+func (r *reconciler) classify(a *berthv1.Alloc) {
 	g := r.groups[a.GetGroup()]
 	if g == nil {
 		g = &group{outcome: &berthv1.GroupOutcome{Group: a.GetGroup()}}
@@ -264,7 +264,7 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 		g.all = append(g.all, a)
 	}
 	if a.TimedOut() {
-		r.sortTimedOut(g, a)
+		r.classifyTimedOut(g, a)
 		return
 	}
 	if a.GetDesired() == berthv1.Alloc_evict && a.GetNextAlloc() == "" && r.isGang(g) {
@@ -281,7 +281,7 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 	switch {
 	case a.Ended():
 		if a.Wanted() && a.GetNextAlloc() == "" && a.MovedTo() == "" {
-			g.ended = append(g.ended, a)
+			g.exited = append(g.exited, a)
 		}
 	case a.Terminal(): // lost: already replaced, or not needed
 	case !a.Wanted() || a.MovedTo() != "": // stopping
@@ -296,7 +296,7 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 		if isUp(node) {
 			g.live = append(g.live, a)
 		} else {
-			g.away = append(g.away, a)
+			g.unreachable = append(g.unreachable, a)
 		}
 	}
 }
@@ -332,7 +332,7 @@ func (r *reconciler) stopAll() {
 				r.stop(g, a, reason)
 			}
 		}
-		for _, a := range g.away {
+		for _, a := range g.unreachable {
 			r.lose(g, a)
 		}
 	}
@@ -350,7 +350,7 @@ func (r *reconciler) groupNames() []string {
 
 // finish stops the allocations of removed groups and completes the result.
 func (r *reconciler) finish() Result {
-	if !r.ended() {
+	if !r.wantsNoAllocs() {
 		for _, name := range r.groupNames() {
 			g := r.groups[name]
 			if g.spec != nil {
@@ -359,7 +359,7 @@ func (r *reconciler) finish() Result {
 			for _, a := range g.live {
 				r.stop(g, a, reasonGroupGone)
 			}
-			for _, a := range g.away {
+			for _, a := range g.unreachable {
 				r.lose(g, a)
 			}
 		}

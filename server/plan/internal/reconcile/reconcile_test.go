@@ -96,17 +96,17 @@ func newWorld(t testing.TB) *world {
 	return w
 }
 
-func fields(line string) (words []string, opts map[string]string) {
+func fields(line string) (parts []string, opts map[string]string) {
 	opts = map[string]string{}
 	for _, f := range strings.Fields(line) {
 		if k, v, ok := strings.Cut(f, "="); ok {
 			opts[k] = v
 		} else {
-			words = append(words, f)
+			parts = append(parts, f)
 			opts[f] = f
 		}
 	}
-	return words, opts
+	return parts, opts
 }
 
 func (w *world) duration(s string) time.Duration {
@@ -129,19 +129,19 @@ func (w *world) number(s string, def uint64) uint64 {
 }
 
 func (w *world) run(line string, out *strings.Builder) {
-	words, o := fields(line)
-	if len(words) == 0 {
+	parts, o := fields(line)
+	if len(parts) == 0 {
 		return
 	}
-	switch words[0] {
+	switch parts[0] {
 	case "case":
 		w.jobs, w.nodes, w.allocs, w.in.Job, w.in.Now = map[uint64]*berthv1.Job{}, map[string]*berthv1.Node{}, nil, nil, now
 		w.in.Occupied, w.in.Told, w.in.Deployment = nil, nil, nil
 		fmt.Fprintf(out, "%s\n", strings.TrimPrefix(line, "case "))
 	case "node":
-		n := &berthv1.Node{Id: words[1], Status: berthv1.Node_ready, StatusTime: timestamppb.New(now.Add(-w.duration(o["since"])))}
-		if len(words) > 2 {
-			n.Status = berthv1.Node_Status(berthv1.Node_Status_value[words[2]])
+		n := &berthv1.Node{Id: parts[1], Status: berthv1.Node_ready, StatusTime: timestamppb.New(now.Add(-w.duration(o["since"])))}
+		if len(parts) > 2 {
+			n.Status = berthv1.Node_Status(berthv1.Node_Status_value[parts[2]])
 		}
 		w.nodes[n.Id] = n
 		w.drainOf(n, o)
@@ -150,9 +150,9 @@ func (w *world) run(line string, out *strings.Builder) {
 			n.Drivers[0].Capabilities = append(n.Drivers[0].Capabilities, capabilityMigrate)
 		}
 	case "job":
-		w.job(w.number(words[1], 1), o)
+		w.job(w.number(parts[1], 1), o)
 	case "alloc":
-		w.alloc(words, o)
+		w.alloc(parts, o)
 	case "reconcile":
 		w.in.Now = now.Add(w.duration(o["at"]))
 		draw(Reconcile(w.in), w.in.Now, out)
@@ -201,9 +201,9 @@ func (w *world) job(version uint64, o map[string]string) {
 	}
 }
 
-func (w *world) alloc(words []string, o map[string]string) {
-	a := &berthv1.Alloc{Id: words[1], Job: "j", Namespace: "default", Group: "g", Index: uint32(w.number(words[2], 0)), NodeId: words[3],
-		Status: berthv1.Alloc_Status(berthv1.Alloc_Status_value[words[4]]), JobVersion: w.number(o["v"], w.in.Job.GetVersion()),
+func (w *world) alloc(parts []string, o map[string]string) {
+	a := &berthv1.Alloc{Id: parts[1], Job: "j", Namespace: "default", Group: "g", Index: uint32(w.number(parts[2], 0)), NodeId: parts[3],
+		Status: berthv1.Alloc_Status(berthv1.Alloc_Status_value[parts[4]]), JobVersion: w.number(o["v"], w.in.Job.GetVersion()),
 		NextAlloc: o["next"], CreateRevision: uint64(len(w.allocs) + 1)}
 	if o["stop"] != "" {
 		a.Desired = berthv1.Alloc_stop
@@ -247,7 +247,7 @@ func draw(r Result, at time.Time, out *strings.Builder) {
 	}
 	for _, a := range r.Asks {
 		fmt.Fprintf(out, "  ask     %s[%d]", a.Group.GetName(), a.Index)
-		drawRolled(a, out)
+		formatRollout(a, out)
 		if a.Count > 1 {
 			fmt.Fprintf(out, " to [%d]", int(a.Index)+a.Count-1)
 		}

@@ -13,10 +13,10 @@ import (
 type verdict uint8
 
 const (
-	isDone    verdict = iota // completed successfully
-	exhausted                // failed, and out of attempts
-	waits                    // to be replaced after a delay
-	isDue                    // to be replaced now
+	verdictComplete  verdict = iota // completed successfully
+	verdictExhausted                // failed, and out of attempts
+	verdictDelayed                  // to be replaced after a delay
+	verdictDue                      // to be replaced now
 )
 
 // Defaults of a reschedule policy. The durations match the schema.
@@ -33,33 +33,33 @@ const (
 // it returns the time, and records it on the allocation the first time.
 func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time) {
 	if a.TimedOut() {
-		return exhausted, time.Time{}
+		return verdictExhausted, time.Time{}
 	}
 	if a.GetStatus() == berthv1.Alloc_complete && r.toCompletion() {
-		return isDone, time.Time{}
+		return verdictComplete, time.Time{}
 	}
 	p := policyOf(g.spec.GetReschedule(), r.toCompletion())
-	before := p.within(a.GetReschedules(), r.Now)
+	before := p.attemptsInInterval(a.GetReschedules(), r.Now)
 	if !p.unlimited && before >= p.attempts {
-		if at := p.again(a.GetReschedules(), r.Now); !r.toCompletion() && !at.IsZero() {
+		if at := p.nextAttempt(a.GetReschedules(), r.Now); !r.toCompletion() && !at.IsZero() {
 			r.wake(at)
 		}
-		return exhausted, time.Time{}
+		return verdictExhausted, time.Time{}
 	}
 	at := a.GetRescheduleAfter().AsTime()
 	if a.GetRescheduleAfter() == nil {
-		if at = r.Now.Add(p.wait(before)); at.After(r.Now) {
+		if at = r.Now.Add(p.delayFor(before)); at.After(r.Now) {
 			r.change(a, &berthv1.AllocChange{RescheduleAfter: timestamppb.New(at)})
 		}
 	}
 	if r.Now.Before(at) {
-		return waits, at
+		return verdictDelayed, at
 	}
-	return isDue, at
+	return verdictDue, at
 }
 
-// recorded returns the reschedule history for a replacement that is created now.
-func (r *reconciler) recorded(a *berthv1.Alloc) []*timestamppb.Timestamp {
+// rescheduleHistory returns the reschedule history for a replacement that is created now.
+func (r *reconciler) rescheduleHistory(a *berthv1.Alloc) []*timestamppb.Timestamp {
 	old := a.GetReschedules()
 	if len(old) >= maxRecorded {
 		old = old[len(old)-maxRecorded+1:]
@@ -99,8 +99,8 @@ func policyOf(p *berthv1.ReschedulePolicy, toCompletion bool) policy {
 	return out
 }
 
-// within counts the replacements in the last interval.
-func (p *policy) within(times []*timestamppb.Timestamp, now time.Time) (n int) {
+// attemptsInInterval counts the replacements in the last interval.
+func (p *policy) attemptsInInterval(times []*timestamppb.Timestamp, now time.Time) (n int) {
 	for _, t := range times {
 		if now.Sub(t.AsTime()) < p.interval {
 			n++
@@ -109,8 +109,8 @@ func (p *policy) within(times []*timestamppb.Timestamp, now time.Time) (n int) {
 	return n
 }
 
-// again returns when the policy allows another attempt. Zero means never.
-func (p *policy) again(times []*timestamppb.Timestamp, now time.Time) time.Time {
+// nextAttempt returns when the policy allows another attempt. Zero means never.
+func (p *policy) nextAttempt(times []*timestamppb.Timestamp, now time.Time) time.Time {
 	var counted []time.Time
 	for _, t := range times {
 		if at := t.AsTime(); now.Sub(at) < p.interval {
@@ -124,8 +124,8 @@ func (p *policy) again(times []*timestamppb.Timestamp, now time.Time) time.Time 
 	return counted[len(counted)-p.attempts].Add(p.interval)
 }
 
-// wait returns the delay before the n-th replacement, counted from 0.
-func (p *policy) wait(n int) time.Duration {
+// delayFor returns the delay before the n-th replacement, counted from 0.
+func (p *policy) delayFor(n int) time.Duration {
 	d, next := p.delay, p.delay
 	for range n {
 		if d >= p.maxDelay {

@@ -45,8 +45,8 @@ func (r *reconciler) resizeObstacle(g *group, a *berthv1.Alloc) string {
 		o := old.GetTasks()[i]
 		restarts := restartable(r.Job, o, t)
 		if restarts {
-			if why := r.restartObstacle(a, t); why != "" {
-				return why
+			if reason := r.restartObstacle(a, t); reason != "" {
+				return reason
 			}
 		}
 		if proto.Equal(t.GetResources(), o.GetResources()) && (restarts || proto.Equal(t.GetConfig(), o.GetConfig())) {

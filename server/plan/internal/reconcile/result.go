@@ -34,9 +34,9 @@ func (r *reconciler) lose(g *group, a *berthv1.Alloc) {
 	g.outcome.Stopped++
 }
 
-// fresh asks for an instance at an empty index, as the successor of a stopped allocation if there
-// is one. Consecutive new instances share one Ask.
-func (r *reconciler) fresh(g *group, index uint32) {
+// askForNew asks for an instance at an empty index, as the successor of a stopped allocation if
+// there is one. Consecutive new instances share one Ask.
+func (r *reconciler) askForNew(g *group, index uint32) {
 	if stopped := g.stopped[index]; stopped != nil {
 		ask := Ask{Index: index, Previous: stopped}
 		if stopped.GetMoved() {
@@ -46,7 +46,7 @@ func (r *reconciler) fresh(g *group, index uint32) {
 		return
 	}
 	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil {
-		if last := &r.result.Asks[n-1]; last.Group == g.placed() && !last.Canary && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
+		if last := &r.result.Asks[n-1]; last.Group == g.placementVersion() && !last.Canary && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
 			last.Count++
 			g.outcome.Wanted++
 			r.waiting++
@@ -56,8 +56,8 @@ func (r *reconciler) fresh(g *group, index uint32) {
 	r.ask(g, Ask{Index: index})
 }
 
-// placed returns the version of the group that ordinary instances are placed from.
-func (g *group) placed() *berthv1.Group {
+// placementVersion returns the version of the group that ordinary instances are placed from.
+func (g *group) placementVersion() *berthv1.Group {
 	if g.base != nil {
 		return g.base.GroupNamed(g.spec.GetName())
 	}
@@ -73,7 +73,7 @@ func (r *reconciler) ask(g *group, ask Ask) {
 	}
 	ask.Group, ask.Count = g.spec, 1
 	if g.base != nil && !ask.Canary {
-		ask.Group, ask.Job = g.placed(), g.base
+		ask.Group, ask.Job = g.placementVersion(), g.base
 	}
 	r.result.Asks = append(r.result.Asks, ask)
 	g.outcome.Wanted++

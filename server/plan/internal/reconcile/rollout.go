@@ -26,14 +26,14 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 			if isHealthy(a) {
 				missing--
 			}
-		case ro.steady || ro.beside[a.GetIndex()]:
+		case ro.frozen || ro.canaryWaiting[a.GetIndex()]:
 			missing--
 		case r.unaffected(g, a):
-			r.renew(g, a)
+			r.updateOrReplace(g, a)
 			if isHealthy(a) {
 				missing--
 			}
-		case r.serves(g, a):
+		case r.oldAvailable(g, a):
 			missing--
 			up = append(up, a)
 		default:
@@ -75,13 +75,13 @@ func (r *reconciler) staggered(g *group) bool {
 	return true
 }
 
-// serves reports whether an old instance is available. Health is unknown for a version without an
-// update strategy, so running is enough.
-func (r *reconciler) serves(g *group, a *berthv1.Alloc) bool {
+// oldAvailable reports whether an old instance is available. Health is unknown for a version
+// without an update strategy, so running is enough.
+func (r *reconciler) oldAvailable(g *group, a *berthv1.Alloc) bool {
 	if r.Version(a.GetJobVersion()).GroupNamed(g.spec.GetName()).GetUpdate() == nil {
 		return a.GetStatus() == berthv1.Alloc_running
 	}
-	return r.up(g, a)
+	return r.available(g, a)
 }
 
 // unaffected reports whether an instance is updated in place and keeps its health.
@@ -91,7 +91,7 @@ func (r *reconciler) unaffected(g *group, a *berthv1.Alloc) bool {
 
 // disrupt updates an instance that becomes unavailable in the process.
 func (r *reconciler) disrupt(g *group, a *berthv1.Alloc) {
-	r.renew(g, a)
+	r.updateOrReplace(g, a)
 	r.recordReplacement(g)
 }
 
@@ -102,8 +102,8 @@ func (r *reconciler) recordReplacement(g *group) {
 	}
 }
 
-// renew updates an instance in place or asks for its successor.
-func (r *reconciler) renew(g *group, a *berthv1.Alloc) {
+// updateOrReplace updates an instance in place or asks for its successor.
+func (r *reconciler) updateOrReplace(g *group, a *berthv1.Alloc) {
 	if r.updateOf(g, a) == inPlace {
 		r.change(a, &berthv1.AllocChange{JobVersion: r.Job.GetVersion()})
 		g.outcome.Updated++

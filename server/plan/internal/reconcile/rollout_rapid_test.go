@@ -15,7 +15,7 @@ import (
 // For any sequence of instance events and operator actions, an evaluation never lowers the
 // available instances below count minus max_parallel, no index has two ordinary instances, and a
 // healthy version eventually rolls out.
-func TestRolloutsNeverTakeTooMuch(t *testing.T) {
+func TestRolloutRespectsMaxParallel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		l := newScenario(&testing.T{})
 		var out strings.Builder
@@ -56,14 +56,14 @@ func TestRolloutsNeverTakeTooMuch(t *testing.T) {
 		}
 		l.checkedEvaluate(t, &out)
 		if d := l.in.Deployment; d.GetStatus() != berthv1.Deployment_successful || l.serving(4) != 4 {
-			t.Fatalf("it is not rolled out:\n%s", out.String())
+			t.Fatalf("the version was not rolled out:\n%s", out.String())
 		}
 	})
 }
 
 // allows reports whether the FSM would accept an operator's action.
-func (l *scenario) allows(what string) bool {
-	d := l.in.Deployment
+func (s *scenario) allows(what string) bool {
+	d := s.in.Deployment
 	switch what {
 	case "pause":
 		return d.GetStatus() == berthv1.Deployment_running
@@ -71,8 +71,8 @@ func (l *scenario) allows(what string) bool {
 		return d.GetStatus() == berthv1.Deployment_paused
 	case "promote":
 		healthy := 0
-		for _, a := range l.allocs {
-			if a.GetCanary() && a.Wanted() && isHealthy(a) && a.GetJobVersion() == l.in.Job.GetVersion() {
+		for _, a := range s.allocs {
+			if a.GetCanary() && a.Wanted() && isHealthy(a) && a.GetJobVersion() == s.in.Job.GetVersion() {
 				healthy++
 			}
 		}
@@ -83,36 +83,36 @@ func (l *scenario) allows(what string) bool {
 
 // serving counts the available ordinary instances: healthy ones, and older ones whose health was
 // undecided at their deadline.
-func (l *scenario) serving(count int) (n int) {
-	for _, a := range l.allocs {
+func (s *scenario) serving(count int) (n int) {
+	for _, a := range s.allocs {
 		if !a.Wanted() || a.GetCanary() || a.GetStatus() != berthv1.Alloc_running || a.GetNodeId() != "up" || int(a.GetIndex()) >= count {
 			continue
 		}
-		judged := a.GetCreateTime().AsTime().Add(defaultHealthyDeadline)
-		if a.GetHealth() == berthv1.Alloc_healthy || a.GetHealth() == berthv1.Alloc_undecided && a.GetJobVersion() != l.in.Job.GetVersion() && !l.in.Now.Before(judged) {
+		decideBy := a.GetCreateTime().AsTime().Add(defaultHealthyDeadline)
+		if a.GetHealth() == berthv1.Alloc_healthy || a.GetHealth() == berthv1.Alloc_undecided && a.GetJobVersion() != s.in.Job.GetVersion() && !s.in.Now.Before(decideBy) {
 			n++
 		}
 	}
 	return n
 }
 
-// checkedEvaluate is look with the invariants checked after every step.
-func (l *scenario) checkedEvaluate(t *rapid.T, out *strings.Builder) {
+// checkedEvaluate is evaluate with the invariants checked after every step.
+func (s *scenario) checkedEvaluate(t *rapid.T, out *strings.Builder) {
 	for range 12 {
-		group := l.in.Job.GetGroups()[0]
+		group := s.in.Job.GetGroups()[0]
 		count := scheduler.GroupCount(group)
 		parallel := max(1, scheduler.Share(group.GetUpdate().GetMaxParallel(), count, 1))
-		before := l.serving(count)
-		r := Reconcile(l.in)
-		l.intents(r, out)
-		l.apply(r, func() string { return "up" })
-		if after := l.serving(count); after < before && after < count-parallel {
-			t.Fatalf("%d serve, %d did before, of %d with %d at a time:\n%s", after, before, count, parallel, out.String())
+		before := s.serving(count)
+		r := Reconcile(s.in)
+		s.intents(r, out)
+		s.apply(r, func() string { return "up" })
+		if after := s.serving(count); after < before && after < count-parallel {
+			t.Fatalf("%d available, down from %d, with count %d and max_parallel %d:\n%s", after, before, count, parallel, out.String())
 		}
 		taken := map[string]bool{}
-		for _, a := range l.allocs {
+		for _, a := range s.allocs {
 			if a.CreateTime == nil {
-				a.CreateTime = timestamppb.New(l.in.Now)
+				a.CreateTime = timestamppb.New(s.in.Now)
 			}
 			if !a.Wanted() || a.Terminal() {
 				if !a.Wanted() && !a.Terminal() {
@@ -122,12 +122,12 @@ func (l *scenario) checkedEvaluate(t *rapid.T, out *strings.Builder) {
 			}
 			key := fmt.Sprint(a.GetIndex(), a.GetCanary())
 			if taken[key] {
-				t.Fatalf("two are %s:\n%s", key, out.String())
+				t.Fatalf("two instances have index %s:\n%s", key, out.String())
 			}
 			taken[key] = true
 		}
 		if r.Revert != nil {
-			l.submit(Revert(l.in.Job, r.Revert))
+			s.submit(Revert(s.in.Job, r.Revert))
 			continue
 		}
 		if r.Deployment == nil && len(r.Changes)+len(r.Asks) == 0 {

@@ -19,8 +19,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drawRolled marks asks for canaries and for older versions.
-func drawRolled(a Ask, out *strings.Builder) {
+// formatRollout marks asks for canaries and for older versions.
+func formatRollout(a Ask, out *strings.Builder) {
 	if a.Canary {
 		out.WriteString(" as a canary")
 	}
@@ -118,40 +118,40 @@ func newScenario(t testing.TB) *scenario {
 	return l
 }
 
-func (l *scenario) run(line string, out *strings.Builder) {
-	words, o := fields(line)
-	if len(words) == 0 {
+func (s *scenario) run(line string, out *strings.Builder) {
+	parts, o := fields(line)
+	if len(parts) == 0 {
 		return
 	}
-	if words[0] != "case" {
+	if parts[0] != "case" {
 		fmt.Fprintf(out, "> %s\n", line)
 	}
-	switch words[0] {
+	switch parts[0] {
 	case "case":
-		l.world.run(line, out)
-		l.world.run("node up", out)
+		s.world.run(line, out)
+		s.world.run("node up", out)
 	case "node":
-		l.world.run(line, out)
+		s.world.run(line, out)
 	case "job":
-		l.submit(strategyOf(l.world, o))
+		s.submit(strategyOf(s.world, o))
 	case "go":
-		l.in.Now = l.in.Now.Add(l.duration(words[1]))
+		s.in.Now = s.in.Now.Add(s.duration(parts[1]))
 	case "healthy", "unhealthy", "fails", "dies":
-		for _, a := range l.named(words[1:]) {
-			l.happens(words[0], a)
+		for _, a := range s.named(parts[1:]) {
+			s.applyEvent(parts[0], a)
 		}
 	case "promote", "pause", "resume", "fail":
-		l.operator(words[0])
+		s.operator(parts[0])
 	case "leader":
-		slices.Reverse(l.allocs)
-		for i, a := range l.allocs {
-			l.allocs[i] = proto.CloneOf(a)
+		slices.Reverse(s.allocs)
+		for i, a := range s.allocs {
+			s.allocs[i] = proto.CloneOf(a)
 		}
-		l.in.Deployment = proto.CloneOf(l.in.Deployment)
+		s.in.Deployment = proto.CloneOf(s.in.Deployment)
 	case "look":
-		l.evaluate(out)
+		s.evaluate(out)
 	default:
-		l.t.Fatalf("unknown command %q", line)
+		s.t.Fatalf("unknown command %q", line)
 	}
 }
 
@@ -175,29 +175,29 @@ func strategyOf(w *world, o map[string]string) *berthv1.Job {
 }
 
 // submit makes a job the newest version, as the FSM does.
-func (l *scenario) submit(j *berthv1.Job) {
-	j.Version, j.CreateRevision = l.in.Job.GetVersion()+1, 1
-	l.jobs[j.GetVersion()], l.in.Job, l.in.Deployment = j, j, nil
+func (s *scenario) submit(j *berthv1.Job) {
+	j.Version, j.CreateRevision = s.in.Job.GetVersion()+1, 1
+	s.jobs[j.GetVersion()], s.in.Job, s.in.Deployment = j, j, nil
 }
 
 // named returns the live, wanted instances of the newest version.
-func (l *scenario) named(names []string) (out []*berthv1.Alloc) {
-	for i, a := range l.allocs {
-		name := l.nameOf(a)
+func (s *scenario) named(names []string) (out []*berthv1.Alloc) {
+	for i, a := range s.allocs {
+		name := s.nameOf(a)
 		old := slices.Contains(names, "old"+name)
-		if !a.Wanted() || a.Terminal() || a.GetJobVersion() != l.in.Job.GetVersion() && !old || len(names) > 0 && !slices.Contains(names, name) && !old {
+		if !a.Wanted() || a.Terminal() || a.GetJobVersion() != s.in.Job.GetVersion() && !old || len(names) > 0 && !slices.Contains(names, name) && !old {
 			continue
 		}
-		l.allocs[i] = a.ShallowCopy() // stored allocations are immutable
-		out = append(out, l.allocs[i])
+		s.allocs[i] = a.ShallowCopy() // stored allocations are immutable
+		out = append(out, s.allocs[i])
 	}
 	return out
 }
 
 // nameOf returns an instance's name in scripts: its index, or its node in a system job.
-func (l *scenario) nameOf(a *berthv1.Alloc) string {
+func (s *scenario) nameOf(a *berthv1.Alloc) string {
 	switch {
-	case l.in.Job.GetType() == berthv1.Job_system:
+	case s.in.Job.GetType() == berthv1.Job_system:
 		return a.GetNodeId()
 	case a.GetCanary():
 		return "c" + strconv.Itoa(int(a.GetIndex()))
@@ -205,7 +205,7 @@ func (l *scenario) nameOf(a *berthv1.Alloc) string {
 	return strconv.Itoa(int(a.GetIndex()))
 }
 
-func (l *scenario) happens(what string, a *berthv1.Alloc) {
+func (s *scenario) applyEvent(what string, a *berthv1.Alloc) {
 	switch what {
 	case "healthy":
 		a.Status, a.Health = berthv1.Alloc_running, berthv1.Alloc_healthy
@@ -219,8 +219,8 @@ func (l *scenario) happens(what string, a *berthv1.Alloc) {
 }
 
 // operator applies an operator's action as the FSM would.
-func (l *scenario) operator(what string) {
-	d := proto.CloneOf(l.in.Deployment)
+func (s *scenario) operator(what string) {
+	d := proto.CloneOf(s.in.Deployment)
 	d.ModifyRevision++
 	switch what {
 	case "promote":
@@ -237,44 +237,44 @@ func (l *scenario) operator(what string) {
 	case "fail":
 		d.Status, d.StatusReason = berthv1.Deployment_failed, "failed by hand"
 	}
-	l.in.Deployment = d
+	s.in.Deployment = d
 }
 
 // evaluate reconciles and applies the results until nothing changes. Stopped allocations exit before
 // the next pass.
-func (l *scenario) evaluate(out *strings.Builder) {
+func (s *scenario) evaluate(out *strings.Builder) {
 	for range 10 {
-		r := Reconcile(l.in)
-		l.apply(r, func() string { return "up" })
-		l.intents(r, out)
-		for _, a := range l.allocs {
+		r := Reconcile(s.in)
+		s.apply(r, func() string { return "up" })
+		s.intents(r, out)
+		for _, a := range s.allocs {
 			if !a.Wanted() && !a.Terminal() {
 				a.Status = berthv1.Alloc_complete
 			}
 			if a.CreateTime == nil {
-				a.CreateTime = timestamppb.New(l.in.Now)
+				a.CreateTime = timestamppb.New(s.in.Now)
 			}
 		}
 		if r.Revert != nil {
-			back := proto.CloneOf(r.Revert)
-			back.RevertedTo, back.Stable = r.Revert.GetVersion(), false
-			fmt.Fprintf(out, "  submit  v%d as v%d\n", r.Revert.GetVersion(), l.in.Job.GetVersion()+1)
-			l.submit(back)
+			reverted := proto.CloneOf(r.Revert)
+			reverted.RevertedTo, reverted.Stable = r.Revert.GetVersion(), false
+			fmt.Fprintf(out, "  submit  v%d as v%d\n", r.Revert.GetVersion(), s.in.Job.GetVersion()+1)
+			s.submit(reverted)
 			continue
 		}
 		if r.Deployment == nil && len(r.Changes)+len(r.Asks) == 0 {
-			l.state(r, out)
+			s.state(r, out)
 			return
 		}
 	}
-	l.t.Fatalf("no convergence:\n%s", out.String())
+	s.t.Fatalf("no convergence:\n%s", out.String())
 }
 
 // intents formats a result's changes and asks.
-func (l *scenario) intents(r Result, out *strings.Builder) {
+func (s *scenario) intents(r Result, out *strings.Builder) {
 	var b strings.Builder
 	r.Wake = time.Time{}
-	draw(r, l.in.Now, &b)
+	draw(r, s.in.Now, &b)
 	for line := range strings.Lines(b.String()) {
 		if strings.TrimSpace(line) != "" && !strings.HasPrefix(line, "  job ") {
 			out.WriteString(line)
@@ -283,13 +283,13 @@ func (l *scenario) intents(r Result, out *strings.Builder) {
 }
 
 // state formats the wanted instances and the deployment.
-func (l *scenario) state(r Result, out *strings.Builder) {
+func (s *scenario) state(r Result, out *strings.Builder) {
 	var is []string
-	for _, a := range l.allocs {
+	for _, a := range s.allocs {
 		if !a.Wanted() || a.Terminal() {
 			continue
 		}
-		name, how := l.nameOf(a), a.GetHealth().String()
+		name, how := s.nameOf(a), a.GetHealth().String()
 		if a.GetStatus() != berthv1.Alloc_running {
 			how = a.GetStatus().String()
 		}
@@ -297,13 +297,13 @@ func (l *scenario) state(r Result, out *strings.Builder) {
 	}
 	slices.Sort(is)
 	fmt.Fprintf(out, "  now     %s\n", strings.Join(is, "  "))
-	if d := l.in.Deployment; d != nil {
+	if d := s.in.Deployment; d != nil {
 		fmt.Fprintf(out, "  v%-6d %s", d.GetJobVersion(), d.GetStatus())
 		if d.GetStatusReason() != "" {
 			fmt.Fprintf(out, " (%s)", d.GetStatusReason())
 		}
 		if !r.Wake.IsZero() {
-			fmt.Fprintf(out, "; looks again in %s", r.Wake.Sub(l.in.Now))
+			fmt.Fprintf(out, "; looks again in %s", r.Wake.Sub(s.in.Now))
 		}
 		out.WriteString("\n")
 	}

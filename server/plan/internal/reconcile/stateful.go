@@ -18,16 +18,16 @@ import (
 
 // ordinal is one index of a stateful group.
 type ordinal struct {
-	now    *berthv1.Alloc // wanted, on a reachable node
-	ended  *berthv1.Alloc // the newest allocation, if it exited on its own
-	last   *berthv1.Alloc // the newest allocation without a successor
-	holder *berthv1.Alloc // another allocation that may still be running
-	ready  bool           // now is available
+	current *berthv1.Alloc // wanted, on a reachable node
+	exited  *berthv1.Alloc // the newest allocation, if it exited on its own
+	last    *berthv1.Alloc // the newest allocation without a successor
+	holder  *berthv1.Alloc // another allocation that may still be running
+	ready   bool           // current is available
 }
 
 // stateful reconciles a stateful group.
 func (r *reconciler) stateful(g *group) {
-	slices.SortFunc(g.all, byPlace)
+	slices.SortFunc(g.all, byIndexAndAge)
 	ordinals := r.ordinals(g, scheduler.GroupCount(g.spec))
 	r.start(g, ordinals)
 	r.replace(g, ordinals)
@@ -44,17 +44,17 @@ func (r *reconciler) ordinals(g *group, count int) []ordinal {
 		switch {
 		case int64(a.GetIndex()) >= int64(count):
 			excess = append(excess, a)
-		case list[a.GetIndex()].now != nil:
+		case list[a.GetIndex()].current != nil:
 			r.stop(g, a, reasonDuplicate)
 			list[a.GetIndex()].holder = a
 		default:
 			r.live++
-			list[a.GetIndex()].now = a
-			list[a.GetIndex()].ready = r.up(g, a)
+			list[a.GetIndex()].current = a
+			list[a.GetIndex()].ready = r.available(g, a)
 		}
 	}
 	r.stopLast(g, excess, reasonCount)
-	for _, a := range g.away {
+	for _, a := range g.unreachable {
 		if int64(a.GetIndex()) >= int64(count) {
 			r.lose(g, a)
 		} else if r.waitsForNode(g, a) {
@@ -66,16 +66,16 @@ func (r *reconciler) ordinals(g *group, count int) []ordinal {
 			continue
 		}
 		o := &list[a.GetIndex()]
-		if a != o.now && (!a.Wanted() || a.GetStatus() == berthv1.Alloc_lost) && r.mayRun(g, a) && (o.holder == nil || r.nodeUp(o.holder)) {
+		if a != o.current && (!a.Wanted() || a.GetStatus() == berthv1.Alloc_lost) && r.mayRun(g, a) && (o.holder == nil || r.nodeUp(o.holder)) {
 			o.holder = a // of two holders, prefer the unreachable one
 		}
 		if a.GetNextAlloc() == "" {
 			o.last = a
 		}
 	}
-	for _, a := range g.ended { // by index, then by creation
+	for _, a := range g.exited { // by index, then by creation
 		if int64(a.GetIndex()) < int64(count) && list[a.GetIndex()].last == a {
-			list[a.GetIndex()].ended = a
+			list[a.GetIndex()].exited = a
 		}
 	}
 	return list
@@ -111,7 +111,7 @@ func (r *reconciler) start(g *group, list []ordinal) {
 	for i := range list {
 		o := &list[i]
 		switch {
-		case o.now != nil:
+		case o.current != nil:
 		case o.holder != nil:
 			r.held(g, o.holder)
 		default:
@@ -120,7 +120,7 @@ func (r *reconciler) start(g *group, list []ordinal) {
 		if !o.ready && inOrder(g.spec) {
 			r.result.Rolling = true
 			for k := range list[i+1:] { // they wait for this one
-				if list[i+1+k].now == nil {
+				if list[i+1+k].current == nil {
 					r.waiting++
 				}
 			}
@@ -135,19 +135,19 @@ func (r *reconciler) startOne(g *group, index uint32, o *ordinal) {
 	if o.last.GetMoved() {
 		ask.Penalised = o.last.GetNodeId()
 	}
-	if o.ended != nil && !r.outdated(g, o.ended) {
-		switch verdict, at := r.reschedule(g, o.ended); verdict {
-		case isDone:
+	if o.exited != nil && !r.outdated(g, o.exited) {
+		switch verdict, at := r.reschedule(g, o.exited); verdict {
+		case verdictComplete:
 			return
-		case exhausted:
+		case verdictExhausted:
 			r.failed++
 			return
-		case waits:
+		case verdictDelayed:
 			r.waiting++
 			r.wake(at)
 			return
-		case isDue:
-			ask.Penalised, ask.Reschedules = o.ended.GetNodeId(), r.recorded(o.ended)
+		case verdictDue:
+			ask.Penalised, ask.Reschedules = o.exited.GetNodeId(), r.rescheduleHistory(o.exited)
 		}
 	}
 	r.ask(g, ask)
@@ -160,19 +160,19 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 	for i := range list {
 		o := &list[i]
 		switch {
-		case o.now == nil:
+		case o.current == nil:
 			settled = false
-		case r.draining(o.now) && r.drainDue(o.now):
+		case r.draining(o.current) && r.drainDue(o.current):
 			r.live--
-			r.stop(g, o.now, reasonDrainDue)
+			r.stop(g, o.current, reasonDrainDue)
 			settled = false
-		case r.draining(o.now) && o.ready && r.moves(g, o.now):
-		case !r.renewable(g, o.now) && !r.draining(o.now):
+		case r.draining(o.current) && o.ready && r.migratesLive(g, o.current):
+		case !r.needsReplacement(g, o.current) && !r.draining(o.current):
 			settled = settled && o.ready
 		case o.ready:
-			up = append(up, o.now)
+			up = append(up, o.current)
 		default:
-			down = append(down, o.now)
+			down = append(down, o.current)
 		}
 	}
 	budget := r.replaceable(g, list, settled && len(down) == 0)
@@ -208,10 +208,10 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 	}
 }
 
-// renewable reports whether an instance must be replaced now to reach the job's version. It
+// needsReplacement reports whether an instance must be replaced now to reach the job's version. It
 // records an in-place update where that is enough.
-func (r *reconciler) renewable(g *group, a *berthv1.Alloc) bool {
-	if g.rollout != nil && g.rollout.steady || g.base != nil {
+func (r *reconciler) needsReplacement(g *group, a *berthv1.Alloc) bool {
+	if g.rollout != nil && g.rollout.frozen || g.base != nil {
 		return false
 	}
 	switch r.updateOf(g, a) {
@@ -247,7 +247,7 @@ func (r *reconciler) replaceable(g *group, list []ordinal, settled bool) disrupt
 	missing := 0
 	for i := range list {
 		if list[i].ready {
-			live = append(live, list[i].now)
+			live = append(live, list[i].current)
 		} else {
 			missing++
 		}
@@ -276,7 +276,7 @@ func (r *reconciler) held(g *group, holder *berthv1.Alloc) {
 	g.outcome.Wanted++
 	r.result.Held++
 	if g.outcome.Explanation == nil {
-		g.outcome.Explanation = r.whyHeld(g, holder)
+		g.outcome.Explanation = r.explainHeld(g, holder)
 	}
 }
 

@@ -14,8 +14,8 @@ func (r *reconciler) status() Status {
 	case r.Job.GetStopped():
 		return stored
 	case r.Job.IsParent():
-		return Status{berthv1.Job_running, parentWaits(r.Job)}
-	case r.ended():
+		return Status{berthv1.Job_running, parentStatusReason(r.Job)}
+	case r.wantsNoAllocs():
 		return stored
 	case r.toCompletion() && r.live == 0 && r.waiting == 0 && r.failed > 0:
 		return Status{berthv1.Job_dead, Plural(r.failed, "instance") + " failed permanently"}
@@ -27,8 +27,8 @@ func (r *reconciler) status() Status {
 	return Status{Status: max(stored.Status, berthv1.Job_pending)}
 }
 
-// parentWaits returns the status reason of a scheduled or parameterized job.
-func parentWaits(job *berthv1.Job) string {
+// parentStatusReason returns the status reason of a scheduled or parameterized job.
+func parentStatusReason(job *berthv1.Job) string {
 	switch {
 	case job.GetSchedule() == nil:
 		return statusParameterized
@@ -42,7 +42,7 @@ func parentWaits(job *berthv1.Job) string {
 // fit any node yet has not.
 func (r *reconciler) complete() bool {
 	for _, g := range r.groups {
-		if len(g.ended) > 0 {
+		if len(g.exited) > 0 {
 			return true
 		}
 	}

@@ -19,25 +19,25 @@ func (r *reconciler) system(g *group) {
 		covered[a.GetNodeId()] = true
 		kept = append(kept, a)
 	}
-	for _, a := range g.away {
+	for _, a := range g.unreachable {
 		r.lose(g, a) // an unreachable node needs no instance
 	}
-	for i := len(g.ended) - 1; i >= 0; i-- {
-		a := g.ended[i]
+	for i := len(g.exited) - 1; i >= 0; i-- {
+		a := g.exited[i]
 		if _, has := r.position(g, a); !has || covered[a.GetNodeId()] || r.outdated(g, a) {
 			continue
 		}
 		covered[a.GetNodeId()] = true
 		switch verdict, at := r.reschedule(g, a); verdict {
-		case exhausted:
+		case verdictExhausted:
 			r.failed++
 			g.missing++
-		case waits:
+		case verdictDelayed:
 			r.waiting++
 			g.missing++
 			r.wake(at)
-		case isDue:
-			r.ask(g, Ask{Node: a.GetNodeId(), Previous: a, Reschedules: r.recorded(a)})
+		case verdictDue:
+			r.ask(g, Ask{Node: a.GetNodeId(), Previous: a, Reschedules: r.rescheduleHistory(a)})
 		}
 	}
 	for _, id := range g.nodes {
@@ -53,9 +53,9 @@ func (r *reconciler) system(g *group) {
 func (r *reconciler) updateSystem(g *group, live []*berthv1.Alloc) {
 	first := len(r.result.Asks)
 	if g.rollout != nil {
-		seated := extract(&live, func(a *berthv1.Alloc) bool { _, has := r.position(g, a); return has })
+		instances := extract(&live, func(a *berthv1.Alloc) bool { _, has := r.position(g, a); return has })
 		r.live += len(live)
-		r.roll(g, seated, len(g.nodes))
+		r.roll(g, instances, len(g.nodes))
 	} else {
 		r.update(g, live, len(g.nodes))
 	}

@@ -36,7 +36,7 @@ func (r *reconciler) updateOf(g *group, a *berthv1.Alloc) update {
 	if a.GetJobVersion() == r.Job.GetVersion() {
 		return upToDate
 	}
-	u := r.between(g, a.GetJobVersion())
+	u := r.compareVersions(g, a.GetJobVersion())
 	switch {
 	case u != replaced && r.Allows != nil && !r.Allows(g.spec, a.GetNodeId()):
 		return replaced
@@ -46,8 +46,9 @@ func (r *reconciler) updateOf(g *group, a *berthv1.Alloc) update {
 	return u
 }
 
-// stays reports whether an allocation reaches the job's version without any disruption.
-func (r *reconciler) stays(g *group, a *berthv1.Alloc) bool {
+// updatesWithoutDisruption reports whether an allocation reaches the job's version without any
+// disruption.
+func (r *reconciler) updatesWithoutDisruption(g *group, a *berthv1.Alloc) bool {
 	u := r.updateOf(g, a)
 	return u == upToDate || u == inPlace
 }
@@ -58,12 +59,14 @@ func (r *reconciler) outdated(g *group, a *berthv1.Alloc) bool {
 	if g.base != nil {
 		return a.GetJobVersion() != g.base.GetVersion()
 	}
-	return a.GetJobVersion() != r.Job.GetVersion() && (r.between(g, a.GetJobVersion()) != inPlace || r.rerun(g, a))
+	return a.GetJobVersion() != r.Job.GetVersion() && (r.compareVersions(g, a.GetJobVersion()) != inPlace || r.rerun(g, a))
 }
 
-// between compares a group's older version with the current one. Allocations of a pruned or
+// compareVersions compares a group's older version with the current one. Allocations of a pruned or
 // stopped version are always replaced.
-func (r *reconciler) between(g *group, version uint64) update { return r.step(g, version).update }
+func (r *reconciler) compareVersions(g *group, version uint64) update {
+	return r.step(g, version).update
+}
 
 func (r *reconciler) step(g *group, version uint64) step {
 	key := updateKey{g.spec.GetName(), version}
@@ -99,7 +102,7 @@ func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
 	if old == nil || oldJob.GetType() != newJob.GetType() || !sameMeta(oldJob.GetMeta(), newJob.GetMeta()) {
 		return step{update: replaced}
 	}
-	before, after := runOf(old), runOf(now)
+	before, after := runtimeFields(old), runtimeFields(now)
 	if proto.Equal(before, after) {
 		return step{update: inPlace}
 	}
@@ -134,8 +137,8 @@ func sameMeta(a, b map[string]string) bool {
 	return true
 }
 
-// runOf returns a copy of a group with only the fields that affect its running tasks.
-func runOf(g *berthv1.Group) *berthv1.Group {
+// runtimeFields returns a copy of a group with only the fields that affect its running tasks.
+func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	c := proto.Clone(g).(*berthv1.Group)
 	var fence *berthv1.DisconnectPolicy
 	if c.GetStateful() != nil && c.GetOnDisconnect().GetStopAfter().AsDuration() > 0 {

@@ -11,10 +11,10 @@ import (
 // stopFirst handles instances that can be placed only after their predecessors have exited. It
 // stops each predecessor whose successor would then fit, and returns the other asks. The exit
 // triggers the evaluation that places the successor.
-func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []reconcile.Ask, why *scheduler.Unplaced) {
+func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []reconcile.Ask, why *scheduler.Unplaced) {
 	var undo []func()
-	one := *unit
-	for _, ask := range unit.asks {
+	one := *set
+	for _, ask := range set.asks {
 		old := l.view.Alloc(ask.Previous.GetId())
 		if old == nil || !ask.Replaces || !old.HoldsGrant() || !old.Wanted() {
 			continue
@@ -29,45 +29,45 @@ func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []re
 			continue
 		}
 		undo = append(undo, func() {
-			l.fleet.Undo(unit.group, placements[0])
+			l.fleet.Undo(set.group, placements[0])
 			l.fleet.ChangeAlloc(nil, old)
 		})
 		l.stopReplaced(j, b, ask)
 	}
-	for _, back := range slices.Backward(undo) {
-		back()
+	for _, reverted := range slices.Backward(undo) {
+		reverted()
 	}
 	return rest, why
 }
 
 // stopAhead stops the allocations that must exit before their successors are placed. An allocation
 // whose successor would not fit keeps running, and the job is blocked.
-func (l *Loop) stopAhead(j *job, b *batch, unit *askSet) int {
-	n := unit.left
-	recalled := l.recallFor(j, unit)
-	rest, why := l.stopFirst(j, b, unit, j.work.silent || recalled != nil)
+func (l *Loop) stopAhead(j *job, b *batch, set *askSet) int {
+	n := set.remaining
+	recalled := l.cachedExplanationFor(j, set)
+	rest, why := l.stopFirst(j, b, set, j.work.silent || recalled != nil)
 	if len(rest) == 0 {
 		return n
 	}
-	unit.asks, unit.left, unit.overQuota = rest, len(rest), why.OverQuota
+	set.asks, set.remaining, set.overQuota = rest, len(rest), why.OverQuota
 	if recalled == nil {
 		recalled = why.Explanation
 	}
-	j.work.unplaced(unit, recalled)
-	l.wait(j, []*askSet{unit}, map[*askSet]int{unit: unit.left})
+	j.work.markUnplaced(set, recalled)
+	l.wait(j, []*askSet{set}, map[*askSet]int{set: set.remaining})
 	return n
 }
 
 // placePreferred places as many instances as fit on their preferred node, and returns the number.
-func (l *Loop) placePreferred(j *job, b *batch, unit *askSet) (n int) {
-	for unit.preferred != "" && unit.left > 0 {
-		ask := unit.ask(1, true)
-		ask.Nodes = []string{unit.preferred}
+func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
+	for set.preferred != "" && set.remaining > 0 {
+		ask := set.ask(1, true)
+		ask.Nodes = []string{set.preferred}
 		placements, _ := l.place(j, false, ask)
 		if len(placements) == 0 {
 			break
 		}
-		l.propose(j, b, unit.take(placements[0]), placements[0])
+		l.propose(j, b, set.take(placements[0]), placements[0])
 		n++
 	}
 	return n
@@ -84,9 +84,9 @@ func (l *Loop) stopReplaced(j *job, b *batch, ask reconcile.Ask) {
 // stopPredecessors handles replacements that do not fit next to their predecessors. It stops the
 // predecessors whose resources would be enough, and reports whether there are any. Their exits
 // trigger the evaluation that places the replacements.
-func (l *Loop) stopPredecessors(j *job, b *batch, unit *askSet) bool {
+func (l *Loop) stopPredecessors(j *job, b *batch, set *askSet) bool {
 	var held []*berthv1.Alloc
-	for _, a := range unit.asks {
+	for _, a := range set.asks {
 		if !a.Replaces {
 			continue
 		}
@@ -98,13 +98,13 @@ func (l *Loop) stopPredecessors(j *job, b *batch, unit *askSet) bool {
 	if len(held) == 0 {
 		return false
 	}
-	ask := unit.ask(unit.left, true)
+	ask := set.ask(set.remaining, true)
 	ask.Leaving = nil // already taken out of the fleet
 	var placements []scheduler.Placement
 	asks := []*scheduler.Ask{ask}
-	l.withAccess(l.access(j, asks, false), func() { placements, _ = placeOn(l.fleet, asks, unit.group.Gang) })
+	l.withAccess(l.access(j, asks, false), func() { placements, _ = placeOn(l.fleet, asks, set.group.Gang) })
 	for _, p := range placements {
-		l.fleet.Undo(unit.group, p)
+		l.fleet.Undo(set.group, p)
 	}
 	for _, a := range held {
 		l.fleet.ChangeAlloc(nil, a)

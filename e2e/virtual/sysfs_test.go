@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// machine writes the sysfs and procfs of a host with one cell.
-func machine(t *testing.T, root string, cpus, memMiB int) {
+// writeSysfs writes the sysfs and procfs of a host with one cell.
+func writeSysfs(t *testing.T, root string, cpus, memMiB int) {
 	t.Helper()
 	write := func(path, text string) {
 		full := filepath.Join(root, path)

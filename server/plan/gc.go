@@ -28,7 +28,7 @@ func (l *Loop) purge(ctx context.Context, j *job, now time.Time) {
 		g.Allocs = append(g.Allocs, a.GetId())
 	}
 	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}}, func() Garbage { return g })
-	l.mark(j, now.Add(purgeRetry), berthv1.Evaluation_timer)
+	l.schedule(j, now.Add(purgeRetry), berthv1.Evaluation_timer)
 }
 
 // collect starts a garbage collection. It scans the whole state, so it runs concurrently with
@@ -55,9 +55,9 @@ func (l *Loop) deleteGarbage(ctx context.Context, now time.Time, f *proposal, fi
 
 // proposeGarbage commits the deletions, one log entry at a time.
 func proposeGarbage(ctx context.Context, p Proposer, now time.Time, garbage Garbage) error {
-	for _, fact := range garbage.Facts() {
+	for _, command := range garbage.Facts() {
 		result, err := p.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_Collected{Collected: fact}
+			e.Fact = &berthv1.LogEntry_Collected{Collected: command}
 		}))
 		if err = cmp.Or(err, result.Err); err != nil {
 			return err

@@ -31,9 +31,9 @@ func (c *cluster) node(name string) *berthv1.Node {
 	return nil
 }
 
-// TestDrainsKeepToTheBudgetUnderFaults drains nodes while servers crash, are partitioned and are
+// TestDrainsRespectBudgetUnderFaults drains nodes while servers crash, are partitioned and are
 // slow. At most one of six instances may be unavailable, and every drain must complete.
-func TestDrainsKeepToTheBudgetUnderFaults(t *testing.T) {
+func TestDrainsRespectBudgetUnderFaults(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { drains(t, uint64(seed)) })
@@ -68,8 +68,8 @@ func drains(t *testing.T, seed uint64) {
 		for i := range 300 {
 			time.Sleep(time.Second)
 			k.check()
-			c.budgetHolds("web", 5)
-			c.ordinalsOnce("db")
+			c.checkBudget("web", 5)
+			c.checkOrdinalsUnique("db")
 			if i == 20 {
 				c.heal()
 			}
@@ -86,8 +86,8 @@ func drains(t *testing.T, seed uint64) {
 	}
 }
 
-// budgetHolds checks that enough instances of a job are desired and running.
-func (c *cluster) budgetHolds(name string, least int) {
+// checkBudget checks that enough instances of a job are desired and running.
+func (c *cluster) checkBudget(name string, least int) {
 	c.t.Helper()
 	running := 0
 	for a := range c.leader().proc.Store().View().AllocsByJob("default", name) {
@@ -100,8 +100,8 @@ func (c *cluster) budgetHolds(name string, least int) {
 	}
 }
 
-// ordinalsOnce checks on the hosts that no index is running twice.
-func (c *cluster) ordinalsOnce(name string) {
+// checkOrdinalsUnique checks on the hosts that no index is running twice.
+func (c *cluster) checkOrdinalsUnique(name string) {
 	c.t.Helper()
 	runs := map[uint32]string{}
 	for a := range c.anyServer().proc.Store().View().AllocsByJob("default", name) {
@@ -127,9 +127,9 @@ func (c *cluster) hosts(a *agentHost, name string) bool {
 	return false
 }
 
-// TestNeverTwoOfOneOrdinal checks that no index of a stateful group ever runs twice during
+// TestOrdinalNeverRunsTwice checks that no index of a stateful group ever runs twice during
 // partitions, reboots and server failures, both with agent-side fencing and with waiting servers.
-func TestNeverTwoOfOneOrdinal(t *testing.T) {
+func TestOrdinalNeverRunsTwice(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { ordinals(t, uint64(seed)) })
@@ -152,15 +152,15 @@ func ordinals(t *testing.T, seed uint64) {
 	watch := func(seconds int) {
 		for range seconds {
 			time.Sleep(time.Second)
-			c.ordinalsOnce("fenced")
-			c.ordinalsOnce("waits")
+			c.checkOrdinalsUnique("fenced")
+			c.checkOrdinalsUnique("waits")
 		}
 	}
 	for range 25 {
 		a := c.agents[rng.IntN(len(c.agents))]
 		switch rng.IntN(6) {
 		case 0, 1:
-			a.setCut(true)
+			a.setPartitioned(true)
 		case 2:
 			a.crash()
 			a.host.Reboot()
@@ -179,7 +179,7 @@ func ordinals(t *testing.T, seed uint64) {
 	c.waitConverged(both, 20*time.Minute)
 	for _, a := range c.agents {
 		if c.hosts(a, "fenced") {
-			a.setCut(true)
+			a.setPartitioned(true)
 			break
 		}
 	}
@@ -192,16 +192,16 @@ func ordinals(t *testing.T, seed uint64) {
 	}
 	c.heal()
 	c.waitConverged(both, 20*time.Minute)
-	c.ordinalsOnce("fenced")
-	c.ordinalsOnce("waits")
+	c.checkOrdinalsUnique("fenced")
+	c.checkOrdinalsUnique("waits")
 	if replaced == 0 {
 		t.Error("nothing was replaced, so the test checked nothing")
 	}
 }
 
-// TestWhoStaysWhenANodeIsBack replaces an allocation while its node is disconnected. When the node
+// TestReconnectPolicy replaces an allocation while its node is disconnected. When the node
 // returns, only the allocation that the policy selects may remain.
-func TestWhoStaysWhenANodeIsBack(t *testing.T) {
+func TestReconnectPolicy(t *testing.T) {
 	for _, policy := range []string{"keep_new", "keep_old", "best"} {
 		t.Run(policy, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -216,12 +216,12 @@ func TestWhoStaysWhenANodeIsBack(t *testing.T) {
 				if home.host.Running() == 0 {
 					home = c.agents[1]
 				}
-				home.setCut(true)
+				home.setPartitioned(true)
 				time.Sleep(2 * time.Minute)
 				if n := c.agents[0].host.Running() + c.agents[1].host.Running(); n != 2 {
 					t.Fatalf("%d tasks run while the node is disconnected, want the original and a replacement:\n%s", n, c.describe())
 				}
-				home.setCut(false)
+				home.setPartitioned(false)
 				c.waitConverged(map[string]int{"web": 1}, 5*time.Minute)
 				k.check()
 				if stayed := home.host.Running() == 1; stayed != (policy != "keep_new") {
