@@ -58,7 +58,7 @@ func (b *fakeBackups) BackupAlloc(r *berthv1.BackupAllocRequest, s berthv1.Backu
 		Disks: []*berthv1.BackupDisk{{Name: "root", Size: 3 << 20}},
 	}
 	if len(b.backups) == 0 || r.GetFull() {
-		made.Reason = "it was asked for"
+		made.Reason = "a full backup was requested"
 	} else {
 		made.Parent = b.backups[len(b.backups)-1].GetId()
 	}
@@ -76,7 +76,7 @@ func (b *fakeBackups) VerifyBackup(r *berthv1.BackupRef, s berthv1.BackupService
 			return s.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: one}})
 		}
 	}
-	return problem.New(problem.NotFound, "id", "there is no backup %q", r.GetId())
+	return problem.New(problem.NotFound, "id", "backup %q not found", r.GetId())
 }
 
 func (b *fakeBackups) RestoreAlloc(r *berthv1.RestoreAllocRequest, s berthv1.BackupService_RestoreAllocServer) error {

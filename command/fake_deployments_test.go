@@ -24,7 +24,7 @@ type fakeDeployments struct {
 func newFakeDeployments(f *fakeCluster) *fakeDeployments {
 	begun := timestamppb.New(time.Now().Add(-3 * time.Minute))
 	return &fakeDeployments{f: f, list: []*berthv1.Deployment{
-		{Id: "d2000000-0000-5000-8000-000000000002", Namespace: "default", Job: "shop", JobVersion: 2, StatusReason: "web: 1 canary is to be promoted", CreateTime: begun,
+		{Id: "d2000000-0000-5000-8000-000000000002", Namespace: "default", Job: "shop", JobVersion: 2, StatusReason: "web: waiting for 1 canary to be promoted", CreateTime: begun,
 			Groups: []*berthv1.DeploymentGroup{{Group: "web", Desired: 3, Placed: 1, Healthy: 1, Canaries: 1, CanariesHealthy: begun}}},
 		{Id: "d1000000-0000-5000-8000-000000000001", Namespace: "default", Job: "shop", JobVersion: 1, Status: berthv1.Deployment_successful, CreateTime: begun,
 			Groups: []*berthv1.DeploymentGroup{{Group: "web", Desired: 3, Placed: 3, Healthy: 3}}},
@@ -67,7 +67,7 @@ func (d *fakeDeployments) ChangeDeployment(_ context.Context, q *berthv1.ChangeD
 	}
 	x := proto.CloneOf(d.list[i])
 	if !x.Active() {
-		return nil, problem.New(problem.Conflict, "deployment_id", "the roll-out of version %d of %s is over", x.GetJobVersion(), x.GetJob())
+		return nil, problem.New(problem.Conflict, "deployment_id", "the rollout of version %d of %s has finished", x.GetJobVersion(), x.GetJob())
 	}
 	switch q.GetAction() {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:

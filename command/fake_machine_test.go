@@ -58,7 +58,7 @@ func (f *fakeCluster) checkVM(alloc, task string) error {
 		return err
 	}
 	if task != "" && task != "server" {
-		return problem.New(problem.NotFound, "task", "there is no task %q", task)
+		return problem.New(problem.NotFound, "task", "task %q not found", task)
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func (f *fakeCluster) DeleteAllocSnapshot(_ context.Context, r *berthv1.DeleteAl
 func (f *fakeCluster) allocSnapshot(name string) (int, error) {
 	i := slices.IndexFunc(f.allocSnapshots, func(s *berthv1.AllocSnapshot) bool { return s.GetName() == name })
 	if i < 0 {
-		return 0, problem.New(problem.NotFound, "name", "there is no snapshot %q", name)
+		return 0, problem.New(problem.NotFound, "name", "snapshot %q not found", name)
 	}
 	return i, nil
 }

@@ -52,7 +52,7 @@ func (f *fakeCluster) RestoreSnapshot(s grpc.ClientStreamingServer[berthv1.Snaps
 		b.Write(c.GetData())
 	}
 	if b.String() != "snapshot!" {
-		return problem.New(problem.Invalid, "snapshot", "this is not a snapshot").WithRemedy("give a file that `berth operator snapshot save` wrote")
+		return problem.New(problem.Invalid, "snapshot", "this is not a snapshot").WithRemedy("use a file from `berth operator snapshot save`")
 	}
 	return s.SendAndClose(&berthv1.RestoreSnapshotResponse{Revision: 88, ClusterId: "c0000000-aaaa"})
 }
@@ -63,7 +63,7 @@ func (f *fakeCluster) GetSchedulerConfig(context.Context, *berthv1.GetSchedulerC
 
 func (f *fakeCluster) SetSchedulerConfig(_ context.Context, r *berthv1.SetSchedulerConfigRequest) (*berthv1.SchedulerConfig, error) {
 	if !r.GetCheck() || r.GetCheckRevision() != f.scheduler.GetModifyRevision() {
-		return nil, problem.New(problem.Conflict, "", "somebody else changed it")
+		return nil, problem.New(problem.Conflict, "", "the configuration was changed concurrently")
 	}
 	f.scheduler = r.GetConfig()
 	return f.scheduler, nil

@@ -35,7 +35,7 @@ func (s *fakeReservations) GetReservation(_ context.Context, q *berthv1.GetReser
 func (s *fakeReservations) CreateReservation(_ context.Context, q *berthv1.CreateReservationRequest) (*berthv1.Reservation, error) {
 	r := q.GetReservation()
 	if s.list[r.GetName()] != nil {
-		return nil, problem.New(problem.Exists, "reservation.name", "there is a reservation %q already", r.GetName())
+		return nil, problem.New(problem.Exists, "reservation.name", "reservation %q already exists", r.GetName())
 	}
 	var ids []string
 	for i, n := range s.f.nodes {

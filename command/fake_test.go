@@ -120,7 +120,7 @@ func newFakeCluster() *fakeCluster {
 			Drivers:  []*berthv1.DriverInfo{{Name: "exec", Healthy: true, Version: "1", Capabilities: []string{"exec", "signal"}}, {Name: "container", Message: "containerd does not answer"}},
 		})
 	}
-	f.nodes[2].Status, f.nodes[2].StatusReason = berthv1.Node_down, "not heard for 12 s"
+	f.nodes[2].Status, f.nodes[2].StatusReason = berthv1.Node_down, "no heartbeat for 12 s"
 	f.jobs["web"] = &berthv1.Job{Name: "web", Namespace: "default", Priority: 50, NodePool: "default", Version: 3, Status: berthv1.Job_running,
 		SubmitTime: at(3 * time.Hour), SpecRevision: 40, Source: &berthv1.JobSource{Format: "hcl", Text: "job \"web\" {}\n"},
 		Groups: []*berthv1.Group{{Name: "web", Count: proto.Uint32(2), Tasks: []*berthv1.Task{{Name: "server", Driver: "exec"}}}}}
@@ -143,7 +143,7 @@ func newFakeCluster() *fakeCluster {
 }
 
 func notFound(what, name string) error {
-	return problem.New(problem.NotFound, name, "there is no such %s", what).WithRemedy("`berth %s status` lists them", what)
+	return problem.New(problem.NotFound, name, "%s not found", what).WithRemedy("`berth %s status` lists them", what)
 }
 
 // Jobs.
@@ -325,7 +325,7 @@ func (f *fakeCluster) PlanJob(_ context.Context, r *berthv1.PlanJobRequest) (*be
 func (f *fakeCluster) ValidateJob(_ context.Context, r *berthv1.ValidateJobRequest) (*berthv1.ValidateJobResponse, error) {
 	resp := &berthv1.ValidateJobResponse{}
 	if r.GetJob().GetName() == "bad" {
-		resp.Problems = []*berthv1.Problem{{Kind: "invalid", Field: "namespace", Reason: "there is no namespace \"nowhere\"", Remedy: "make it by `berth namespace apply nowhere`"},
+		resp.Problems = []*berthv1.Problem{{Kind: "invalid", Field: "namespace", Reason: "namespace \"nowhere\" not found", Remedy: "create it with `berth namespace apply nowhere`"},
 			{Kind: "invalid", Field: "groups[web].tasks[server].driver", Reason: "no node has the driver \"warp\""}}
 	}
 	if r.GetJob().GetName() == "odd" {
@@ -415,7 +415,7 @@ func (f *fakeCluster) alloc(prefix string) (*berthv1.Alloc, error) {
 	for id, a := range f.allocs {
 		if strings.HasPrefix(id, prefix) {
 			if found != nil {
-				return nil, problem.New(problem.Invalid, prefix, "2 allocations have ids that begin so").WithRemedy("give more of the id")
+				return nil, problem.New(problem.Invalid, prefix, "the prefix matches 2 allocations").WithRemedy("use a longer prefix")
 			}
 			found = a
 		}
@@ -454,7 +454,7 @@ func (f *fakeCluster) MigrateAlloc(_ context.Context, r *berthv1.MigrateAllocReq
 		PreviousAlloc: old.GetId(), Incoming: true, Status: berthv1.Alloc_running,
 		Tasks: []*berthv1.TaskState{{Task: "vm", Phase: berthv1.TaskState_started, StartTime: timestamppb.New(began), Migration: move}}}
 	if r.GetNodeId() != "" {
-		next.Status, next.StatusReason, next.Tasks = berthv1.Alloc_failed, "the machine has snapshots", nil
+		next.Status, next.StatusReason, next.Tasks = berthv1.Alloc_failed, "the VM has snapshots", nil
 	}
 	f.allocs[next.GetId()] = next
 	return &berthv1.MigrateAllocResponse{AllocId: next.GetId(), NodeName: "n2"}, nil
@@ -467,7 +467,7 @@ func (f *fakeCluster) RestartAlloc(_ context.Context, r *berthv1.RestartAllocReq
 
 func (f *fakeCluster) SignalAlloc(_ context.Context, r *berthv1.SignalAllocRequest) (*berthv1.SignalAllocResponse, error) {
 	if r.GetSignal() == "SIGNOPE" {
-		return nil, problem.New(problem.Invalid, "signal", "there is no signal SIGNOPE")
+		return nil, problem.New(problem.Invalid, "signal", "unknown signal SIGNOPE")
 	}
 	_, err := f.alloc(r.GetAllocId())
 	return &berthv1.SignalAllocResponse{}, err

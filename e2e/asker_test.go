@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	askEvery = 5 * time.Millisecond
+	requestInterval = 5 * time.Millisecond
 	// requestTimeout is generous, because a slow test host is not a failure of the service.
 	requestTimeout = 20 * time.Second
-	// maximum number of concurrent requests
-	most = 200
+	// maxInFlight limits concurrent requests.
+	maxInFlight = 200
 )
 
 // asker sends a steady stream of requests to a web service. It resolves an instance through SRV
@@ -36,14 +36,14 @@ type asker struct {
 	next     atomic.Int64 // index of the next agent
 
 	cancel context.CancelFunc
-	ended  chan struct{}
+	done   chan struct{}
 
-	mu       sync.Mutex
-	answers  int            // total responses
-	failures []string       // request errors
-	seen     map[string]int // responses by version since the last check
-	last     string         // version of the last response
-	row      int            // consecutive responses from that version
+	mu        sync.Mutex
+	responses int            // total responses
+	failures  []string       // request errors
+	seen      map[string]int // responses by version since the last check
+	last      string         // version of the last response
+	streak    int            // consecutive responses from that version
 }
 
 // askerOf returns the asker that cmdAsk started.
@@ -58,7 +58,7 @@ func askerOf(ts *testscript.TestScript) *asker {
 // cmdAsk sends a request to a service every 5 ms until the script ends, using the DNS servers of
 // the given agents: ask web.default.berth. n1 n2
 func cmdAsk(ts *testscript.TestScript, _ bool, args []string) {
-	a := &asker{service: args[0], ended: make(chan struct{}), seen: map[string]int{}}
+	a := &asker{service: args[0], done: make(chan struct{}), seen: map[string]int{}}
 	for _, name := range args[1:] {
 		a.agents = append(a.agents, ts.Getenv(name+"_dns"))
 	}
@@ -73,17 +73,17 @@ func cmdAsk(ts *testscript.TestScript, _ bool, args []string) {
 	go a.run(ctx)
 	ts.Defer(func() { // runs before the cluster is stopped
 		a.cancel()
-		<-a.ended
+		<-a.done
 	})
 }
 
 // run sends requests until ctx is cancelled, and waits for those in flight.
 func (a *asker) run(ctx context.Context) {
-	defer close(a.ended)
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	room := make(chan struct{}, most)
-	tick := time.NewTicker(askEvery)
+	defer close(a.done)
+	var inFlight sync.WaitGroup
+	defer inFlight.Wait()
+	slots := make(chan struct{}, maxInFlight)
+	tick := time.NewTicker(requestInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -91,13 +91,13 @@ func (a *asker) run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		room <- struct{}{}
-		asking.Go(func() {
-			defer func() { <-room }()
+		slots <- struct{}{}
+		inFlight.Go(func() {
+			defer func() { <-slots }()
 			// A request in flight is not cancelled.
 			began := time.Now()
 			version, err := a.request(context.WithoutCancel(ctx))
-			a.note(began, version, err)
+			a.record(began, version, err)
 		})
 	}
 }
@@ -139,33 +139,33 @@ func (a *asker) request(ctx context.Context) (string, error) {
 	return words[len(words)-1], nil
 }
 
-func (a *asker) note(began time.Time, version string, err error) {
+func (a *asker) record(began time.Time, version string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err != nil {
 		a.failures = append(a.failures, fmt.Sprintf("%s to %s: %v", began.Format("15:04:05.000"), time.Now().Format("15:04:05.000"), err))
 		return
 	}
-	a.answers++
+	a.responses++
 	a.seen[version]++
 	if version != a.last {
-		a.last, a.row = version, 0
+		a.last, a.streak = version, 0
 	}
-	a.row++
+	a.streak++
 }
 
-// until waits until enough returns true. A failed request fails the script.
-func (a *asker) until(ts *testscript.TestScript, what string, enough func() bool) {
+// waitUntil waits until enough returns true. A failed request fails the script.
+func (a *asker) waitUntil(ts *testscript.TestScript, what string, enough func() bool) {
 	for deadline := time.Now().Add(endWithin); ; time.Sleep(pollInterval) {
 		a.mu.Lock()
 		failures, is := a.failures, enough()
-		answers, seen := a.answers, fmt.Sprint(a.seen)
+		responses, seen := a.responses, fmt.Sprint(a.seen)
 		a.mu.Unlock()
 		if len(failures) > 0 {
-			ts.Fatalf("%d requests failed, %d succeeded:\n%s", len(failures), answers, strings.Join(failures[:min(len(failures), 20)], "\n"))
+			ts.Fatalf("%d requests failed, %d succeeded:\n%s", len(failures), responses, strings.Join(failures[:min(len(failures), 20)], "\n"))
 		}
 		if is {
-			ts.Logf("[%d responses, no failures; by version since the last check: %s]", answers, seen)
+			ts.Logf("[%d responses, no failures; by version since the last check: %s]", responses, seen)
 			return
 		}
 		if time.Now().After(deadline) {
@@ -181,9 +181,9 @@ func cmdAsked(ts *testscript.TestScript, _ bool, args []string) {
 	more, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	a.mu.Lock()
-	begun := a.answers
+	begun := a.responses
 	a.mu.Unlock()
-	a.until(ts, strings.Join(args, " "), func() bool { return a.answers >= begun+more })
+	a.waitUntil(ts, strings.Join(args, " "), func() bool { return a.responses >= begun+more })
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	want := slices.Sorted(slices.Values(args[1:]))
@@ -196,9 +196,9 @@ func cmdAsked(ts *testscript.TestScript, _ bool, args []string) {
 // cmdSettled waits for a number of consecutive responses from one version: settled 100 v3
 func cmdSettled(ts *testscript.TestScript, _ bool, args []string) {
 	a := askerOf(ts)
-	row, err := strconv.Atoi(args[0])
+	streak, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	a.until(ts, strings.Join(args, " "), func() bool { return a.last == args[1] && a.row >= row })
+	a.waitUntil(ts, strings.Join(args, " "), func() bool { return a.last == args[1] && a.streak >= streak })
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seen = map[string]int{}

@@ -41,19 +41,19 @@ func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 			}
 		}
 	}()
-	say := func(text string) {
+	typeText := func(text string) {
 		_, err := f.WriteString(text)
 		ts.Check(err)
 	}
 	s.wait(ts, `Press Ctrl-\] to detach`)
 	for _, words := range args[1:] {
 		if typed, ok := strings.CutPrefix(words, ">"); ok {
-			say(typed + "\r")
+			typeText(typed + "\r")
 			continue
 		}
 		s.wait(ts, words)
 	}
-	say("\x1d")
+	typeText("\x1d")
 	s.wait(ts, `Detached from the console`)
 	err = cmd.Wait()
 	<-read

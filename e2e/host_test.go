@@ -90,11 +90,11 @@ func cgroupsBelow(work string) []string {
 func stuck(work string) string {
 	var b strings.Builder
 	logs, _ := filepath.Glob(filepath.Join(work, "*.log"))
-	told := map[string]bool{}
+	lines := map[string]bool{}
 	for _, group := range cgroupsBelow(work) {
 		id, _, _ := strings.Cut(filepath.Base(group), ".")
-		if !told[id] {
-			told[id] = true
+		if !lines[id] {
+			lines[id] = true
 			for _, name := range logs {
 				text, _ := os.ReadFile(name)
 				for line := range strings.Lines(string(text)) {
@@ -107,8 +107,8 @@ func stuck(work string) string {
 		procs, err := os.ReadFile(filepath.Join(group, "cgroup.procs"))
 		fmt.Fprintf(&b, "%s: %q %v\n", group, procs, err)
 		for pid := range strings.FieldsSeq(string(procs)) {
-			if !told[pid] {
-				told[pid] = true
+			if !lines[pid] {
+				lines[pid] = true
 				stat, _ := os.ReadFile("/proc/" + pid + "/stat")
 				stack, _ := os.ReadFile("/proc/" + pid + "/stack")
 				fmt.Fprintf(&b, "%s%s", stat, stack)

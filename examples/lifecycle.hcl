@@ -15,7 +15,7 @@ job "lifecycle" {
 
       config {
         command = "/bin/sh"
-        args    = ["-c", "echo 'prepare: makes the input' >> $BERTH_ALLOC_DIR/diary; echo 3 > $BERTH_ALLOC_DIR/input"]
+        args    = ["-c", "echo 'prepare: writing the input' >> $BERTH_ALLOC_DIR/events; echo 3 > $BERTH_ALLOC_DIR/input"]
       }
     }
 
@@ -30,8 +30,8 @@ job "lifecycle" {
       config {
         command = "/bin/sh"
         args = ["-c", <<-SCRIPT
-          trap 'echo "proxy: told to end" >> $BERTH_ALLOC_DIR/diary; exit 0' TERM
-          echo "proxy: runs beside the others" >> $BERTH_ALLOC_DIR/diary
+          trap 'echo "proxy: stopping" >> $BERTH_ALLOC_DIR/events; exit 0' TERM
+          echo "proxy: started" >> $BERTH_ALLOC_DIR/events
           while :; do sleep 0.1; done
         SCRIPT
         ]
@@ -46,9 +46,9 @@ job "lifecycle" {
       config {
         command = "/bin/sh"
         args = ["-c", <<-SCRIPT
-          echo "work: begins" >> $BERTH_ALLOC_DIR/diary
+          echo "work: started" >> $BERTH_ALLOC_DIR/events
           sleep $(cat $BERTH_ALLOC_DIR/input)
-          echo "work: is done" >> $BERTH_ALLOC_DIR/diary
+          echo "work: finished" >> $BERTH_ALLOC_DIR/events
         SCRIPT
         ]
       }
@@ -61,7 +61,7 @@ job "lifecycle" {
 
       config {
         command = "/bin/sh"
-        args    = ["-c", "sleep 1; echo 'announce: the work has begun' >> $BERTH_ALLOC_DIR/diary"]
+        args    = ["-c", "sleep 1; echo 'announce: the main task has started' >> $BERTH_ALLOC_DIR/events"]
       }
     }
 
@@ -72,7 +72,7 @@ job "lifecycle" {
 
       config {
         command = "/bin/sh"
-        args    = ["-c", "cat $BERTH_ALLOC_DIR/diary; rm $BERTH_ALLOC_DIR/input"]
+        args    = ["-c", "cat $BERTH_ALLOC_DIR/events; rm $BERTH_ALLOC_DIR/input"]
       }
     }
   }

@@ -22,45 +22,45 @@ func Warnings(job *berthv1.Job) []string {
 	}
 	metaCollisions(job.GetMeta(), "meta", warn)
 	for _, g := range job.GetGroups() {
-		in := fmt.Sprintf("group %q", g.GetName())
-		groupWarnings(job, g, in, warn)
-		deviceWarnings(g, in, warn)
-		metaCollisions(g.GetMeta(), in+": meta", warn)
+		where := fmt.Sprintf("group %q", g.GetName())
+		groupWarnings(job, g, where, warn)
+		deviceWarnings(g, where, warn)
+		metaCollisions(g.GetMeta(), where+": meta", warn)
 		for _, t := range g.GetTasks() {
-			taskWarnings(t, fmt.Sprintf("%s, task %q", in, t.GetName()), warn)
+			taskWarnings(t, fmt.Sprintf("%s, task %q", where, t.GetName()), warn)
 		}
 	}
 	return w
 }
 
-func groupWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(string, ...any)) {
+func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {
 	every := everyNode(job.GetType())
 	if every && len(g.GetSpreads()) > 0 {
-		warn("%s: spread has no effect: a %s job runs on every node that fits", in, job.GetType())
+		warn("%s: spread has no effect: a %s job runs on every node that fits", where, job.GetType())
 	}
 	count := countIn(g)
 	if g.GetGang() && count < 2 && !job.GetGang() {
-		warn("%s: gang has no effect with one instance", in)
+		warn("%s: gang has no effect with one instance", where)
 	}
 	distinct := every
 	for _, c := range append(append([]*berthv1.Constraint{}, job.GetConstraints()...), g.GetConstraints()...) {
 		distinct = distinct || c.GetOperator() == "distinct_hosts"
 	}
-	networkWarnings(g, in, warn)
+	networkWarnings(g, where, warn)
 	for _, p := range g.GetNetwork().GetPorts() {
 		if p.GetStatic() != 0 && count > 1 && !distinct {
-			warn("%s: port %q is static (%d), so each of the %d instances needs its own node", in, p.GetName(), p.GetStatic(), count)
+			warn("%s: port %q is static (%d), so each of the %d instances needs its own node", where, p.GetName(), p.GetStatic(), count)
 		}
 	}
 	if p := g.GetTopology(); len(p.GetAlign()) > 0 && (p.GetPolicy() == "" || p.GetPolicy() == "none") && !isDefault(p.GetAlign()) {
-		warn(`%s: align has no effect with the topology policy "none"`, in)
+		warn(`%s: align has no effect with the topology policy "none"`, where)
 	}
-	policyWarnings(g, in, warn)
-	volumeWarnings(job, g, in, warn)
+	policyWarnings(g, where, warn)
+	volumeWarnings(job, g, where, warn)
 	if d := g.GetOnDisconnect(); g.GetStateful() == nil && d != nil && (d.Replace == nil || d.GetReplace()) {
 		if d.GetStopAfter().AsDuration() > d.GetLostAfter().AsDuration() {
 			warn("%s: on_disconnect replaces an instance %s after its node is lost, but the old instance keeps running for %s",
-				in, schema.FormatDuration(d.GetLostAfter()), schema.FormatDuration(d.GetStopAfter()))
+				where, schema.FormatDuration(d.GetLostAfter()), schema.FormatDuration(d.GetStopAfter()))
 		}
 	}
 }
@@ -85,36 +85,36 @@ func isDefault(align []string) bool {
 	return len(align) == 2 && align[0] == "cpu" && align[1] == "memory"
 }
 
-func taskWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
-	metaCollisions(t.GetMeta(), in+": meta", warn)
-	fileWarnings(t, in, warn)
-	secretWarnings(t, in, warn)
-	unitWarnings(t, in, warn)
-	envWarnings(t, in, warn)
+func taskWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
+	metaCollisions(t.GetMeta(), where+": meta", warn)
+	fileWarnings(t, where, warn)
+	secretWarnings(t, where, warn)
+	unitWarnings(t, where, warn)
+	envWarnings(t, where, warn)
 	if warnings := driverRules[t.GetDriver()].warnings; warnings != nil {
 		for _, w := range warnings(t) {
-			warn("%s: %s", in, w)
+			warn("%s: %s", where, w)
 		}
 	}
 	if r := t.GetResources(); r.GetCores() == 0 && r.GetCoreUnit() == "thread" {
-		warn("%s: core_unit has no effect without cores", in)
+		warn("%s: core_unit has no effect without cores", where)
 	}
 	for _, d := range t.GetResources().GetDevices() {
 		if d.GetLink() != "" && d.GetCount() < 2 {
-			warn("%s: link has no effect with one device %q", in, d.GetKind())
+			warn("%s: link has no effect with one device %q", where, d.GetKind())
 		}
 	}
 	if t.GetKillSignal() == "SIGKILL" {
-		warn("%s: SIGKILL does not let the task shut down gracefully", in)
+		warn("%s: SIGKILL does not let the task shut down gracefully", where)
 	}
 }
 
 // metaCollisions warns about meta keys that map to the same environment variable.
-func metaCollisions(meta map[string]string, in string, warn func(string, ...any)) {
+func metaCollisions(meta map[string]string, where string, warn func(string, ...any)) {
 	seen := map[string]string{}
 	for _, key := range sortedKeys(meta) {
 		if other, ok := seen[envName(key)]; ok {
-			warn("%s: %q and %q both set BERTH_META_%s", in, other, key, envName(key))
+			warn("%s: %q and %q both set BERTH_META_%s", where, other, key, envName(key))
 		}
 		seen[envName(key)] = key
 	}

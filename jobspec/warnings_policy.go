@@ -7,30 +7,30 @@ import (
 )
 
 // policyWarnings covers a group's stateful, disruption, shutdown and update settings.
-func policyWarnings(g *berthv1.Group, in string, warn func(string, ...any)) {
+func policyWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	if g.GetEphemeral() && !g.HasPersistentDisks() {
-		warn("%s: ephemeral has no effect, because no task has VM disks", in)
+		warn("%s: ephemeral has no effect, because no task has VM disks", where)
 	}
 	if g.GetStateful() != nil {
 		d := g.GetOnDisconnect()
 		if d.GetStopAfter().AsDuration() == 0 && !g.Leased() {
-			warn("%s: without on_disconnect { stop_after }, an instance on a lost node is not replaced until the node returns or is removed", in)
+			warn("%s: without on_disconnect { stop_after }, an instance on a lost node is not replaced until the node returns or is removed", where)
 		}
 		if d != nil && (d.Replace != nil && !d.GetReplace() || d.GetReconcile() != "" && d.GetReconcile() != "keep_new") {
-			warn("%s: replace and reconcile have no effect on a stateful group, because each index has at most one instance", in)
+			warn("%s: replace and reconcile have no effect on a stateful group, because each index has at most one instance", where)
 		}
 	}
 	if vms := vmsIn(g); len(vms) > 1 {
-		warn("%s: VMs that share a group (%s) cannot be live-migrated, so a drain restarts them", in, strings.Join(vms, ", "))
+		warn("%s: VMs that share a group (%s) cannot be live-migrated, so a drain restarts them", where, strings.Join(vms, ", "))
 	}
 	if g.GetDisruption().GetMaxUnavailable() == "0" || g.GetDisruption().GetMaxUnavailable() == "0%" {
-		warn("%s: max_unavailable is 0, so a drain waits until its deadline", in)
+		warn("%s: max_unavailable is 0, so a drain waits until its deadline", where)
 	}
 	if g.GetShutdownDelay().AsDuration() > 0 && len(g.GetServices()) == 0 {
-		warn("%s: shutdown_delay only delays the stop, because the group has no service to deregister", in)
+		warn("%s: shutdown_delay only delays the stop, because the group has no service to deregister", where)
 	}
 	if u := g.GetUpdate(); u.GetPromoteAfter().AsDuration() > 0 && u.GetPromote() != "healthy" {
-		warn(`%s: promote_after has no effect without promote = "healthy"`, in)
+		warn(`%s: promote_after has no effect without promote = "healthy"`, where)
 	}
 }
 
@@ -45,18 +45,18 @@ func vmsIn(g *berthv1.Group) (names []string) {
 }
 
 // fileWarnings covers a task's artifacts and templates.
-func fileWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
+func fileWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
 	for _, a := range t.GetArtifacts() {
 		if !pinned(a) {
-			warn("%s: artifact %s has no checksum, so its content is not verified", in, clip(a.GetSource()))
+			warn("%s: artifact %s has no checksum, so its content is not verified", where, clip(a.GetSource()))
 		}
 	}
 	for _, x := range t.GetTemplates() {
 		if x.GetChangeSignal() != "" && x.GetChangeMode() != "signal" {
-			warn(`%s: change_signal has no effect without change_mode = "signal"`, in)
+			warn(`%s: change_signal has no effect without change_mode = "signal"`, where)
 		}
 		if len(x.GetChangeScript()) > 0 && x.GetChangeMode() != "script" {
-			warn(`%s: change_script has no effect without change_mode = "script"`, in)
+			warn(`%s: change_script has no effect without change_mode = "script"`, where)
 		}
 	}
 }

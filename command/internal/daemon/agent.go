@@ -47,9 +47,9 @@ func (d *daemon) newAgent() error {
 	for _, plugin := range external {
 		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
 	}
-	names := agent.DNS{Address: cfg.Agent.DNS.Address, TTL: cfg.Agent.DNS.TTL}
+	dns := agent.DNS{Address: cfg.Agent.DNS.Address, TTL: cfg.Agent.DNS.TTL}
 	if cfg.Agent.DNS.Disabled {
-		names.Address = ""
+		dns.Address = ""
 	}
 	taints, err := config.ParseTaints(cfg.Agent.Taints)
 	if err != nil {
@@ -67,7 +67,7 @@ func (d *daemon) newAgent() error {
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network), Metal: metal(cfg.Agent),
-		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
+		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
 	})
 	if err != nil {

@@ -15,8 +15,8 @@ const (
 
 // Node is the search for the victims of one instance on one node.
 type Node struct {
-	// Candidates are sorted by ascending priority. The instance fits if all of them are preempted,
-	// and at least one of the highest priority must be.
+	// Candidates are sorted by ascending priority. Preempting all of them makes the instance fit,
+	// and every sufficient set includes a candidate of the highest priority.
 	Candidates []Candidate
 	// Lacking is how much the victims must free at least.
 	Lacking Amounts

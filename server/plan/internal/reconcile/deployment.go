@@ -290,18 +290,18 @@ func describeProgress(g *group) string {
 	ro, name := g.rollout, g.spec.GetName()
 	switch n := ro.canaries(); {
 	case n > 0 && ro.state.GetCanariesHealthy() != nil && ro.strategy.GetPromote() != "healthy":
-		return fmt.Sprintf("%s: %s to be promoted", name, formatCanaries(n))
+		return fmt.Sprintf("%s: waiting for %s to be promoted", name, formatCanaries(n))
 	case n > 0:
-		return fmt.Sprintf("%s: %s to be healthy", name, formatCanaries(n))
+		return fmt.Sprintf("%s: waiting for %s to become healthy", name, formatCanaries(n))
 	}
 	return fmt.Sprintf("%s: %d of %d healthy", name, ro.state.GetHealthy(), ro.state.GetDesired())
 }
 
 func formatCanaries(n int) string {
 	if n == 1 {
-		return "1 canary is"
+		return "1 canary"
 	}
-	return fmt.Sprintf("%d canaries are", n)
+	return fmt.Sprintf("%d canaries", n)
 }
 
 // reverts reports whether a failed rollout is reverted automatically. A version that is itself a

@@ -303,7 +303,7 @@ func (s *scenario) state(r Result, out *strings.Builder) {
 			fmt.Fprintf(out, " (%s)", d.GetStatusReason())
 		}
 		if !r.Wake.IsZero() {
-			fmt.Fprintf(out, "; looks again in %s", r.Wake.Sub(s.in.Now))
+			fmt.Fprintf(out, "; next evaluation in %s", r.Wake.Sub(s.in.Now))
 		}
 		out.WriteString("\n")
 	}
