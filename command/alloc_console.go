@@ -86,9 +86,9 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 		}
 		return err
 	}
-	exited := &eofReader{from: a.In, onEOF: func() { time.AfterFunc(linger, cancel) }}
-	err := attach(ctx, exited)
-	if exited.reachedEOF() && ctx.Err() != nil {
+	stdin := &eofReader{from: a.In, onEOF: func() { time.AfterFunc(linger, cancel) }}
+	err := attach(ctx, stdin)
+	if stdin.reachedEOF() && ctx.Err() != nil {
 		return nil
 	}
 	return err

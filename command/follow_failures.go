@@ -27,12 +27,12 @@ const (
 func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	var failed []*berthv1.Alloc
 	for _, alloc := range allocs {
-		before, onChange := f.known[alloc.GetId()]
+		before, seen := f.known[alloc.GetId()]
 		f.known[alloc.GetId()] = alloc.GetStatus()
 		if alloc.GetStatus() != berthv1.Alloc_failed {
 			continue
 		}
-		if alloc.GetCreateRevision() >= f.evalRevision || (onChange && before != berthv1.Alloc_failed) {
+		if alloc.GetCreateRevision() >= f.evalRevision || (seen && before != berthv1.Alloc_failed) {
 			failed = append(failed, alloc)
 		}
 	}

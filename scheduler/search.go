@@ -130,8 +130,8 @@ func (r *nodeFinder) mark(slot int32) *mark {
 }
 
 func (r *nodeFinder) markOf(nodeID string) *mark {
-	slot, cached := r.f.slots[nodeID]
-	if !cached {
+	slot, known := r.f.slots[nodeID]
+	if !known {
 		return nil
 	}
 	return r.mark(slot)
@@ -360,7 +360,7 @@ func (r *nodeFinder) fillUnindexed() {
 		return
 	}
 	for _, id := range r.ask.Penalised {
-		if slot, cached := r.f.slots[id]; cached {
+		if slot, known := r.f.slots[id]; known {
 			r.addUnindexed(slot)
 		}
 	}

@@ -44,7 +44,7 @@ func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []liveDisk,
 		if e := cancelCopyJobs(after, mon); e != nil && t.checkNotExited() == nil {
 			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
 		}
-		if exited := t.checkNotExited(); exited != nil && ctx.Err() == nil {
+		if exitErr := t.checkNotExited(); exitErr != nil && ctx.Err() == nil {
 			err = problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
 		}
 		return nil, err

@@ -206,8 +206,8 @@ func (t *task) untilExit(ctx context.Context, do func(context.Context) error) er
 	}()
 	err := do(limited)
 	if err != nil && ctx.Err() == nil {
-		if done := t.checkNotExited(); done != nil {
-			return done
+		if exitErr := t.checkNotExited(); exitErr != nil {
+			return exitErr
 		}
 	}
 	return err

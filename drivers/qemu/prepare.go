@@ -206,9 +206,9 @@ func (p *preparer) ensure(ctx context.Context, field string, src image.Source) (
 	src.Dir = p.t.Dirs.Task
 	base, release, err := p.store.Ensure(ctx, src, p.progress)
 	if err != nil && ctx.Err() == nil {
-		if result := problem.From(err); result.Field == "" || !strings.HasPrefix(result.Field, "config.") {
+		if prob := problem.From(err); prob.Field == "" || !strings.HasPrefix(prob.Field, "config.") {
 			// The store's errors have no field, or one that is relative to the source.
-			named := *result
+			named := *prob
 			named.Field = "config." + field
 			return nil, nil, &named
 		}

@@ -43,9 +43,9 @@ func (d *Driver) Screenshot(ctx context.Context, id string) ([]byte, error) {
 	}
 	defer done()
 	err = mon.Run(ctx, "screendump", map[string]any{"filename": name, "format": "png"}, nil)
-	var agentErr *qmp.Error
-	if errors.As(err, &agentErr) {
-		return nil, problem.New(problem.Unsupported, "config.display", "cannot take a screenshot: %s", agentErr.Reason).
+	var qmpErr *qmp.Error
+	if errors.As(err, &qmpErr) {
+		return nil, problem.New(problem.Unsupported, "config.display", "cannot take a screenshot: %s", qmpErr.Reason).
 			WithRemedy("the VM needs a display, and the node needs QEMU 7.1 or later")
 	}
 	if err != nil {

@@ -69,14 +69,14 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	}
 	// A change that cannot be prepared, such as a missing image, must not cause a restart just
 	// because the limits changed too. In that case apply only the limits.
-	reason := known.updateTo(ctx, t, r, mon, next)
-	if reason == nil || ctx.Err() != nil || problem.Is(reason, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
-		return asProblem(ctx, reason)
+	updateErr := known.updateTo(ctx, t, r, mon, next)
+	if updateErr == nil || ctx.Err() != nil || problem.Is(updateErr, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
+		return asProblem(ctx, updateErr)
 	}
 	if err := known.updateTo(ctx, t, r, mon, r.Config); err != nil {
-		return asProblem(ctx, reason)
+		return asProblem(ctx, updateErr)
 	}
-	return problem.New(problem.Conflict, "", "%w", reason)
+	return problem.New(problem.Conflict, "", "%w", updateErr)
 }
 
 // updater applies a task's new definition to its running VM. It records each completed step, so

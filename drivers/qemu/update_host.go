@@ -15,15 +15,15 @@ import (
 func (u *updater) network() error {
 	had := network.Taps(u.spec, u.r.Config, u.want)
 	for _, tap := range network.Taps(u.spec, u.config, u.want) {
-		dest := u.r.Machine.Part(machine.NicID(tap.NIC)) != nil
-		if dest && slices.ContainsFunc(had, tap.Same) {
+		plugged := u.r.Machine.Part(machine.NicID(tap.NIC)) != nil
+		if plugged && slices.ContainsFunc(had, tap.Same) {
 			continue
 		}
 		u.r.Taps = append(without(u.r.Taps, tap.Links()), tap.Links()...)
 		if err := u.t.dir.write(recordFile, u.r); err != nil {
 			return err
 		}
-		if dest {
+		if plugged {
 			if err := tap.Update(); err != nil {
 				return err
 			}

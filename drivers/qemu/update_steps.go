@@ -25,11 +25,11 @@ const (
 // rejects does not stop the others, but is an error if it concerns resources granted by the
 // servers.
 func (u *updater) applySteps(ctx context.Context) error {
-	dest, err := peripherals(ctx, u.mon)
+	present, err := peripherals(ctx, u.mon)
 	if err != nil {
 		return err
 	}
-	if err := u.requestUnplug(ctx, dest); err != nil {
+	if err := u.requestUnplug(ctx, present); err != nil {
 		return err
 	}
 	for i := range u.steps {
@@ -104,9 +104,9 @@ func formatDone(s *machine.Step) string {
 }
 
 // requestUnplug requests all unplugs up front, so that the guest handles them concurrently.
-func (u *updater) requestUnplug(ctx context.Context, dest []string) error {
+func (u *updater) requestUnplug(ctx context.Context, present []string) error {
 	for _, s := range u.steps {
-		if s.Do != machine.Unplug || !slices.Contains(dest, s.Part.ID) || u.r.Paused {
+		if s.Do != machine.Unplug || !slices.Contains(present, s.Part.ID) || u.r.Paused {
 			continue
 		}
 		var refused *qmp.Error
@@ -120,11 +120,11 @@ func (u *updater) requestUnplug(ctx context.Context, dest []string) error {
 // unplug waits until the guest has released a device, then removes its backend.
 func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 	for started := time.Now(); ; {
-		dest, err := peripherals(ctx, u.mon)
+		present, err := peripherals(ctx, u.mon)
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(dest, s.Part.ID) {
+		if !slices.Contains(present, s.Part.ID) {
 			return commands(ctx, u.mon, s.After)
 		}
 		if u.r.Paused {
@@ -163,8 +163,8 @@ func (u *updater) grow(ctx context.Context, s *machine.Step) error {
 // plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
 // outcome (resolveHotplug).
 func (u *updater) plug(ctx context.Context, s *machine.Step) error {
-	dest, err := peripherals(ctx, u.mon)
-	if err != nil || slices.Contains(dest, s.Part.ID) {
+	present, err := peripherals(ctx, u.mon)
+	if err != nil || slices.Contains(present, s.Part.ID) {
 		return err
 	}
 	u.r.Plugging = &s.Part
@@ -202,12 +202,12 @@ func (t *task) resolveHotplug(ctx context.Context, mon *qmp.Monitor, r *record) 
 	if r.Plugging == nil {
 		return nil
 	}
-	dest, err := peripherals(ctx, mon)
+	present, err := peripherals(ctx, mon)
 	if err != nil {
 		return err
 	}
 	s := &machine.Step{Do: machine.Plug, Part: *r.Plugging}
-	if slices.Contains(dest, s.Part.ID) {
+	if slices.Contains(present, s.Part.ID) {
 		r.Machine.Take(s)
 	} else if err := commands(ctx, mon, machine.Undo(s)); err != nil {
 		return err

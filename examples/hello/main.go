@@ -19,12 +19,12 @@ import (
 const shutdownGrace = 3 * time.Second
 
 func main() {
-	identity := fmt.Sprintf("hello from %s on %s", os.Getenv("BERTH_ALLOC_NAME"), os.Getenv("BERTH_NODE_NAME"))
+	greeting := fmt.Sprintf("hello from %s on %s", os.Getenv("BERTH_ALLOC_NAME"), os.Getenv("BERTH_NODE_NAME"))
 	if version := os.Getenv("VERSION"); version != "" {
-		identity += ", " + version
+		greeting += ", " + version
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, identity) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, greeting) })
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if os.Getenv("BROKEN") == "true" {
 			http.Error(w, "broken", http.StatusServiceUnavailable)
@@ -37,7 +37,7 @@ func main() {
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- server.ListenAndServe() }()
-	log.Printf("%s, listening on %s", identity, server.Addr)
+	log.Printf("%s, listening on %s", greeting, server.Addr)
 	select {
 	case err := <-done:
 		log.Fatal(err)

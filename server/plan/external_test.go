@@ -280,8 +280,8 @@ func TestExternalStopsFollowPreemptionRules(t *testing.T) {
 		c.settle(time.Second)
 		c.register(newJob("vip", 1, 1000, external(prio(60))))
 		c.settle(time.Second)
-		low, set := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
-		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{set, "nonsense", low, low}}),
+		low, same := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
+		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{same, "nonsense", low, low}}),
 			"[stop:not_preemptable stop:not_wanted stop stop:not_wanted]")
 		c.settle(time.Second)
 		if a := c.store.View().Alloc(low); a.GetDesired() != berthv1.Alloc_evict || a.GetPreemptedBy() != "default/vip/g" {

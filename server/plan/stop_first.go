@@ -34,8 +34,8 @@ func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []rec
 		})
 		l.stopReplaced(j, b, ask)
 	}
-	for _, reverted := range slices.Backward(undo) {
-		reverted()
+	for _, revert := range slices.Backward(undo) {
+		revert()
 	}
 	return rest, why
 }

@@ -26,7 +26,7 @@ func claiming(kind, name, access string) func(*berthv1.Job) {
 }
 
 func TestVolumeClaims(t *testing.T) {
-	for pair, atomic := range map[string]bool{
+	for pair, together := range map[string]bool{
 		"single-writer single-writer": false, "single-writer shared": false, "shared single-writer": false,
 		"shared shared": true, "single-writer read-only": true, "read-only single-writer": true,
 	} {
@@ -38,8 +38,8 @@ func TestVolumeClaims(t *testing.T) {
 			c.settle(time.Second)
 			c.register(newJob("second", 1, 100, claiming("named", "data", second)))
 			c.settle(time.Second)
-			if got := c.running("second") == 1; got != atomic || c.running("first") != 1 {
-				t.Errorf("%s: run together = %t, want %t", pair, got, atomic)
+			if got := c.running("second") == 1; got != together || c.running("first") != 1 {
+				t.Errorf("%s: run together = %t, want %t", pair, got, together)
 			}
 			c.stop("first", true)
 			c.settle(time.Second)

@@ -208,14 +208,14 @@ func (s *supervisor) reap() {
 			s.killAll()
 		}
 	}
-	exited := time.Now()
+	exitTime := time.Now()
 	drained := make(chan struct{})
 	go func() { s.copiers.Wait(); close(drained) }()
 	select {
 	case <-drained:
 	case <-time.After(drainTimeout):
 	}
-	s.writeExit(exit, exited)
+	s.writeExit(exit, exitTime)
 	_ = os.Remove(SocketFile)
 	os.Exit(0)
 }

@@ -59,8 +59,8 @@ func (s *Store) unused() ([]evictable, error) {
 	}
 	var list []evictable
 	for _, e := range entries {
-		name, metadata := strings.CutSuffix(e.Name(), ".json")
-		if !metadata {
+		name, isMetadata := strings.CutSuffix(e.Name(), ".json")
+		if !isMetadata {
 			continue
 		}
 		b, err := statBase(s.path("bases", name))

@@ -69,8 +69,8 @@ func planNormalPages(in *Input, nodes []node) {
 		left -= nodes[i].memoryMiB
 	}
 	// The rounding remainder goes to the largest node.
-	limit := slices.Index(parts, slices.Max(parts))
-	nodes[limit].memoryMiB += left
+	largest := slices.Index(parts, slices.Max(parts))
+	nodes[largest].memoryMiB += left
 }
 
 // memory emits the memory and the NUMA nodes.

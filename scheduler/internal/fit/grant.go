@@ -196,12 +196,12 @@ func (r *grantWriter) charge(cell, cores, threads int) {
 
 // takeSmallestCores grants the cores with the fewest threads, from any permitted cell.
 func (r *grantWriter) takeSmallestCores(task, n int) bool {
-	limit := 0
+	maxThreads := 0
 	for _, c := range r.cells {
-		limit = max(limit, r.u.Machine().Cells[c].MostCoreThreads)
+		maxThreads = max(maxThreads, r.u.Machine().Cells[c].MostCoreThreads)
 	}
 	cells := r.cellOrder(task, alignCPU)
-	for size := 1; size <= limit; size++ {
+	for size := 1; size <= maxThreads; size++ {
 		for _, c := range cells {
 			if wanted := min(n, r.threads[c]/size); wanted > 0 {
 				cores, threads := r.u.PickCores(c, wanted, size, &r.part(task, c).CPUs, &r.skip)
