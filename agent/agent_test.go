@@ -60,7 +60,7 @@ func TestWorkloadsOutliveTheAgent(t *testing.T) {
 		h.start()
 		defer h.end()
 		if h.agent.NodeID() != id {
-			t.Error("the node has another id")
+			t.Error("the node ID changed")
 		}
 		if got := wantStatus(t, c, "a1", berthv1.Alloc_running).GetTasks()[0].GetPid(); got != pid {
 			t.Errorf("pid %d, want %d", got, pid)
@@ -81,7 +81,7 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		second := h.agent.Connected()
 		if second == first || second == "" {
-			t.Fatalf("connected to %q after %q went away", second, first)
+			t.Fatalf("connected to %q after %q stopped", second, first)
 		}
 		job := mockJob("web", nil)
 		c.change(job, nil, allocOf(job, "a1"))
@@ -98,7 +98,7 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 	})
 }
 
-func TestGapAndDoubledMessages(t *testing.T) {
+func TestGapAndDuplicateMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1")
 		defer c.stop()
@@ -117,7 +117,7 @@ func TestGapAndDoubledMessages(t *testing.T) {
 		wantStatus(t, c, "a2", berthv1.Alloc_running)
 		c.mu.Lock()
 		sessions := len(c.hellos)
-		c.double = true
+		c.duplicate = true
 		c.mu.Unlock()
 		if sessions != 2 {
 			t.Errorf("%d sessions, want 2", sessions)
@@ -147,7 +147,7 @@ func TestServersLostAndLagging(t *testing.T) {
 		c.stop()
 		time.Sleep(3 * time.Hour)
 		if h.mock.Running() != 1 {
-			t.Fatal("the workload did not outlive the servers' absence")
+			t.Fatal("the workload stopped while no server was reachable")
 		}
 		// The servers return with older state, which must not remove allocations yet.
 		c.mu.Lock()
@@ -157,14 +157,14 @@ func TestServersLostAndLagging(t *testing.T) {
 		c.startServer("s2")
 		time.Sleep(40 * time.Second)
 		if h.mock.Running() != 1 {
-			t.Error("a lagging server took a workload away")
+			t.Error("a lagging server stopped a workload")
 		}
 		c.mu.Lock()
 		c.lag = 0
 		c.mu.Unlock()
 		time.Sleep(time.Minute)
 		if h.agent.Connected() == "" || h.mock.Running() != 1 {
-			t.Error("the agent did not come back")
+			t.Error("the agent did not reconnect")
 		}
 	})
 }
@@ -194,7 +194,7 @@ func TestRestoredClusterIsFollowed(t *testing.T) {
 	})
 }
 
-func TestReportsAreRepeatedUntilDurable(t *testing.T) {
+func TestReportsAreResentUntilCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1")
 		defer c.stop()
@@ -209,7 +209,7 @@ func TestReportsAreRepeatedUntilDurable(t *testing.T) {
 		c.change(job, nil, allocOf(job, "a1"))
 		time.Sleep(time.Minute)
 		if u := c.status("a1"); u != nil {
-			t.Fatalf("reported %v although nothing is durable", u)
+			t.Fatalf("reported %v although nothing was committed", u)
 		}
 		h.end() // the report survives an agent restart
 		c.mu.Lock()
@@ -245,7 +245,7 @@ func TestReportsCoalesce(t *testing.T) {
 }
 
 // The servers set the heartbeat interval, and frequent reports replace most heartbeats.
-func TestHeartbeatsAreAsOftenAsNeeded(t *testing.T) {
+func TestHeartbeatInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1")
 		defer c.stop()
@@ -255,22 +255,22 @@ func TestHeartbeatsAreAsOftenAsNeeded(t *testing.T) {
 		time.Sleep(time.Second)
 		beatsIn := func(d time.Duration) int {
 			c.mu.Lock()
-			before := c.beats
+			before := c.heartbeats
 			c.mu.Unlock()
 			time.Sleep(d)
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			return c.beats - before
+			return c.heartbeats - before
 		}
 		if n := beatsIn(20 * time.Second); n < 19 || n > 21 {
-			t.Errorf("%d heartbeats in 20 s, one a second is wanted", n)
+			t.Errorf("%d heartbeats in 20 s, want one per second", n)
 		}
 		c.mu.Lock()
 		c.broadcast(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Welcome{Welcome: &berthv1.Welcome{
 			ClusterId: c.id, HeartbeatPeriod: durationpb.New(4 * time.Second)}}})
 		c.mu.Unlock()
 		if n := beatsIn(40 * time.Second); n < 9 || n > 11 {
-			t.Errorf("%d heartbeats in 40 s, one in 4 s is wanted", n)
+			t.Errorf("%d heartbeats in 40 s, want one every 4 s", n)
 		}
 		job := mockJob("batch", map[string]any{"run_for": "1s"})
 		job.Type = berthv1.Job_batch
@@ -281,7 +281,7 @@ func TestHeartbeatsAreAsOftenAsNeeded(t *testing.T) {
 			}
 		}()
 		if n := beatsIn(time.Minute); n < 2 || n > 5 {
-			t.Errorf("%d heartbeats in a minute of reports, one in 20 s is wanted", n)
+			t.Errorf("%d heartbeats in a minute of reports, want one every 20 s", n)
 		}
 	})
 }
@@ -377,13 +377,13 @@ func TestClockSkewIsReported(t *testing.T) {
 			t.Errorf("skew %q with equal clocks", got)
 		}
 		c.mu.Lock()
-		c.clockOff = -time.Hour
+		c.clockOffset = -time.Hour
 		c.mu.Unlock()
 		if got := skew(); got != "-1h0m0s" {
 			t.Errorf("skew %q, want -1h0m0s", got)
 		}
 		c.mu.Lock()
-		c.clockOff = 0
+		c.clockOffset = 0
 		c.mu.Unlock()
 		if got := skew(); got != "" {
 			t.Errorf("skew %q when the clocks agree again", got)
@@ -391,11 +391,11 @@ func TestClockSkewIsReported(t *testing.T) {
 	})
 }
 
-func TestServersAreRemembered(t *testing.T) {
+func TestServerAddressesArePersisted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1", "s2")
 		defer c.stop()
-		c.tell = []string{"s1", "s2"}
+		c.advertised = []string{"s1", "s2"}
 		h := newHost(t, c, "s1")
 		h.start()
 		time.Sleep(time.Second)
@@ -459,7 +459,7 @@ func TestStreamsAreOpenedAndServed(t *testing.T) {
 		}
 		stream = open(&berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restart{Restart: &berthv1.RestartAllocRequest{AllocId: "nothing"}}})
 		if f, err := stream.Recv(); err != nil || f.GetProblem().GetKind() != "not_found" {
-			t.Errorf("restart of nothing: %v, %v", f, err)
+			t.Errorf("restarting an unknown allocation: %v, %v", f, err)
 		}
 	})
 }

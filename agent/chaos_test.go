@@ -75,7 +75,7 @@ func chaos(t *testing.T, rnd *rand.Rand) {
 			}
 		case 10:
 			c.mu.Lock()
-			c.skip, c.double, c.refuse = rnd.IntN(2) == 0, rnd.IntN(3) == 0, rnd.IntN(3) == 0
+			c.skip, c.duplicate, c.refuse = rnd.IntN(2) == 0, rnd.IntN(3) == 0, rnd.IntN(3) == 0
 			c.mu.Unlock()
 		case 11:
 			c.mu.Lock()
@@ -88,7 +88,7 @@ func chaos(t *testing.T, rnd *rand.Rand) {
 		}
 	}
 	c.mu.Lock()
-	c.skip, c.double, c.refuse = false, false, false
+	c.skip, c.duplicate, c.refuse = false, false, false
 	c.mu.Unlock()
 	for _, name := range names {
 		c.stopServer(name) // every session reconnects

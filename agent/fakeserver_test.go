@@ -26,23 +26,23 @@ import (
 type cluster struct {
 	t *testing.T
 
-	mu       sync.Mutex
-	servers  map[string]*fakeServer
-	revision uint64
-	clockOff time.Duration
-	jobs     map[string]*berthv1.Job
-	allocs   map[string]*berthv1.Alloc
-	reported map[string]*berthv1.AllocStatusUpdate
-	refuse   bool // reports are not committed
-	reports  int  // StatusReports received
-	beats    int  // heartbeats received
-	hellos   []string
-	node     *berthv1.Node
-	double   bool // every message is sent twice
-	skip     bool // the next delta is lost
-	lag      uint64
-	id       string
-	tell     []string // addresses of all servers
+	mu          sync.Mutex
+	servers     map[string]*fakeServer
+	revision    uint64
+	clockOffset time.Duration
+	jobs        map[string]*berthv1.Job
+	allocs      map[string]*berthv1.Alloc
+	reported    map[string]*berthv1.AllocStatusUpdate
+	refuse      bool // reports are not committed
+	reports     int  // StatusReports received
+	heartbeats  int  // heartbeats received
+	hellos      []string
+	node        *berthv1.Node
+	duplicate   bool // every message is sent twice
+	skip        bool // the next delta is lost
+	lag         uint64
+	id          string
+	advertised  []string // addresses of all servers
 }
 
 func newCluster(t *testing.T, names ...string) *cluster {
@@ -126,7 +126,7 @@ func (c *cluster) broadcast(m *berthv1.ServerMessage) {
 	for _, s := range c.servers {
 		for ch := range s.sessions {
 			ch <- m
-			if c.double {
+			if c.duplicate {
 				ch <- m
 			}
 		}
@@ -161,7 +161,7 @@ func (s *fakeServer) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	c.hellos = append(c.hellos, s.name)
 	c.node = first.GetHello().GetNode()
 	out <- &berthv1.ServerMessage{Body: &berthv1.ServerMessage_Welcome{Welcome: &berthv1.Welcome{
-		ClusterId: c.id, Servers: c.tell, HeartbeatPeriod: durationpb.New(time.Second)}}}
+		ClusterId: c.id, Servers: c.advertised, HeartbeatPeriod: durationpb.New(time.Second)}}}
 	as := &berthv1.Assignments{Complete: true, ResultsIn: c.revision - c.lag}
 	for _, j := range c.jobs {
 		as.Jobs = append(as.Jobs, j)
@@ -206,9 +206,9 @@ func (s *fakeServer) receive(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		c.mu.Lock()
 		switch body := m.GetBody().(type) {
 		case *berthv1.AgentMessage_Heartbeat:
-			c.beats++
+			c.heartbeats++
 			answer = &berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: &berthv1.HeartbeatAck{
-				ServerTime: timestamppb.New(time.Now().Add(c.clockOff))}}}
+				ServerTime: timestamppb.New(time.Now().Add(c.clockOffset))}}}
 		case *berthv1.AgentMessage_Report:
 			c.reports++
 			ack := &berthv1.ReportAck{Sequence: body.Report.GetSequence()}
@@ -223,7 +223,7 @@ func (s *fakeServer) receive(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		case *berthv1.AgentMessage_Node:
 			c.node = body.Node
 		}
-		double := c.double
+		double := c.duplicate
 		c.mu.Unlock()
 		if answer != nil {
 			out <- answer

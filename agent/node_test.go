@@ -94,7 +94,7 @@ func (d *slowDriver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	return d.Driver.Probe(ctx)
 }
 
-func TestSilentDriverIsAskedAgainSoon(t *testing.T) {
+func TestUnresponsiveDriverIsProbedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &slowDriver{mock.New(mock.NewHost()), 3}
 		a, err := New(Config{DataDir: t.TempDir(), Root: t.TempDir(), Logger: slog.New(slog.DiscardHandler), Drivers: []drivers.Driver{d}})
@@ -114,7 +114,7 @@ func TestSilentDriverIsAskedAgainSoon(t *testing.T) {
 		}
 		// Three times 10 s, and 1, 2 and 4 s between them.
 		if took := time.Since(began).Round(time.Second); took != 37*time.Second {
-			t.Errorf("it was found healthy after %v", took)
+			t.Errorf("became healthy after %v", took)
 		}
 		stop()
 		synctest.Wait()

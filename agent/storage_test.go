@@ -11,7 +11,7 @@ import (
 )
 
 // Hung storage does not block the probe, and becomes available when it responds.
-func TestStorageThatHangs(t *testing.T) {
+func TestHungStorage(t *testing.T) {
 	dir := t.TempDir()
 	mark := dir + "/" + storage.MarkFile
 	if err := syscall.Mkfifo(mark, 0o600); err != nil { // opening the FIFO blocks until it has a writer
@@ -22,13 +22,13 @@ func TestStorageThatHangs(t *testing.T) {
 	cancel()
 	for range 2 {
 		if got := s.attributes(late); got["storage.fast"] != "false" || !strings.Contains(got["storage.fast.reason"], "not responding") {
-			t.Errorf("it hangs: %v", got)
+			t.Errorf("hung storage: %v", got)
 		}
 	}
 	if err := os.WriteFile(mark, []byte(`{"name": "fast"}`), 0); err != nil {
 		t.Fatal(err)
 	}
 	if got := s.attributes(t.Context()); got["storage.fast"] != "true" || len(got) != 1 {
-		t.Errorf("it answers: %v", got)
+		t.Errorf("responsive storage: %v", got)
 	}
 }

@@ -131,7 +131,7 @@ func FuzzParseAddress(f *testing.F) {
 		}
 		retry, err := ParseAddress(strings.Join(addresses, ","))
 		if err != nil || strings.Join(retry, " ") != strings.Join(addresses, " ") {
-			t.Fatalf("%q gives %q, and that %q, %v", text, addresses, retry, err)
+			t.Fatalf("%q parses to %q, which parses to %q, %v", text, addresses, retry, err)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func TestCallsCarryConfig(t *testing.T) {
 		t.Errorf("%v, %v", job, err)
 	}
 	if job, _ = c.Jobs.GetJob(t.Context(), &berthv1.GetJobRequest{Job: "web", Namespace: "own"}); job.GetNamespace() != "own" {
-		t.Errorf("a namespace that was given is replaced: %v", job)
+		t.Errorf("an explicit namespace was replaced: %v", job)
 	}
 	if got := f.last.Load().Get("authorization"); len(got) != 1 || got[0] != "Bearer secret" {
 		t.Errorf("the token is %q", got)
@@ -198,7 +198,7 @@ func TestWrongServers(t *testing.T) {
 		{"a TLS server, plain", Config{Address: at(secure.URL)}, "-ca-cert"},
 		{"a plain server, TLS", Config{Address: serve(t, &fake{}), TLS: &tls.Config{}}, "the server does not use it"},
 		{"an unknown CA", Config{Address: at(secure.URL), TLS: &tls.Config{}}, "TLS handshake failed"},
-		{"nobody", Config{Address: closed.Addr().String()}, "connection refused"},
+		{"no server", Config{Address: closed.Addr().String()}, "connection refused"},
 	} {
 		_, err := dial(t, c.cfg).Jobs.GetJob(t.Context(), &berthv1.GetJobRequest{Job: "web"})
 		if !problem.Is(err, problem.Unavailable) || !strings.Contains(err.Error(), c.want) {
@@ -248,7 +248,7 @@ func TestCancelledCalls(t *testing.T) {
 }
 
 // A stream whose server dies must not be reported as cancelled.
-func TestServerDiesInAStream(t *testing.T) {
+func TestServerDiesDuringStream(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -304,6 +304,6 @@ func TestWatchRestartsAfterRestore(t *testing.T) {
 		return answers[len(cancelCause)-1], len(cancelCause) == len(answers), nil
 	})
 	if err != nil || len(cancelCause) != 3 || cancelCause[1] != 5 || cancelCause[2] != 0 {
-		t.Errorf("asked after %v, %v", cancelCause, err)
+		t.Errorf("requested indexes %v, %v", cancelCause, err)
 	}
 }

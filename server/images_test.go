@@ -35,8 +35,8 @@ func rawDisk(seed byte) []byte {
 
 func digestOf(b []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(b)) }
 
-// imports uploads an image in chunks.
-func imports(ctx context.Context, conn grpc.ClientConnInterface, image *berthv1.Image, checksum string, b []byte) (*berthv1.Image, error) {
+// importImage uploads an image in chunks.
+func importImage(ctx context.Context, conn grpc.ClientConnInterface, image *berthv1.Image, checksum string, b []byte) (*berthv1.Image, error) {
 	stream, err := berthv1.NewImageServiceClient(conn).ImportImage(ctx)
 	if err != nil {
 		return nil, problem.From(err)
@@ -56,8 +56,8 @@ func imports(ctx context.Context, conn grpc.ClientConnInterface, image *berthv1.
 	return got, nil
 }
 
-// fetched downloads an image as an agent does.
-func fetched(ctx context.Context, conn grpc.ClientConnInterface, digest string, offset int64) ([]byte, error) {
+// fetchImage downloads an image as an agent does.
+func fetchImage(ctx context.Context, conn grpc.ClientConnInterface, digest string, offset int64) ([]byte, error) {
 	stream, err := berthv1.NewAgentServiceClient(conn).FetchImage(ctx, &berthv1.FetchImageRequest{Digest: digest, Offset: offset})
 	if err != nil {
 		return nil, problem.From(err)
@@ -143,7 +143,7 @@ func vm(name, image string) *berthv1.Job {
 	return &berthv1.Job{Name: name, Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "qemu", Config: config}}}}}
 }
 
-func TestImagesOfTheCluster(t *testing.T) {
+func TestClusterImages(t *testing.T) {
 	c := startThree(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -153,7 +153,7 @@ func TestImagesOfTheCluster(t *testing.T) {
 		t.Fatal(err) // there is a leader now
 	}
 	// Any server accepts an import, and the image is replicated to all.
-	got, err := imports(ctx, c.conns[2], &berthv1.Image{Name: "debian"}, digestOf(one), one)
+	got, err := importImage(ctx, c.conns[2], &berthv1.Image{Name: "debian"}, digestOf(one), one)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,14 +162,14 @@ func TestImagesOfTheCluster(t *testing.T) {
 	}
 	for i := range c.conns {
 		until(t, fmt.Sprintf("server %d knows the image", i), func() bool { return c.servers[i].Store().View().Image("debian") != nil })
-		b, err := fetched(ctx, c.conns[i], digestOf(one), 1000)
+		b, err := fetchImage(ctx, c.conns[i], digestOf(one), 1000)
 		if err != nil || !bytes.Equal(b, one[1000:]) {
 			t.Errorf("server %d: %d bytes, %v", i, len(b), err)
 		}
 		file := filepath.Join(c.dirs[i], "cluster-images", "sha256", strings.TrimPrefix(digestOf(one), "sha256:"))
 		until(t, file, func() bool { _, err := os.Stat(file); return err == nil })
 	}
-	if _, err := fetched(ctx, c.conns[0], digestOf(two), 0); !problem.Is(err, problem.NotFound) {
+	if _, err := fetchImage(ctx, c.conns[0], digestOf(two), 0); !problem.Is(err, problem.NotFound) {
 		t.Error(err)
 	}
 	resolved, err := berthv1.NewAgentServiceClient(c.conns[1]).ResolveImage(ctx, &berthv1.ResolveImageRequest{Name: "debian"})
@@ -187,7 +187,7 @@ func TestImagesOfTheCluster(t *testing.T) {
 		"arch": {&berthv1.Image{Name: "x", Arch: "mips"}, "", one}, "format": {&berthv1.Image{Name: "x", Format: "qcow2"}, "", one},
 		"page": {&berthv1.Image{Name: "x"}, "", []byte("<html>")}, "cut": {&berthv1.Image{Name: "x"}, "", one[:40<<10]}, "empty": {&berthv1.Image{Name: "x"}, "", nil},
 	} {
-		if i, err := imports(ctx, c.conns[0], tc.image, tc.checksum, tc.b); !problem.Is(err, problem.Invalid) {
+		if i, err := importImage(ctx, c.conns[0], tc.image, tc.checksum, tc.b); !problem.Is(err, problem.Invalid) {
 			t.Errorf("%s: %v, %v", name, i, err)
 		}
 	}
@@ -233,12 +233,12 @@ func (c *imageCluster) jobs(ctx context.Context, t *testing.T, one, two []byte) 
 	}
 	check(job, one)
 	if _, unchanged, err := register("debian"); !unchanged || err != nil {
-		t.Errorf("the same job is another: %v", err)
+		t.Errorf("an unchanged job became a new version: %v", err)
 	}
 	if _, err := images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: "debian"}); !problem.Is(problem.From(err), problem.Conflict) || !strings.Contains(err.Error(), "default/web") {
-		t.Errorf("deleted under a job: %v", err)
+		t.Errorf("deleting an image in use: %v", err)
 	}
-	if _, err := imports(ctx, c.conns[1], &berthv1.Image{Name: "debian", Description: "newer"}, "", two); err != nil {
+	if _, err := importImage(ctx, c.conns[1], &berthv1.Image{Name: "debian", Description: "newer"}, "", two); err != nil {
 		t.Fatal(err)
 	}
 	job, err = api.GetJob(ctx, &berthv1.GetJobRequest{Job: "web"})
@@ -248,7 +248,7 @@ func (c *imageCluster) jobs(ctx context.Context, t *testing.T, one, two []byte) 
 	check(job, one)
 	plan, err := api.PlanJob(ctx, &berthv1.PlanJobRequest{Job: vm("web", "debian"), Diff: true})
 	if err != nil || !plan.GetChanges() {
-		t.Errorf("the plan does not say that the name means another image: %v", err)
+		t.Errorf("the plan does not show that the name resolves to another image: %v", err)
 	}
 	if job, _, err = register("debian"); err != nil {
 		t.Fatal(err)
@@ -274,7 +274,7 @@ func (c *imageCluster) jobs(ctx context.Context, t *testing.T, one, two []byte) 
 	}
 	// Only a limited number of versions is kept per name.
 	for i := range byte(5) {
-		if _, err := imports(ctx, c.conns[0], &berthv1.Image{Name: "many"}, "", rawDisk(10+i)); err != nil {
+		if _, err := importImage(ctx, c.conns[0], &berthv1.Image{Name: "many"}, "", rawDisk(10+i)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -76,14 +76,14 @@ func TestThreeServersTakeWritesAnywhere(t *testing.T) {
 		}
 	}
 	for i, s := range servers {
-		if err := heard(ctx, s, "ns-2"); err != nil {
-			t.Fatalf("server %d never heard of it: %v", i, err)
+		if err := awaitNamespace(ctx, s, "ns-2"); err != nil {
+			t.Fatalf("server %d did not replicate the namespace: %v", i, err)
 		}
 	}
 }
 
-// heard waits until a server's own state has the namespace.
-func heard(ctx context.Context, s *Server, namespace string) error {
+// awaitNamespace waits until a server's own state has the namespace.
+func awaitNamespace(ctx context.Context, s *Server, namespace string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for {

@@ -34,7 +34,7 @@ type oneAlloc struct {
 	ended  atomic.Bool
 	driver drivers.Driver
 	data   string // its sticky disk
-	did    []string
+	calls  []string
 }
 
 func (o *oneAlloc) Find(prefix string) (*runner.AllocInfo, error) {
@@ -49,17 +49,17 @@ func (o *oneAlloc) Running(string, string) (drivers.Driver, *drivers.Task, error
 }
 
 func (o *oneAlloc) Signal(_ context.Context, _, task, signal string) error {
-	o.did = append(o.did, "signal "+task+" "+signal)
+	o.calls = append(o.calls, "signal "+task+" "+signal)
 	return nil
 }
 
 func (o *oneAlloc) HandOver(_ context.Context, _, successor string, migrationStream runner.Talk) error {
-	o.did = append(o.did, "hand over to "+successor)
+	o.calls = append(o.calls, "hand over to "+successor)
 	return migrationStream.Send(&berthv1.MoveFrame{})
 }
 
 func (o *oneAlloc) Restart(_, task string) error {
-	o.did = append(o.did, "restart "+task)
+	o.calls = append(o.calls, "restart "+task)
 	return nil
 }
 
@@ -319,7 +319,7 @@ func TestConfinement(t *testing.T) {
 		}
 	}
 	if frames, _ := serve(t, s, logsOrder(&berthv1.LogsRequest{FromStart: true})); strings.Contains(text(frames), "SECRET") {
-		t.Error("the logs lead out")
+		t.Error("the logs escaped the allocation directory")
 	}
 }
 
@@ -354,7 +354,7 @@ func FuzzConfinement(f *testing.F) {
 	f.Fuzz(func(t *testing.T, path string) {
 		frames, _ := serve(t, s, readOrder(path))
 		if strings.Contains(text(frames), "SECRET") {
-			t.Errorf("%q leads out", path)
+			t.Errorf("%q escapes the allocation directory", path)
 		}
 	})
 }
@@ -438,8 +438,8 @@ func TestSignalAndRestart(t *testing.T) {
 	s, o := newServer(t)
 	serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Signal{Signal: &berthv1.SignalAllocRequest{AllocId: "a1", Task: "web", Signal: "SIGHUP"}}})
 	serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restart{Restart: &berthv1.RestartAllocRequest{AllocId: "a1"}}})
-	if got := strings.Join(o.did, ", "); got != "signal web SIGHUP, restart " {
-		t.Errorf("did %q", got)
+	if got := strings.Join(o.calls, ", "); got != "signal web SIGHUP, restart " {
+		t.Errorf("driver calls = %q", got)
 	}
 	if _, last := serve(t, s, &berthv1.StreamOrder{}); last.GetProblem().GetKind() != "unsupported" {
 		t.Errorf("an empty order: %v", last)

@@ -14,8 +14,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// newMachine serves a mock VM whose disk holds its console output.
-func newMachine(t *testing.T, message string) *Server {
+// newVM serves a mock VM whose disk holds its console output.
+func newVM(t *testing.T, message string) *Server {
 	s, o := newServer(t)
 	d := mock.New(mock.NewHost())
 	task := &drivers.Task{ID: "a1/web", Name: "web", Dirs: drivers.Dirs{Logs: t.TempDir(), State: t.TempDir()}}
@@ -50,7 +50,7 @@ func files(t *testing.T, frames []*berthv1.StreamFrame) map[string]string {
 	for disk, b := range all {
 		got[disk] = b.String()
 		if uint64(b.Len()) != size[disk] {
-			t.Errorf("the file of %q has %d bytes, and was to have %d", disk, b.Len(), size[disk])
+			t.Errorf("file %q has %d bytes, want %d", disk, b.Len(), size[disk])
 		}
 	}
 	return got
@@ -58,7 +58,7 @@ func files(t *testing.T, frames []*berthv1.StreamFrame) map[string]string {
 
 func TestExport(t *testing.T) {
 	message := "begin" + strings.Repeat("\x00", 2*chunkSize) + "middle" + strings.Repeat("\x00", chunkSize)
-	s := newMachine(t, message[:60<<10])
+	s := newVM(t, message[:60<<10])
 	export := func(format string) *berthv1.StreamOrder {
 		return &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Export{Export: &berthv1.ExportAllocRequest{AllocId: "a1", Format: format}}}
 	}
@@ -88,7 +88,7 @@ func TestExport(t *testing.T) {
 
 func TestBackupOrders(t *testing.T) {
 	const machine = "default/web.web[0]/web"
-	s := newMachine(t, "hello")
+	s := newVM(t, "hello")
 	result := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{AllocId: "a1"}, Machine: machine, Job: &berthv1.Job{Name: "web"}}
 	frames, last := serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: result}})
 	if !last.GetDone() || frames[len(frames)-1].GetCopy().GetBackup().GetId() == "" {
@@ -112,6 +112,6 @@ func TestBackupOrders(t *testing.T) {
 		t.Errorf("restoring: %v", last)
 	}
 	if _, last := serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: &berthv1.RestoreAllocRequest{AllocId: "a1", Machine: machine, Id: "x"}}}); last.GetProblem().GetKind() != "not_found" {
-		t.Errorf("restoring what is not there: %v", last)
+		t.Errorf("restoring a missing backup: %v", last)
 	}
 }

@@ -15,48 +15,52 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// box is a driver with VM capabilities. Its console prints some scrollback, then echoes input in
+// fakeVMDriver is a driver with VM capabilities. Its console prints some scrollback, then echoes input in
 // upper case until it reads "bye".
-type box struct {
+type fakeVMDriver struct {
 	drivers.Driver
 	capabilities []drivers.Capability
-	did          []string
+	calls        []string
 	kept         []*drivers.Snapshot
 	png          []byte
 }
 
-func (b *box) Info() drivers.Info { return drivers.Info{Name: "box", Capabilities: b.capabilities} }
+func (b *fakeVMDriver) Info() drivers.Info {
+	return drivers.Info{Name: "box", Capabilities: b.capabilities}
+}
 
-func (b *box) Control(_ context.Context, id string, action drivers.Action) error {
-	b.did = append(b.did, string(action)+" "+id)
+func (b *fakeVMDriver) Control(_ context.Context, id string, action drivers.Action) error {
+	b.calls = append(b.calls, string(action)+" "+id)
 	return nil
 }
 
-func (b *box) Screenshot(context.Context, string) ([]byte, error) { return b.png, nil }
+func (b *fakeVMDriver) Screenshot(context.Context, string) ([]byte, error) { return b.png, nil }
 
-func (b *box) Snapshot(_ context.Context, _ string, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
+func (b *fakeVMDriver) Snapshot(_ context.Context, _ string, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
 	s := &drivers.Snapshot{Name: req.Name, Description: req.Description, At: time.Unix(1, 0), Memory: req.Memory, Consistent: req.Consistent, Bytes: 5}
 	b.kept = append(b.kept, s)
 	return s, nil
 }
 
-func (b *box) Snapshots(context.Context, string) ([]*drivers.Snapshot, error) { return b.kept, nil }
+func (b *fakeVMDriver) Snapshots(context.Context, string) ([]*drivers.Snapshot, error) {
+	return b.kept, nil
+}
 
-func (b *box) Revert(_ context.Context, _ string, name string) error {
+func (b *fakeVMDriver) Revert(_ context.Context, _ string, name string) error {
 	if name != "s1" {
 		return problem.New(problem.NotFound, "name", "there is no snapshot %q", name)
 	}
-	b.did = append(b.did, "revert "+name)
+	b.calls = append(b.calls, "revert "+name)
 	return nil
 }
 
-func (b *box) DeleteSnapshot(_ context.Context, _ string, name string) error {
-	b.did = append(b.did, "delete "+name)
+func (b *fakeVMDriver) DeleteSnapshot(_ context.Context, _ string, name string) error {
+	b.calls = append(b.calls, "delete "+name)
 	return nil
 }
 
-func (b *box) Attach(ctx context.Context, _ string, channel drivers.Capability, rw io.ReadWriter) error {
-	stop := context.AfterFunc(ctx, func() { b.did = append(b.did, "left") })
+func (b *fakeVMDriver) Attach(ctx context.Context, _ string, channel drivers.Capability, rw io.ReadWriter) error {
+	stop := context.AfterFunc(ctx, func() { b.calls = append(b.calls, "left") })
 	defer stop()
 	if _, err := io.WriteString(rw, string(channel)+" scrollback\n"); err != nil {
 		return err
@@ -76,15 +80,15 @@ func (b *box) Attach(ctx context.Context, _ string, channel drivers.Capability, 
 	}
 }
 
-func newBox(t *testing.T, capabilities ...drivers.Capability) (*Server, *box) {
+func newFakeVMDriver(t *testing.T, capabilities ...drivers.Capability) (*Server, *fakeVMDriver) {
 	s, o := newServer(t)
-	b := &box{Driver: mock.New(mock.NewHost()), capabilities: capabilities, png: []byte("a picture")}
+	b := &fakeVMDriver{Driver: mock.New(mock.NewHost()), capabilities: capabilities, png: []byte("a picture")}
 	o.driver = b
 	return s, b
 }
 
 func TestMachine(t *testing.T) {
-	s, b := newBox(t, drivers.CapPause, drivers.CapScreenshot, drivers.CapSnapshot)
+	s, b := newFakeVMDriver(t, drivers.CapPause, drivers.CapScreenshot, drivers.CapSnapshot)
 	control := func(action string) *berthv1.StreamOrder {
 		return &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Control{Control: &berthv1.ControlAllocRequest{AllocId: "a1", Task: "web", Action: action}}}
 	}
@@ -104,7 +108,7 @@ func TestMachine(t *testing.T) {
 	}
 	b.png = make([]byte, maxScreenshot+1)
 	if _, last := serve(t, s, shoot); last.GetProblem() == nil {
-		t.Errorf("a picture too large: %v", last)
+		t.Errorf("oversized screenshot: %v", last)
 	}
 
 	make1 := &berthv1.SnapshotAllocRequest{AllocId: "a1", Name: "s1", Memory: true}
@@ -121,8 +125,8 @@ func TestMachine(t *testing.T) {
 		}
 	}
 	serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: &berthv1.DeleteAllocSnapshotRequest{AllocId: "a1", Name: "s1"}}})
-	if got := strings.Join(b.did, ", "); got != "pause a1/web, resume a1/web, revert s1, delete s1" {
-		t.Errorf("the driver did %q", got)
+	if got := strings.Join(b.calls, ", "); got != "pause a1/web, resume a1/web, revert s1, delete s1" {
+		t.Errorf("driver calls = %q", got)
 	}
 }
 
@@ -136,7 +140,7 @@ func typed(text string) *berthv1.StreamFrame {
 
 func TestAttach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, b := newBox(t, drivers.CapConsole)
+		s, b := newFakeVMDriver(t, drivers.CapConsole)
 		ctx, cancel := context.WithCancel(t.Context())
 		p := newPipe(ctx)
 		go s.Serve(ctx, attachOrder("console"), p)
@@ -151,8 +155,8 @@ func TestAttach(t *testing.T) {
 			done = done || f.GetAttach().GetDone()
 		}
 		cancel()
-		if shown.String() != "console scrollback\nLS" || !done || len(b.did) > 0 {
-			t.Errorf("shown %q, done %v, %v", shown.String(), done, b.did)
+		if shown.String() != "console scrollback\nLS" || !done || len(b.calls) > 0 {
+			t.Errorf("shown %q, done %v, %v", shown.String(), done, b.calls)
 		}
 
 		p = newPipe(t.Context()) // a client that disconnects
@@ -162,8 +166,8 @@ func TestAttach(t *testing.T) {
 		close(p.down)
 		<-served
 		synctest.Wait()
-		if strings.Join(b.did, "") != "left" {
-			t.Errorf("the driver still serves one who left: %v", b.did)
+		if strings.Join(b.calls, "") != "left" {
+			t.Errorf("the driver still serves a disconnected client: %v", b.calls)
 		}
 
 		p = newPipe(t.Context())

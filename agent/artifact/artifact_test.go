@@ -60,12 +60,12 @@ func zipped(t *testing.T, entries ...entry) []byte {
 
 // site serves files and counts requests. Paths under /secret require a header.
 type site struct {
-	files map[string][]byte
-	asked int
+	files    map[string][]byte
+	requests int
 }
 
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.asked++
+	s.requests++
 	b, ok := s.files[r.URL.Path]
 	switch {
 	case strings.HasPrefix(r.URL.Path, "/secret") && r.Header.Get("X-Token") != "t":
@@ -112,27 +112,27 @@ func TestFetch(t *testing.T) {
 		fails string            // part of the error
 		final bool              // not retryable
 	}{
-		"file":              {a: &berthv1.Artifact{Source: "/page", Checksum: sum(page)}, want: map[string]string{"local/page": "hello"}},
-		"file by name":      {a: &berthv1.Artifact{Source: "/page", Destination: "a/b", Mode: "file"}, want: map[string]string{"a/b": "hello"}},
-		"header":            {a: &berthv1.Artifact{Source: "/secret/page", Headers: map[string]string{"X-Token": "t"}}, want: map[string]string{"local/page": "hello"}},
-		"archive":           {a: &berthv1.Artifact{Source: "/app.tar.gz"}, want: map[string]string{"local/app/bin": "run", "local/app/etc/conf": "c"}},
-		"part of archive":   {a: &berthv1.Artifact{Source: "/app.tar.gz//app/etc"}, want: map[string]string{"local/conf": "c"}},
-		"zip":               {a: &berthv1.Artifact{Source: "/app.zip", Mode: "dir"}, want: map[string]string{"local/bin": "run"}},
-		"compressed":        {a: &berthv1.Artifact{Source: "/page.gz"}, want: map[string]string{"local/page": "hello"}},
-		"left as it is":     {a: &berthv1.Artifact{Source: "/app.zip", Options: map[string]string{"archive": "false"}}, want: map[string]string{"local/app.zip": string(s.files["/app.zip"])}},
-		"archive by abs":    {a: &berthv1.Artifact{Source: "/root.tar.gz"}, want: map[string]string{"local/etc/abs": "x"}},
-		"no header":         {a: &berthv1.Artifact{Source: "/secret/page"}, fails: "403"},
-		"not there":         {a: &berthv1.Artifact{Source: "/nothing"}, fails: "404"},
-		"wrong checksum":    {a: &berthv1.Artifact{Source: "/page", Checksum: sum([]byte("other"))}, fails: "checksum mismatch: got 2cf24dba"},
-		"leads up":          {a: &berthv1.Artifact{Source: "/up.tar.gz"}, fails: "..", final: true},
-		"zip leads up":      {a: &berthv1.Artifact{Source: "/up.zip"}, fails: "..", final: true},
-		"bomb":              {a: &berthv1.Artifact{Source: "/bomb.tar.gz", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
-		"zip bomb":          {a: &berthv1.Artifact{Source: "/bomb.zip", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
-		"too large":         {a: &berthv1.Artifact{Source: "/big", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
-		"too slow":          {a: &berthv1.Artifact{Source: "/slow", Timeout: durationpb.New(50 * time.Millisecond)}, fails: "longer than"},
-		"no archive":        {a: &berthv1.Artifact{Source: "/page", Mode: "dir"}, fails: "not an archive"},
-		"unknown option":    {a: &berthv1.Artifact{Source: "/page", Options: map[string]string{"ref": "x"}}, fails: "unknown option"},
-		"destination leads": {a: &berthv1.Artifact{Source: "/page", Destination: "../x"}, fails: "outside the task directory"},
+		"file":                {a: &berthv1.Artifact{Source: "/page", Checksum: sum(page)}, want: map[string]string{"local/page": "hello"}},
+		"file by name":        {a: &berthv1.Artifact{Source: "/page", Destination: "a/b", Mode: "file"}, want: map[string]string{"a/b": "hello"}},
+		"header":              {a: &berthv1.Artifact{Source: "/secret/page", Headers: map[string]string{"X-Token": "t"}}, want: map[string]string{"local/page": "hello"}},
+		"archive":             {a: &berthv1.Artifact{Source: "/app.tar.gz"}, want: map[string]string{"local/app/bin": "run", "local/app/etc/conf": "c"}},
+		"part of archive":     {a: &berthv1.Artifact{Source: "/app.tar.gz//app/etc"}, want: map[string]string{"local/conf": "c"}},
+		"zip":                 {a: &berthv1.Artifact{Source: "/app.zip", Mode: "dir"}, want: map[string]string{"local/bin": "run"}},
+		"compressed":          {a: &berthv1.Artifact{Source: "/page.gz"}, want: map[string]string{"local/page": "hello"}},
+		"not unpacked":        {a: &berthv1.Artifact{Source: "/app.zip", Options: map[string]string{"archive": "false"}}, want: map[string]string{"local/app.zip": string(s.files["/app.zip"])}},
+		"archive by abs":      {a: &berthv1.Artifact{Source: "/root.tar.gz"}, want: map[string]string{"local/etc/abs": "x"}},
+		"no header":           {a: &berthv1.Artifact{Source: "/secret/page"}, fails: "403"},
+		"not found":           {a: &berthv1.Artifact{Source: "/nothing"}, fails: "404"},
+		"wrong checksum":      {a: &berthv1.Artifact{Source: "/page", Checksum: sum([]byte("other"))}, fails: "checksum mismatch: got 2cf24dba"},
+		"path traversal":      {a: &berthv1.Artifact{Source: "/up.tar.gz"}, fails: "..", final: true},
+		"zip path traversal":  {a: &berthv1.Artifact{Source: "/up.zip"}, fails: "..", final: true},
+		"bomb":                {a: &berthv1.Artifact{Source: "/bomb.tar.gz", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
+		"zip bomb":            {a: &berthv1.Artifact{Source: "/bomb.zip", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
+		"too large":           {a: &berthv1.Artifact{Source: "/big", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
+		"too slow":            {a: &berthv1.Artifact{Source: "/slow", Timeout: durationpb.New(50 * time.Millisecond)}, fails: "longer than"},
+		"no archive":          {a: &berthv1.Artifact{Source: "/page", Mode: "dir"}, fails: "not an archive"},
+		"unknown option":      {a: &berthv1.Artifact{Source: "/page", Options: map[string]string{"ref": "x"}}, fails: "unknown option"},
+		"destination escapes": {a: &berthv1.Artifact{Source: "/page", Destination: "../x"}, fails: "outside the task directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.a.Source = server.URL + tc.a.Source
@@ -143,7 +143,7 @@ func TestFetch(t *testing.T) {
 					t.Errorf("error %v, want %q", err, tc.fails)
 				}
 				if tc.final && !problem.Is(err, problem.Invalid) {
-					t.Errorf("%v will be tried again", err)
+					t.Errorf("%v is not permanent", err)
 				}
 				if left, _ := filepath.Glob(r.TaskDir + "/*/*"); len(left) > 0 {
 					t.Errorf("left behind: %v", left)
@@ -164,20 +164,20 @@ func TestFetch(t *testing.T) {
 				t.Errorf("left behind: %v", left)
 			}
 			// A second fetch makes no request, unless the files were deleted.
-			before := s.asked
-			if again, err := Fetch(t.Context(), r); again || err != nil || s.asked != before {
+			before := s.requests
+			if again, err := Fetch(t.Context(), r); again || err != nil || s.requests != before {
 				t.Errorf("fetched again: %v, %v", again, err)
 			}
 			_ = os.RemoveAll(r.TaskDir)
 			_ = os.Mkdir(r.TaskDir, 0o755)
 			if again, err := Fetch(t.Context(), r); !again || err != nil {
-				t.Errorf("what was gone: %v, %v", again, err)
+				t.Errorf("after deleting the files: %v, %v", again, err)
 			}
 		})
 	}
 }
 
-func TestSourcesThatAreRefused(t *testing.T) {
+func TestInvalidSources(t *testing.T) {
 	for source, fails := range map[string]string{
 		"":                          "not a URL",
 		"github.com/a/b":            "not a URL",
@@ -200,7 +200,7 @@ func TestSourcesThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestFilesOfTheHost(t *testing.T) {
+func TestHostFiles(t *testing.T) {
 	dir := public(t)
 	write(t, dir+"/open", 0o644)
 	write(t, dir+"/closed", 0o600)
@@ -220,8 +220,8 @@ func TestFilesOfTheHost(t *testing.T) {
 	}
 }
 
-// TestLinksOfTheTask has an earlier task leave links at the artifact's destination.
-func TestLinksOfTheTask(t *testing.T) {
+// TestTaskLinksAreNotFollowed has an earlier task leave links at the artifact's destination.
+func TestTaskLinksAreNotFollowed(t *testing.T) {
 	src := public(t)
 	write(t, src+"/f", 0o644)
 	outside := t.TempDir()
@@ -247,7 +247,7 @@ func TestLinksOfTheTask(t *testing.T) {
 
 func TestGit(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
-		t.Skip("there is no git")
+		t.Skip("git is not installed")
 	}
 	repo := public(t)
 	write(t, repo+"/file", 0o644)

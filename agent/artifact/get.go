@@ -94,14 +94,14 @@ func (j *download) fetch(ctx context.Context) (string, error) {
 		return tree, nil
 	}
 	unpack := getter.LimitedDecompressors(maxFiles, j.maxBytes)[j.from.archive]
-	target, many := tree, !j.from.singleFile
-	if !many {
+	target, isDir := tree, !j.from.singleFile
+	if !isDir {
 		target = filepath.Join(tree, strings.TrimSuffix(name, "."+j.from.archive))
 	}
-	if err := unpack.Decompress(target, download, many, 0); err != nil {
+	if err := unpack.Decompress(target, download, isDir, 0); err != nil {
 		return "", fmt.Errorf("unpacking: %w", err)
 	}
-	if many {
+	if isDir {
 		if err := relink(ctx, tree, download, j.from.archive); err != nil {
 			return "", fmt.Errorf("unpacking: %w", err)
 		}
@@ -247,7 +247,7 @@ func oneLineError(err error) error {
 
 // watch reports progress, and cancels a download that exceeds its size limit. git has no such
 // limit.
-func (j *download) watch(ctx context.Context, end context.CancelCauseFunc) {
+func (j *download) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 	ticker := time.NewTicker(sizeCheckInterval)
 	defer ticker.Stop()
 	last, reported := time.Now(), int64(0)
@@ -260,7 +260,7 @@ func (j *download) watch(ctx context.Context, end context.CancelCauseFunc) {
 		size := sizeOf(j.temp)
 		// The archive and its unpacked content may exist at the same time.
 		if size > 2*j.maxBytes || j.from.git && size > j.maxBytes {
-			end(errTooLarge(j.maxBytes))
+			cancel(errTooLarge(j.maxBytes))
 			return
 		}
 		if time.Since(last) >= progressInterval && j.Progress != nil && reported != size {

@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const machine = "default/db.vm[0]/db"
+const testVM = "default/db.vm[0]/db"
 
 // fixture is a mock VM whose disk holds its console output.
 type fixture struct {
@@ -48,7 +48,7 @@ func quiet(string, uint64, uint64) {}
 
 func (f *fixture) make(req *berthv1.BackupAllocRequest) *berthv1.Backup {
 	f.Helper()
-	b, err := f.k.Make(f.Context(), &berthv1.BackupOrder{Request: req, Machine: machine, Job: &berthv1.Job{Name: "db"}}, f.d, f.task, quiet)
+	b, err := f.k.Make(f.Context(), &berthv1.BackupOrder{Request: req, Machine: testVM, Job: &berthv1.Job{Name: "db"}}, f.d, f.task, quiet)
 	if err != nil {
 		f.Fatalf("Make: %v", err)
 	}
@@ -58,7 +58,7 @@ func (f *fixture) make(req *berthv1.BackupAllocRequest) *berthv1.Backup {
 // content returns the data that a backup restores.
 func (f *fixture) content(id string) string {
 	f.Helper()
-	_, disks, done, err := f.k.Layers(f.Context(), "", machine, id, quiet)
+	_, disks, done, err := f.k.Layers(f.Context(), "", testVM, id, quiet)
 	defer done()
 	if err != nil {
 		f.Fatalf("Layers: %v", err)
@@ -76,7 +76,7 @@ func (f *fixture) content(id string) string {
 
 func (f *fixture) ids() (ids []string) {
 	f.Helper()
-	all, err := f.k.List(f.Context(), "", machine)
+	all, err := f.k.List(f.Context(), "", testVM)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestBackups(t *testing.T) {
 					t.Errorf("backup %d has %q", i, got)
 				}
 			}
-			if b, err := f.k.Verify(t.Context(), "", machine, "", quiet); err != nil || b.GetId() != made[2].GetId() {
+			if b, err := f.k.Verify(t.Context(), "", testVM, "", quiet); err != nil || b.GetId() != made[2].GetId() {
 				t.Errorf("Verify = %v, %v", b, err)
 			}
 			// With keep = 2, a new chain starts, and the old one is deleted once both backups are
@@ -116,14 +116,14 @@ func TestBackups(t *testing.T) {
 			}
 			slices.Sort(removed)
 			if !slices.Equal(removed[:3], []string{made[0].GetId(), made[1].GetId(), made[2].GetId()}) {
-				t.Errorf("removed were %v", removed)
+				t.Errorf("removed backups = %v", removed)
 			}
 			left := f.ids()
 			if got := f.content(left[len(left)-1]); got != strings.Repeat("reset\n", 6) {
 				t.Errorf("the newest has %q", got)
 			}
 			if full := f.make(&berthv1.BackupAllocRequest{Full: true}); full.GetParent() != "" {
-				t.Errorf("a full one builds on %s", full.GetParent())
+				t.Errorf("a full backup has parent %s", full.GetParent())
 			}
 			if entries, _ := os.ReadDir(f.k.Temp); len(entries) > 0 {
 				t.Errorf("left behind: %v", entries)
@@ -137,12 +137,12 @@ func TestBrokenChain(t *testing.T) {
 	f := setUp(t, t.TempDir())
 	f.write()
 	first, second := f.make(&berthv1.BackupAllocRequest{}), f.make(&berthv1.BackupAllocRequest{})
-	disk := filepath.Join(f.k.Places[0], machine, first.GetId(), first.GetDisks()[0].GetFile())
+	disk := filepath.Join(f.k.Places[0], testVM, first.GetId(), first.GetDisks()[0].GetFile())
 	if err := os.WriteFile(disk, []byte("RESET\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := f.k.Verify(t.Context(), "", machine, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
-		t.Errorf("Verify of what builds on damage: %v", err)
+	if _, err := f.k.Verify(t.Context(), "", testVM, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
+		t.Errorf("Verify with a damaged parent: %v", err)
 	}
 	if err := os.Remove(disk); err != nil {
 		t.Fatal(err)
@@ -151,30 +151,30 @@ func TestBrokenChain(t *testing.T) {
 	if err != nil || len(all) != 2 || all[0].GetBroken() == "" || all[1].GetBroken() == "" {
 		t.Errorf("List = %v, %v, want two that are broken", all, err)
 	}
-	if _, _, done, err := f.k.Layers(t.Context(), "", machine, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
-		t.Errorf("Layers of what is broken: %v", err)
+	if _, _, done, err := f.k.Layers(t.Context(), "", testVM, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
+		t.Errorf("Layers of a broken backup: %v", err)
 	} else {
 		done()
 	}
 	if next := f.make(&berthv1.BackupAllocRequest{}); next.GetParent() != "" || !strings.Contains(next.GetReason(), "broken") {
-		t.Errorf("the next one: %v, want a full one", next)
+		t.Errorf("next backup = %v, want a full one", next)
 	}
 }
 
-// failing is a driver whose copies fail when their file is half written.
-type failing struct{ *mock.Driver }
+// failingDriver is a driver whose copies fail when their file is half written.
+type failingDriver struct{ *mock.Driver }
 
-func (f failing) Copy(_ context.Context, _ string, req *drivers.CopyRequest, _ func(done, total uint64)) (*drivers.Copy, error) {
+func (f failingDriver) Copy(_ context.Context, _ string, req *drivers.CopyRequest, _ func(done, total uint64)) (*drivers.Copy, error) {
 	return nil, errors.Join(errors.New("QEMU was killed"), os.WriteFile(filepath.Join(req.Dir, "disk.img"), []byte("half"), 0o600))
 }
 
 func TestInterruptedBackup(t *testing.T) {
 	f := setUp(t, t.TempDir())
-	order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: machine}
-	if _, err := f.k.Make(t.Context(), order, failing{f.d}, f.task, quiet); err == nil {
-		t.Fatal("it succeeded")
+	order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: testVM}
+	if _, err := f.k.Make(t.Context(), order, failingDriver{f.d}, f.task, quiet); err == nil {
+		t.Fatal("got no error")
 	}
-	location := filepath.Join(f.k.Places[0], machine)
+	location := filepath.Join(f.k.Places[0], testVM)
 	left := filepath.Join(location, partPrefix+"x")
 	if err := os.Mkdir(left, 0o700); err != nil { // left by a crashed agent
 		t.Fatal(err)
@@ -186,17 +186,17 @@ func TestInterruptedBackup(t *testing.T) {
 	}
 }
 
-func TestPlaces(t *testing.T) {
+func TestLocations(t *testing.T) {
 	dir := t.TempDir()
 	k := &Keeper{Places: []string{dir, "https://me:secret@backups.example/x/"}, Temp: t.TempDir()}
 	for _, c := range []struct {
 		place, machine string
 		want           problem.Kind
 	}{
-		{"", machine, ""},
-		{dir + "/", machine, ""},
-		{"/etc", machine, problem.Denied},
-		{dir + "/..", machine, problem.Denied},
+		{"", testVM, ""},
+		{dir + "/", testVM, ""},
+		{"/etc", testVM, problem.Denied},
+		{dir + "/..", testVM, problem.Denied},
 		{"", "default/../../etc", problem.Invalid},
 		{"", "../b/c", problem.Invalid},
 		{"", "x", problem.Invalid},
@@ -206,10 +206,10 @@ func TestPlaces(t *testing.T) {
 			t.Errorf("List(%q, %q): %v, want %q", c.place, c.machine, err, c.want)
 		}
 		if err != nil && strings.Contains(err.Error()+problem.From(err).Remedy, "secret") {
-			t.Errorf("the password is told: %v", err)
+			t.Errorf("the error reveals the password: %v", err)
 		}
 	}
-	if _, err := (&Keeper{}).List(t.Context(), "", machine); !problem.Is(err, problem.Unsupported) {
-		t.Errorf("without a place: %v", err)
+	if _, err := (&Keeper{}).List(t.Context(), "", testVM); !problem.Is(err, problem.Unsupported) {
+		t.Errorf("without a location: %v", err)
 	}
 }

@@ -69,9 +69,9 @@ func TestWebServerFails(t *testing.T) {
 	}
 	isPut := func(r *http.Request) bool { return r.Method == http.MethodPut }
 	for name, c := range map[string]struct {
-		first func(http.ResponseWriter, *http.Request) bool
-		kind  problem.Kind
-		says  string
+		first   func(http.ResponseWriter, *http.Request) bool
+		kind    problem.Kind
+		wantErr string
 	}{
 		"full":         {status(http.StatusInsufficientStorage, isDisk), problem.Exhausted, "507"},
 		"moved":        {status(http.StatusMovedPermanently, isPut), problem.Unavailable, "/elsewhere"},
@@ -94,24 +94,24 @@ func TestWebServerFails(t *testing.T) {
 			files := slices.Sorted(maps.Keys(s.files))
 			s.first = c.first
 			f.write()
-			order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: machine}
+			order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: testVM}
 			_, err := f.k.Make(t.Context(), order, f.d, f.task, quiet)
-			if !problem.Is(err, c.kind) || !strings.Contains(err.Error()+problem.From(err).Remedy, c.says) || strings.Contains(err.Error(), "secret") {
+			if !problem.Is(err, c.kind) || !strings.Contains(err.Error()+problem.From(err).Remedy, c.wantErr) || strings.Contains(err.Error(), "secret") {
 				t.Errorf("Make: %v", err)
 			}
 			s.first = nil
 			if left := slices.Sorted(maps.Keys(s.files)); !slices.Equal(left, files) {
-				t.Errorf("there are %q, and were %q", left, files)
+				t.Errorf("backups = %q, want %q", left, files)
 			}
 			if next := f.make(&berthv1.BackupAllocRequest{}); next.GetParent() != before.GetId() {
-				t.Errorf("the next one builds on %q: %s", next.GetParent(), next.GetReason())
+				t.Errorf("the next backup has parent %q: %s", next.GetParent(), next.GetReason())
 			}
 		})
 	}
 }
 
 // A server may redirect requests, and require the password at the new location too.
-func TestWebServerSendsOn(t *testing.T) {
+func TestWebServerRedirects(t *testing.T) {
 	s := &webdav{}
 	f := setUp(t, serve(t, s))
 	s.first = func(w http.ResponseWriter, r *http.Request) bool {
@@ -132,7 +132,7 @@ func TestWebServerSendsOn(t *testing.T) {
 }
 
 // The next backup deletes the partial upload of an agent that crashed.
-func TestWebServerAfterDeath(t *testing.T) {
+func TestWebServerAfterAgentCrash(t *testing.T) {
 	s := &webdav{}
 	f := setUp(t, serve(t, s))
 	var begunAnew atomic.Bool
@@ -146,16 +146,16 @@ func TestWebServerAfterDeath(t *testing.T) {
 		return false
 	}
 	f.write()
-	order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: machine}
+	order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: testVM}
 	if _, err := f.k.Make(t.Context(), order, f.d, f.task, quiet); err == nil {
-		t.Fatal("it succeeded")
+		t.Fatal("got no error")
 	}
 	begunAnew.Store(true)
 	if len(s.files) != 2 {
-		t.Fatalf("there are %q, want a disk and what it is of", slices.Sorted(maps.Keys(s.files)))
+		t.Fatalf("files = %q, want a disk and its manifest", slices.Sorted(maps.Keys(s.files)))
 	}
 	f.make(&berthv1.BackupAllocRequest{})
 	if len(s.files) != 4 { // disk, manifest, index, newest
-		t.Errorf("there are %q", slices.Sorted(maps.Keys(s.files)))
+		t.Errorf("files = %q", slices.Sorted(maps.Keys(s.files)))
 	}
 }

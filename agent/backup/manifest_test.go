@@ -13,7 +13,7 @@ func TestManifestVersions(t *testing.T) {
 	f := setUp(t, t.TempDir())
 	f.write()
 	b := f.make(&berthv1.BackupAllocRequest{})
-	path := filepath.Join(f.k.Places[0], machine, b.GetId(), manifestFile)
+	path := filepath.Join(f.k.Places[0], testVM, b.GetId(), manifestFile)
 	if text, err := os.ReadFile(path); err != nil || !strings.Contains(string(text), `"format_version"`) {
 		t.Fatalf("the manifest has no version: %s, %v", text, err)
 	}
@@ -23,7 +23,7 @@ func TestManifestVersions(t *testing.T) {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := f.k.Verify(t.Context(), "", machine, b.GetId(), quiet)
+		_, err := f.k.Verify(t.Context(), "", testVM, b.GetId(), quiet)
 		return err
 	}
 	if err := verifyAs(0); err != nil {

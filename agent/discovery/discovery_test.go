@@ -39,12 +39,12 @@ func TestLookupWaitsForTheFirstAnswer(t *testing.T) {
 			t.Errorf("%v, %v", k, err)
 		}
 		if _, err := c.Lookup(gone, berthv1.NodeTopic("n1")); err == nil {
-			t.Error("an answer that nobody gave")
+			t.Error("Lookup succeeded without a response")
 		}
 	})
 }
 
-func TestTopicsAreForgotten(t *testing.T) {
+func TestUnusedTopicsAreEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New()
 		gone, end := context.WithCancel(t.Context())
@@ -60,17 +60,17 @@ func TestTopicsAreForgotten(t *testing.T) {
 		}
 		time.Sleep(watchTTL + time.Second)
 		if topics := c.Topics(); len(topics) != 1 || topics[0].GetVariable() == nil {
-			t.Errorf("after a while: %v", topics)
+			t.Errorf("after the TTL: %v", topics)
 		}
 		sub.Close()
 		time.Sleep(watchTTL + time.Second)
 		if topics := c.Topics(); len(topics) != 0 {
-			t.Errorf("after all have gone: %v", topics)
+			t.Errorf("after all subscribers closed: %v", topics)
 		}
 	})
 }
 
-func TestSubscriptionIsTold(t *testing.T) {
+func TestSubscriptionIsNotified(t *testing.T) {
 	c := New()
 	web, db := berthv1.ServiceTopic("default", "web"), berthv1.ServiceTopic("default", "db")
 	sub := c.Subscribe()
@@ -86,16 +86,16 @@ func TestSubscriptionIsTold(t *testing.T) {
 	}
 	c.Know(known(db, 1)) // not watched
 	if received() || sub.Get(db) != nil || sub.Get(web) != nil {
-		t.Error("told of what it does not want")
+		t.Error("notified of an unwatched topic")
 	}
 	c.Know(known(web, 2))
 	c.Know(known(web, 3))
 	if !received() || received() || sub.Get(web).GetNodeName() != "3" {
-		t.Errorf("not told once: %v", sub.Get(web))
+		t.Errorf("not notified exactly once: %v", sub.Get(web))
 	}
 	sub.Want([]*berthv1.Topic{db})
 	c.Know(known(web, 4))
 	if received() {
-		t.Error("told of what it wants no more")
+		t.Error("notified of a topic that is no longer watched")
 	}
 }

@@ -40,7 +40,7 @@ func must(t *testing.T, errs ...error) {
 	}
 }
 
-func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
+func TestPackUnpackRoundTrip(t *testing.T) {
 	from, at := t.TempDir(), time.Date(2001, 2, 3, 4, 5, 6, 789000000, time.UTC)
 	large := bytes.Repeat([]byte("0123456789"), 20000) // not a multiple of the block size
 	must(t, os.Mkdir(from+"/sub", 0o755), os.Mkdir(from+"/sub/empty", 0o755),
@@ -90,10 +90,10 @@ func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
 	two, err2 := os.Stat(to + "/sub/twin")
 	must(t, err1, err2)
 	if !os.SameFile(one, two) {
-		t.Error("two names of one file are two files")
+		t.Error("a hard link became a separate file")
 	}
 	if _, err := os.Lstat(to + "/pipe"); err == nil {
-		t.Error("a pipe was moved")
+		t.Error("a pipe was copied")
 	}
 }
 
@@ -117,7 +117,7 @@ func tarOf(t *testing.T, headers ...tar.Header) *bytes.Buffer {
 	return &b
 }
 
-func TestNothingLeadsOut(t *testing.T) {
+func TestUnpackStaysInDirectory(t *testing.T) {
 	outside := t.TempDir()
 	must(t, os.WriteFile(outside+"/secret", []byte("s"), 0o600))
 	file, dir, link, hard := byte(tar.TypeReg), byte(tar.TypeDir), byte(tar.TypeSymlink), byte(tar.TypeLink)
@@ -148,7 +148,7 @@ func TestNothingLeadsOut(t *testing.T) {
 	}
 }
 
-func TestWhatIsTooLargeOrCutShortIsRefused(t *testing.T) {
+func TestUnpackRejectsOversizedAndTruncated(t *testing.T) {
 	from := t.TempDir()
 	must(t, os.WriteFile(from+"/a", bytes.Repeat([]byte("x"), 3<<20), 0o600))
 	whole := pack(t, from).Bytes()
@@ -157,7 +157,7 @@ func TestWhatIsTooLargeOrCutShortIsRefused(t *testing.T) {
 	}
 	for _, size := range []int{1 << 20, 2 << 10, 100, 64<<10 + 1536} {
 		if _, _, err := unpack(t, bytes.NewReader(whole[:size]), 0); err == nil {
-			t.Errorf("%d bytes of the tar were enough", size)
+			t.Errorf("accepted a tar truncated to %d bytes", size)
 		}
 	}
 	// Truncate the last block in the middle of a file.
@@ -165,16 +165,16 @@ func TestWhatIsTooLargeOrCutShortIsRefused(t *testing.T) {
 	whole = pack(t, from).Bytes()
 	for size := len(whole) - 70000; size < 99000; size += 5000 {
 		if _, _, err := unpack(t, bytes.NewReader(whole[:size]), 0); err == nil {
-			t.Errorf("%d bytes of the tar were enough", size)
+			t.Errorf("accepted a tar truncated to %d bytes", size)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := Unpack(ctx, bytes.NewReader(whole), t.TempDir(), 0, func(Count) {}); !errors.Is(err, context.Canceled) {
-		t.Errorf("it went on: %v", err)
+		t.Errorf("continued after cancellation: %v", err)
 	}
 	if err := Pack(ctx, io.Discard, from); !errors.Is(err, context.Canceled) {
-		t.Errorf("it went on: %v", err)
+		t.Errorf("continued after cancellation: %v", err)
 	}
 	if err := Pack(t.Context(), io.Discard, from+"/none"); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "disk") {
 		t.Error(err)

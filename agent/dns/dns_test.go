@@ -22,7 +22,7 @@ type cluster map[string]*berthv1.Known
 
 func (c cluster) Lookup(ctx context.Context, topic *berthv1.Topic) (*berthv1.Known, error) {
 	if topic.Key() == "service:default/late" {
-		return nil, errors.New("nobody says anything")
+		return nil, errors.New("no server has responded")
 	}
 	if k := c[topic.Key()]; k != nil {
 		return k, nil
@@ -69,14 +69,14 @@ func serve(t *testing.T) string {
 			t.Error(err)
 		}
 		if address := <-listening; address != "" {
-			t.Errorf("it still listens on %s", address)
+			t.Errorf("still listening on %s", address)
 		}
 	})
 	return <-listening
 }
 
-// said formats an answer on one line.
-func said(m *dns.Msg) string {
+// formatAnswer formats an answer on one line.
+func formatAnswer(m *dns.Msg) string {
 	var message []string
 	for _, rr := range m.Answer {
 		switch rr := rr.(type) {
@@ -97,7 +97,7 @@ func said(m *dns.Msg) string {
 	slices.Sort(message)
 	line := dns.RcodeToString[m.Rcode] + " " + strings.Join(message, " ")
 	if m.Authoritative && len(m.Answer) == 0 && len(m.Ns) != 1 {
-		line += " (nobody says how long that holds)"
+		line += " (no SOA record)"
 	}
 	return strings.TrimSpace(line)
 }
@@ -153,14 +153,14 @@ func TestAnswers(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s %s by %s: %v", tt.name, dns.TypeToString[tt.typ], network, err)
 			}
-			if got := said(m); got != tt.want {
+			if got := formatAnswer(m); got != tt.want {
 				t.Errorf("%s %s by %s: %s, want %s", tt.name, dns.TypeToString[tt.typ], network, got, tt.want)
 			}
 		}
 	}
 }
 
-func TestSRVBringsAddresses(t *testing.T) {
+func TestSRVIncludesAddresses(t *testing.T) {
 	m, err := dns.Exchange(new(dns.Msg).SetQuestion("web.default.berth.", dns.TypeSRV), serve(t))
 	if err != nil || len(m.Extra) != 2 {
 		t.Fatalf("%v, %v", m, err)
@@ -191,7 +191,7 @@ func TestLargeAnswers(t *testing.T) {
 	}
 }
 
-func TestOddQuestions(t *testing.T) {
+func TestUnusualQueries(t *testing.T) {
 	address := serve(t)
 	q := new(dns.Msg).SetQuestion("web.default.berth.", dns.TypeA)
 	q.Opcode = dns.OpcodeUpdate

@@ -61,7 +61,7 @@ func TestCheckIsReadySoonAndFailsSlowly(t *testing.T) {
 	})
 }
 
-func TestFailuresCountOnceAnInterval(t *testing.T) {
+func TestFailuresCountOncePerInterval(t *testing.T) {
 	for _, tc := range []struct {
 		start time.Duration
 		least time.Duration
@@ -74,11 +74,11 @@ func TestFailuresCountOnceAnInterval(t *testing.T) {
 			defer c.Stop()
 			time.Sleep(tc.least)
 			if s, _, n := h.get(); s.Status != berthv1.CheckState_pending || s.Output != "no" || n != 1 {
-				t.Errorf("after %s: %v, said %d times", tc.least, s, n)
+				t.Errorf("after %s: %v, reported %d times", tc.least, s, n)
 			}
 			time.Sleep(35 * time.Second)
 			if s, _, n := h.get(); s.Status != berthv1.CheckState_failing || n != 2 {
-				t.Errorf("%v, said %d times", s, n)
+				t.Errorf("%v, reported %d times", s, n)
 			}
 		})
 	}
@@ -120,7 +120,7 @@ func TestManyChecksAreSpread(t *testing.T) {
 			}
 		}
 		if most.Load() > width {
-			t.Errorf("%d ran at once", most.Load())
+			t.Errorf("%d ran concurrently", most.Load())
 		}
 		time.Sleep(100 * time.Second)
 		if r := runs.Load(); r < 10*n || r > 12*n {
@@ -138,7 +138,7 @@ func TestManyChecksAreSpread(t *testing.T) {
 	})
 }
 
-func TestStopEndsARun(t *testing.T) {
+func TestStopCancelsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPool(1)
 		output := false
@@ -151,7 +151,7 @@ func TestStopEndsARun(t *testing.T) {
 		b.Stop()
 		p.Wait()
 		if output {
-			t.Error("a stopped check said something")
+			t.Error("a stopped check reported a change")
 		}
 	})
 }

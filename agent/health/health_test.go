@@ -19,16 +19,16 @@ func TestState(t *testing.T) {
 		successes, failures int
 		outcomes, want      string
 	}{
-		{"passes at once", 1, 3, "+", "P"},
+		{"passes immediately", 1, 3, "+", "P"},
 		{"fails after three", 1, 3, "---", "..F"},
 		{"a success between", 1, 3, "--+--", "..PPP"},
 		{"failures in a row only", 1, 3, "+--+--+---", "PPPPPPPPPF"},
-		{"comes back", 1, 2, "+--+", "PPFP"},
-		{"comes back after two", 2, 2, "--+-++", ".FFFFP"},
+		{"recovers", 1, 2, "+--+", "PPFP"},
+		{"recovers after two", 2, 2, "--+-++", ".FFFFP"},
 		{"passes after two in a row", 2, 3, "+-++", "...P"},
 		{"early failures do not count", 1, 2, ",,,,,--", "......F"},
-		{"an early failure ends a row of successes", 2, 2, "+,++", "...P"},
-		{"an early failure does not take back one that counts", 1, 2, "-,-", "..F"},
+		{"an early failure resets the successes", 2, 2, "+,++", "...P"},
+		{"an early failure keeps the counted ones", 1, 2, "-,-", "..F"},
 		{"early success, then it counts", 1, 1, ",+-", ".PF"},
 		{"one of each", 1, 1, "+-+-", "PFPF"},
 	} {
@@ -47,7 +47,7 @@ func TestState(t *testing.T) {
 			}
 		}
 		if got != tc.want {
-			t.Errorf("%s: %s gives %s, want %s", tc.name, tc.outcomes, got, tc.want)
+			t.Errorf("%s: %s results in %s, want %s", tc.name, tc.outcomes, got, tc.want)
 		}
 	}
 }

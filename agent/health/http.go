@@ -104,7 +104,7 @@ func (h *httpCheck) Probe(ctx context.Context) Outcome {
 		text += ": " + excerpt
 	}
 	if err != nil {
-		return Outcome{Output: fmt.Sprintf("status %s, then: %s", resp.Status, netErrorText(err))}
+		return Outcome{Output: fmt.Sprintf("status %s, but reading the body failed: %s", resp.Status, netErrorText(err))}
 	}
 	return Outcome{OK: h.expect.Has(resp.StatusCode), Output: text}
 }

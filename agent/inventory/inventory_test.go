@@ -207,7 +207,7 @@ func described(name string) bool {
 	return false
 }
 
-func TestChangesAreNoticed(t *testing.T) {
+func TestChangesAreDetected(t *testing.T) {
 	m := newMemory().with("0 0 0\n1 0 1").node(0, "0", 1024, "10 20").node(1, "1", 1024, "20 10")
 	i := New("", "")
 	look := func() *Reading {
@@ -229,7 +229,7 @@ func TestChangesAreNoticed(t *testing.T) {
 	}
 }
 
-func TestThisMachine(t *testing.T) {
+func TestLocalHost(t *testing.T) {
 	r := New("/", t.TempDir()).Read(t.Context())
 	checkSound(t, r)
 	if r.Attributes["kernel.version"] == "" || r.Attributes["memory.total"] == "0" || r.Hardware.GetDiskMib() == 0 || r.Hostname == "" {

@@ -46,7 +46,7 @@ func TestRealMachinesAreFilled(t *testing.T) {
 				if len(placed) != 1 {
 					t.Errorf("%d cores do not fit in %d cells", sum, k+1)
 				} else if got := coresIn(t, placed[0]); got != k+1 {
-					t.Errorf("%d cores lie in %d cells, %d have as many", sum, got, k+1)
+					t.Errorf("%d cores span %d cells, but %d are enough", sum, got, k+1)
 				}
 			}
 		})

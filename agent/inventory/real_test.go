@@ -151,7 +151,7 @@ func TestLscpu(t *testing.T) {
 			checkSound(t, r)
 			b, err := os.ReadFile(filepath.Join(dir, "expected", "lscpu-"+name))
 			if err != nil {
-				t.Skip("lscpu's own words are not there")
+				t.Skip("the snapshot has no lscpu output")
 			}
 			compareLscpu(t, r, string(b))
 		})
@@ -183,26 +183,26 @@ func parseLscpu(t *testing.T, list string) topology.CPUSet {
 
 var lscpuNode = regexp.MustCompile(`^NUMA node(\d+) CPU\(s\):\s*(\S*)`)
 
-func compareLscpu(t *testing.T, r *Reading, said string) {
+func compareLscpu(t *testing.T, r *Reading, output string) {
 	t.Helper()
 	cells := r.Hardware.GetCells()
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(output) {
 		key, value, _ := strings.Cut(line, ":")
 		value = strings.TrimSpace(value)
 		switch key {
 		case "On-line CPU(s) list":
 			if got := cpuSetOf(cells); !got.Equal(parseLscpu(t, value)) {
-				t.Errorf("CPUs %s, lscpu says %s", got, value)
+				t.Errorf("CPUs %s, lscpu reports %s", got, value)
 			}
 		case "NUMA node(s)":
 			if got := strconv.Itoa(len(cells)); got != value {
-				t.Errorf("%s cells, lscpu says %s", got, value)
+				t.Errorf("%s cells, lscpu reports %s", got, value)
 			}
 		}
 		if m := lscpuNode.FindStringSubmatch(line); m != nil {
 			for _, c := range cells {
 				if got := cpusOf(c); strconv.Itoa(int(c.GetId())) == m[1] && !got.Equal(parseLscpu(t, m[2])) {
-					t.Errorf("cell %s has %s, lscpu says %s", m[1], got, m[2])
+					t.Errorf("cell %s has %s, lscpu reports %s", m[1], got, m[2])
 				}
 			}
 		}

@@ -62,7 +62,7 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-func TestDriversSeeWhatTheGrantMeans(t *testing.T) {
+func TestDriverTaskHasGrantedResources(t *testing.T) {
 	s := testSpec()
 	s.node.Hardware.Devices = []*berthv1.Device{{Id: "GPU-1", Kind: "gpu", PciAddress: "0000:41:00.0", Cell: 1}, {Id: "GPU-2", Kind: "gpu"}}
 	s.alloc.Assignment.Tasks[0].Devices = []*berthv1.DeviceGrant{{Kind: "vf", Id: "gone"}, {Kind: "gpu", Id: "GPU-1"}}

@@ -74,14 +74,14 @@ func TestServiceFollowsItsChecks(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		i = web(t, n.status("a1"))
 		if i.GetReady() || i.GetReason() != "check http: connection refused" || i.GetChecks()[0].GetStatus() != berthv1.CheckState_failing {
-			t.Errorf("it fails: %v", i)
+			t.Errorf("failing check: %v", i)
 		}
 		n.pass("http")
 		began := time.Now()
 		time.Sleep(3 * time.Second)
 		i = web(t, n.status("a1"))
 		if c := i.GetChecks()[0]; !i.GetReady() || i.GetReason() != "" || c.GetStatus() != berthv1.CheckState_passing || c.GetOutput() != "fine" || c.GetSince() == nil {
-			t.Errorf("it passes: %v", i)
+			t.Errorf("passing check: %v", i)
 		}
 		if all := n.reports.since(began); len(all) != 1 || !all[0].urgent {
 			t.Errorf("%d reports for one change: %v", len(all), all)
@@ -91,16 +91,16 @@ func TestServiceFollowsItsChecks(t *testing.T) {
 		n.stopAlloc(2, job, a, "scaled down")
 		u := n.want("a1", berthv1.Alloc_complete)
 		if len(u.GetServices()) != 0 || !u.GetHasServices() {
-			t.Errorf("what has ended offers %v", u)
+			t.Errorf("a terminated allocation has services %v", u)
 		}
 		first := n.reports.since(began)[0]
 		if i := web(t, first.AllocStatusUpdate); i.GetReady() || i.GetReason() != "stopping: scaled down" || !first.urgent || first.GetTasks()[0].GetPhase() != berthv1.TaskState_started {
-			t.Errorf("first it says %v", first)
+			t.Errorf("first report = %v", first)
 		}
 	})
 }
 
-func TestShutdownDelayOfAGroup(t *testing.T) {
+func TestGroupShutdownDelay(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode(t)
@@ -114,7 +114,7 @@ func TestShutdownDelayOfAGroup(t *testing.T) {
 			if i := web(t, n.want("a1", berthv1.Alloc_running)); !i.GetReady() {
 				t.Fatalf("%v", i)
 			}
-			told := time.Now()
+			stopped := time.Now()
 			n.stopAlloc(2, job, a, "x")
 			if i := web(t, n.want("a1", berthv1.Alloc_running)); i.GetReady() {
 				t.Errorf("still ready: %v", i)
@@ -128,14 +128,14 @@ func TestShutdownDelayOfAGroup(t *testing.T) {
 			}
 			time.Sleep(2 * time.Millisecond)
 			n.want("a1", berthv1.Alloc_complete)
-			if d := time.Since(told); d > 6*time.Second {
+			if d := time.Since(stopped); d > 6*time.Second {
 				t.Errorf("it took %s", d)
 			}
 		})
 	}
 }
 
-func TestNoShutdownDelayForWhatDoesNotRun(t *testing.T) {
+func TestNoShutdownDelayBeforeStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -213,7 +213,7 @@ func TestFlappingIsReportedSlowly(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if all := n.reports.since(began); len(all) < 3 || len(all) > 5 {
-			t.Errorf("%d reports in 2 min for words", len(all))
+			t.Errorf("%d reports in 2 min for output changes", len(all))
 		}
 	})
 }
@@ -248,7 +248,7 @@ func TestLivenessRestarts(t *testing.T) {
 			}
 		}
 		if done != "check http of service web fails: status 500" {
-			t.Errorf("it says %q", done)
+			t.Errorf("reason = %q", done)
 		}
 		n.fail("http", "status 500")
 		time.Sleep(time.Minute)
@@ -327,13 +327,13 @@ func TestHealthIsReportedOnce(t *testing.T) {
 		n.restart()
 		time.Sleep(2 * time.Minute)
 		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_healthy || u.GetHealthVersion() != 2 || !u.GetHealthTime().AsTime().Equal(at) {
-			t.Errorf("nothing else is asked of this version: %v", u)
+			t.Errorf("equivalent version: %v", u)
 		}
 		newer = proto.CloneOf(newer)
 		newer.Version, newer.Groups[0].Services[0].Checks[0].Path = 3, "/new"
 		n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Jobs: []*berthv1.Job{newer}, Allocs: []*berthv1.Alloc{webAlloc(newer, "a1")}})
 		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_undecided {
-			t.Errorf("the old version's health is said of the new one: %v", u)
+			t.Errorf("the new version has the old version's health: %v", u)
 		}
 		time.Sleep(61 * time.Second)
 		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_unhealthy || u.GetHealthVersion() != 3 {
@@ -342,7 +342,7 @@ func TestHealthIsReportedOnce(t *testing.T) {
 	})
 }
 
-func TestHealthOfTasks(t *testing.T) {
+func TestTaskHealth(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		update *berthv1.UpdateStrategy
@@ -353,9 +353,9 @@ func TestHealthOfTasks(t *testing.T) {
 		{"checks fail", &berthv1.UpdateStrategy{Health: "checks"}, nil, false, berthv1.Alloc_unhealthy},
 		{"checks fail, tasks count", &berthv1.UpdateStrategy{Health: "tasks"}, nil, false, berthv1.Alloc_healthy},
 		{"it fails", &berthv1.UpdateStrategy{}, map[string]any{"run_for": "1s", "exit_code": 1.0}, true, berthv1.Alloc_unhealthy},
-		{"it restarts all the time", &berthv1.UpdateStrategy{}, map[string]any{"run_for": "8s"}, true, berthv1.Alloc_unhealthy},
-		{"somebody else says so", &berthv1.UpdateStrategy{Health: "manual"}, nil, true, berthv1.Alloc_undecided},
-		{"nobody asks", nil, nil, true, berthv1.Alloc_undecided},
+		{"keeps restarting", &berthv1.UpdateStrategy{}, map[string]any{"run_for": "8s"}, true, berthv1.Alloc_unhealthy},
+		{"manual health", &berthv1.UpdateStrategy{Health: "manual"}, nil, true, berthv1.Alloc_undecided},
+		{"no update strategy", nil, nil, true, berthv1.Alloc_undecided},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -395,7 +395,7 @@ func TestAgentRestartKeepsTraffic(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, u := range n.reports.since(began) {
 			if i := web(t, u.AllocStatusUpdate); !i.GetReady() {
-				t.Errorf("out of traffic: %v", i)
+				t.Errorf("not ready: %v", i)
 			}
 		}
 		n.fail("http", "no")

@@ -58,15 +58,15 @@ func crashCases() []crashCase {
 	checked.Groups[0].Update = &berthv1.UpdateStrategy{MinHealthyTime: durationpb.New(2 * time.Second), HealthyDeadline: durationpb.New(time.Minute)}
 	checked.Groups[0].ShutdownDelay = durationpb.New(time.Second)
 	return []crashCase{
-		{"batch to its end", one(berthv1.Job_batch, map[string]any{"run_for": "5s"}, 0), false, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, nil},
+		{"batch that completes", one(berthv1.Job_batch, map[string]any{"run_for": "5s"}, 0), false, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, nil},
 		{"batch that fails", one(berthv1.Job_batch, map[string]any{"run_for": "2s", "exit_code": 1.0}, 2), false, berthv1.Alloc_failed, map[string]int{"t": 3}, nil, 0, nil},
 		{"service that is stopped", one(berthv1.Job_service, map[string]any{"stop_delay": "1s"}, 0), true, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, nil},
 		{"service with files", withFiles, true, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, nil},
-		{"start fails for good", one(berthv1.Job_service, map[string]any{"start_error": "no"}, 3), false, berthv1.Alloc_failed, map[string]int{"t": 0}, nil, 0, nil},
+		{"start fails permanently", one(berthv1.Job_service, map[string]any{"start_error": "no"}, 3), false, berthv1.Alloc_failed, map[string]int{"t": 0}, nil, 0, nil},
 		{"slow to prepare", one(berthv1.Job_batch, map[string]any{"prepare_delay": "3s", "run_for": "1s"}, 0), false, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, nil},
 		{"group that is stopped", slow, true, berthv1.Alloc_complete, starts, order, 0, nil},
-		{"group with a leader, to its end", leader, false, berthv1.Alloc_complete, with(starts, "helper", 1), append(order, "main>helper", "helper>b-proxy"), 0, nil},
-		{"group that fails as it begins", bad, false, berthv1.Alloc_failed, map[string]int{"a-pre": 1, "b-proxy": 1, "z-last": 1}, []string{"a-pre>b-proxy", "b-proxy<z-last"}, 0, nil},
+		{"group with a leader that completes", leader, false, berthv1.Alloc_complete, with(starts, "helper", 1), append(order, "main>helper", "helper>b-proxy"), 0, nil},
+		{"group that fails at start", bad, false, berthv1.Alloc_failed, map[string]int{"a-pre": 1, "b-proxy": 1, "z-last": 1}, []string{"a-pre>b-proxy", "b-proxy<z-last"}, 0, nil},
 		{"service with other limits", one(berthv1.Job_service, nil, 0), true, berthv1.Alloc_complete, map[string]int{"t": 1}, nil, 0, withMemory(one(berthv1.Job_service, nil, 0), 2, 512)},
 		{"group with checks", checked, true, berthv1.Alloc_complete, starts, order, berthv1.Alloc_healthy, nil},
 	}
@@ -169,7 +169,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 	n.assign(complete(1, tc.job, a))
 	for i := range 10 {
 		if i == 4 {
-			n.know(variable("v", "new")) // a template changes
+			n.setTopic(variable("v", "new")) // a template changes
 		}
 		restartIfCrashed()
 		if i == 4 && tc.resize != nil {
@@ -184,7 +184,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 	if tc.resize != nil {
 		tc.job = tc.resize
 		if got := n.driver.task("a1/t").Grant.GetCells()[0].GetMemoryMib(); got != 512 {
-			t.Errorf("crash at %d (%s): the driver was told of %d MiB last", at, where, got)
+			t.Errorf("crash at %d (%s): the driver's last limit is %d MiB", at, where, got)
 		}
 	}
 	if tc.stop {
@@ -199,14 +199,14 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 	u := n.want("a1", tc.end)
 	note()
 	if u.GetHealth() != tc.health || len(u.GetServices()) != 0 {
-		t.Errorf("crash at %d (%s): it is %v and offers %v", at, where, u.GetHealth(), u.GetServices())
+		t.Errorf("crash at %d (%s): health %v, services %v", at, where, u.GetHealth(), u.GetServices())
 	}
 	for name, want := range tc.starts {
 		if len(pids[name]) != want {
 			t.Errorf("crash at %d (%s): processes %v of %s, want %d", at, where, pids[name], name, want)
 		}
 		if n.host.Has("a1/" + name) {
-			t.Errorf("crash at %d (%s): the driver still has something of %s", at, where, name)
+			t.Errorf("crash at %d (%s): the driver still has state of %s", at, where, name)
 		}
 	}
 	for _, rule := range tc.order {
@@ -224,7 +224,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 		t.Errorf("crash at %d (%s): its directories are still there", at, where)
 	}
 	if c, err := n.store.Load(); err != nil || len(c.Allocs)+len(c.Tasks)+len(c.Jobs) != 0 {
-		t.Errorf("crash at %d (%s): the store still knows it: %+v, %v", at, where, c, err)
+		t.Errorf("crash at %d (%s): still in the store: %+v, %v", at, where, c, err)
 	}
 	return crashed
 }
@@ -294,7 +294,7 @@ func TestInPlaceUpdateDoesNotRestart(t *testing.T) {
 			t.Errorf("pid %d, was %d", got, pid)
 		}
 		if dt := n.driver.task("a1/web"); dt.Grant.GetCells()[0].GetMemoryMib() != 512 {
-			t.Errorf("the driver was not told of the new grant: %v", dt.Grant)
+			t.Errorf("the driver did not get the new grant: %v", dt.Grant)
 		}
 	})
 }
@@ -319,7 +319,7 @@ func TestSharedCPUsFollowExclusiveGrants(t *testing.T) {
 		}
 		n.assign(&berthv1.Assignments{AppliesTo: 1, ResultsIn: 2, Allocs: []*berthv1.Alloc{pinned}})
 		if g := got(); g != "3,7" {
-			t.Errorf("beside a pinned one: %q", g)
+			t.Errorf("with a pinned task: %q", g)
 		}
 		stop := pinned.ShallowCopy()
 		stop.Desired = berthv1.Alloc_stop
@@ -330,13 +330,13 @@ func TestSharedCPUsFollowExclusiveGrants(t *testing.T) {
 	})
 }
 
-func TestStopEndsAWait(t *testing.T) {
+func TestStopInterruptsWait(t *testing.T) {
 	for name, config := range map[string]map[string]any{
-		"preparing":          {"prepare_delay": "1h"},
-		"waits to start":     {"run_for": "1s", "exit_code": 1.0},
-		"does not obey":      {"ignore_signal": true},
-		"fails to start":     {"start_error": "later", "start_error_transient": true},
-		"cannot be prepared": {"prepare_error": "later"},
+		"preparing":               {"prepare_delay": "1h"},
+		"waits to start":          {"run_for": "1s", "exit_code": 1.0},
+		"ignores the stop signal": {"ignore_signal": true},
+		"fails to start":          {"start_error": "later", "start_error_transient": true},
+		"cannot be prepared":      {"prepare_error": "later"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -413,22 +413,22 @@ func TestBrokenAssignments(t *testing.T) {
 		for _, id := range []string{"no-group", "no-driver", "bad-name", "bad-env", "no-job"} {
 			u := n.want(id, berthv1.Alloc_failed)
 			if u.GetStatusReason() == "" {
-				t.Errorf("%s failed without a word", id)
+				t.Errorf("%s failed without a reason", id)
 			}
 			t.Log(id, u.GetStatusReason())
 		}
 		for _, id := range []string{"", "..", "a/b", "x\x00"} {
 			if err := n.m.Apply(complete(2, good, allocOf(good, id))); err == nil {
-				t.Errorf("an alloc with the id %q was taken", id)
+				t.Errorf("accepted an allocation with the ID %q", id)
 			}
 		}
 		if err := n.m.Apply(&berthv1.Assignments{ResultsIn: 2, Allocs: []*berthv1.Alloc{allocOf(noJob, "x")}}); err == nil {
-			t.Error("a delta without its job was taken")
+			t.Error("accepted a delta without its job")
 		}
 	})
 }
 
-func TestOldDirectoriesMakeRoom(t *testing.T) {
+func TestOldDirectoriesAreCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -444,7 +444,7 @@ func TestOldDirectoriesMakeRoom(t *testing.T) {
 		time.Sleep(2 * housekeepingPeriod)
 		for i := range 6 {
 			if gone := n.m.cfg.Layout.isEmpty(fmt.Sprintf("a%d", i)); gone != (i < 3) {
-				t.Errorf("a%d: its directory is gone: %v", i, gone)
+				t.Errorf("a%d: directory deleted: %v", i, gone)
 			}
 			n.want(fmt.Sprintf("a%d", i), berthv1.Alloc_complete)
 		}

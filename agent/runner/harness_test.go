@@ -111,11 +111,11 @@ func (n *node) run() {
 		defer close(n.done)
 		_ = n.m.Run(ctx)
 	}()
-	go n.tell(ctx, n.catalog)
+	go n.serveDiscovery(ctx, n.catalog)
 }
 
-// tell plays the servers' side of discovery.
-func (n *node) tell(ctx context.Context, c *discovery.Catalog) {
+// serveDiscovery plays the servers' side of discovery.
+func (n *node) serveDiscovery(ctx context.Context, c *discovery.Catalog) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -135,8 +135,8 @@ func (n *node) answer(topic *berthv1.Topic) *berthv1.Known {
 	return &berthv1.Known{Topic: topic}
 }
 
-// know sets a topic's data.
-func (n *node) know(k *berthv1.Known) {
+// setTopic sets a topic's data.
+func (n *node) setTopic(k *berthv1.Known) {
 	n.answers.Store(k.GetTopic().Key(), k)
 	n.catalog.Know(k)
 }
@@ -206,11 +206,11 @@ func (n *node) want(id string, status berthv1.Alloc_Status) *berthv1.AllocStatus
 
 // reports keeps the newest report of each alloc.
 type reports struct {
-	mu          sync.Mutex
-	last        map[string]*berthv1.AllocStatusUpdate
-	dropDeleted []string
-	all         []reported
-	heard       func(*berthv1.AllocStatusUpdate) // called for each report; may be nil
+	mu        sync.Mutex
+	last      map[string]*berthv1.AllocStatusUpdate
+	forgotten []string
+	all       []reported
+	onReport  func(*berthv1.AllocStatusUpdate) // called for each report; may be nil
 }
 
 type reported struct {
@@ -220,8 +220,8 @@ type reported struct {
 }
 
 func (r *reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
-	if r.heard != nil {
-		r.heard(u)
+	if r.onReport != nil {
+		r.onReport(u)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -246,7 +246,7 @@ func (r *reports) since(at time.Time) []reported {
 func (r *reports) Forget(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.dropDeleted = append(r.dropDeleted, id)
+	r.forgotten = append(r.forgotten, id)
 }
 
 // recorder records every task start, across agent restarts.
@@ -258,14 +258,14 @@ type recorder struct {
 	fail error         // error for Update to return; nil runs the real one
 	slow time.Duration // duration of Update
 	// observe reports task conditions; nil uses the mock driver's.
-	observe func(ctx context.Context, told func(drivers.Condition)) error
+	observe func(ctx context.Context, report func(drivers.Condition)) error
 }
 
-func (r *recorder) Observe(ctx context.Context, id string, told func(drivers.Condition)) error {
+func (r *recorder) Observe(ctx context.Context, id string, report func(drivers.Condition)) error {
 	if r.observe != nil {
-		return r.observe(ctx, told)
+		return r.observe(ctx, report)
 	}
-	return r.Driver.Observe(ctx, id, told)
+	return r.Driver.Observe(ctx, id, report)
 }
 
 func (r *recorder) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, error) {

@@ -39,36 +39,36 @@ func groupOf(text string) []member {
 	return group
 }
 
-// TestDirect checks the directives: h hold, g go, s stop.
-func TestDirect(t *testing.T) {
+// TestDirectives checks the directives: h hold, g go, s stop.
+func TestDirectives(t *testing.T) {
 	for _, tc := range []struct {
 		name, group, want string
 		stop              string
 	}{
 		{"one task", "main-", "g", ""},
 		{"one task runs", "main>", "g", ""},
-		{"told to stop", "main>", "s", "x"},
-		{"prestart tasks first, all at once", "pre- pre- main-", "g g h", ""},
+		{"stop ordered", "main>", "s", "x"},
+		{"prestart tasks start first, concurrently", "pre- pre- main-", "g g h", ""},
 		{"one prestart task is done", "pre. pre> main-", "g g h", ""},
 		{"all prestart tasks are done", "pre. pre. main-", "g g g", ""},
 		{"whatever their order in the spec", "main- pre-", "h g", ""},
 		{"a sidecar has to start first", "pre+- main-", "g h", ""},
 		{"a sidecar has started", "pre+> main-", "g g", ""},
 		{"a prestart task failed", "pre! pre> pre+> main- last-", "s s g s h", ""},
-		{"what has not begun when it ends does not begin", "pre! pre+- main-", "s h s", ""},
+		{"unstarted tasks do not start once the group stops", "pre! pre+- main-", "s h s", ""},
 		{"the sidecar waits while others are stopped", "pre! pre> pre+- main-", "s s h s", ""},
 		{"poststart waits for all main tasks", "main> main- post- post+-", "g g h h", ""},
 		{"poststart", "main> main> post- post+-", "g g g g", ""},
 		{"a main task that has ended has started", "main. main> post-", "g g g", ""},
-		{"a batch task ends, the other goes on", "main. main> pre+>", "g g g", ""},
+		{"one batch task exits, the other keeps running", "main. main> pre+>", "g g g", ""},
 		{"all main tasks have ended: sidecars, the last first", "pre+> pre+> main. post+> post+>", "g g g g s", ""},
 		{"then the one before", "pre+> pre+> main. post+> post+.", "g g g s s", ""},
 		{"then those that were first", "pre+> pre+> main. post+. post+.", "g s g s s", ""},
 		{"then the first", "pre+> pre+. main. post+. post+.", "s s g s s", ""},
-		{"a poststart task runs to its end before sidecars go", "pre+> main. post>", "g g g", ""},
-		{"told to stop, sidecars stay", "pre. pre+> main> post> post+> last-", "s g s s g h", "x"},
-		{"told to stop, a poststart sidecar that has not begun", "pre+> main> post+-", "g s h", "x"},
-		{"told to stop, main tasks are gone", "pre. pre+> main. post. post+> last-", "s g s s s h", "x"},
+		{"a poststart task completes before sidecars stop", "pre+> main. post>", "g g g", ""},
+		{"stop ordered, sidecars keep running", "pre. pre+> main> post> post+> last-", "s g s s g h", "x"},
+		{"stop ordered, unstarted poststart sidecar", "pre+> main> post+-", "g s h", "x"},
+		{"stop ordered, main tasks have exited", "pre. pre+> main. post. post+> last-", "s g s s s h", "x"},
 		{"poststop when all others have ended", "pre. main. pre+. last-", "g g s g", ""},
 		{"poststop after a failure", "pre! mainx last-", "s s g", ""},
 		{"poststop when stopped", "main. last-", "s g", "x"},
@@ -97,9 +97,9 @@ func TestDirect(t *testing.T) {
 	}
 }
 
-// TestDirectNeverSticks runs groups of every shape to completion. Regardless of when tasks exit or
+// TestDirectivesNeverDeadlock runs groups of every shape to completion. Regardless of when tasks exit or
 // the group is stopped, all tasks must terminate in the documented order.
-func TestDirectNeverSticks(t *testing.T) {
+func TestDirectivesNeverDeadlock(t *testing.T) {
 	parts := []string{"pre", "pre+", "main", "leader", "post", "post+", "last"}
 	shapes := [][]string{{"main"}}
 	for range 3 {
@@ -176,7 +176,7 @@ func checkStart(t *testing.T, shape, log []string, group []member, i int) {
 	}
 }
 
-func TestRollUp(t *testing.T) {
+func TestAllocStatus(t *testing.T) {
 	for _, tc := range []struct {
 		group string
 		want  berthv1.Alloc_Status
@@ -199,7 +199,7 @@ func TestRollUp(t *testing.T) {
 	group := groupOf("main>")
 	group[0].state.Phase, group[0].state.Restarts = berthv1.TaskState_waiting, 1
 	if got, reason := allocStatus(group); got != berthv1.Alloc_running || reason == "" {
-		t.Errorf("waits to be started again: %v, %q", got, reason)
+		t.Errorf("waiting to restart: %v, %q", got, reason)
 	}
 }
 
@@ -233,7 +233,7 @@ func TestRestartsWithinAGroup(t *testing.T) {
 	})
 }
 
-func TestPrestartIsTriedAgain(t *testing.T) {
+func TestPrestartIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -254,17 +254,17 @@ func TestPrestartIsTriedAgain(t *testing.T) {
 	})
 }
 
-// TestShutdownDelayOfATask checks that a task keeps running for its delay, and may exit on its own
+// TestTaskShutdownDelay checks that a task keeps running for its delay, and may exit on its own
 // meanwhile.
-func TestShutdownDelayOfATask(t *testing.T) {
+func TestTaskShutdownDelay(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config map[string]any
 		end    time.Duration // after the stop order
 		signal bool
 	}{
-		"is stopped":       {nil, 4 * time.Second, true},
-		"ends by itself":   {map[string]any{"run_for": "12s"}, 2 * time.Second, false},
-		"does not wait to": {map[string]any{"prepare_delay": "1h"}, 0, false},
+		"is stopped":             {nil, 4 * time.Second, true},
+		"exits during the delay": {map[string]any{"run_for": "12s"}, 2 * time.Second, false},
+		"does not wait to":       {map[string]any{"prepare_delay": "1h"}, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

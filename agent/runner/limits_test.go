@@ -43,16 +43,16 @@ func eventsOf(u *berthv1.AllocStatusUpdate) string {
 	return strings.Join(text, "\n")
 }
 
-func TestLimitsChangeWhileItRuns(t *testing.T) {
+func TestLiveLimitUpdate(t *testing.T) {
 	for name, test := range map[string]struct {
 		driver string
 		fail   error
 		starts int
 		event  string
 	}{
-		"it can":           {driver: "mock", starts: 1, event: "limits changed: from 100m of CPU, 64 MiB to 100m of CPU, 128 MiB"},
-		"the kernel won't": {driver: "mock", fail: problem.New(problem.Unavailable, "", "busy"), starts: 2, event: "failed, so the task is restarted: busy"},
-		"no such power":    {driver: "bare", starts: 2, event: "so the task is restarted: the driver does not support live updates"},
+		"live update":          {driver: "mock", starts: 1, event: "limits changed: from 100m of CPU, 64 MiB to 100m of CPU, 128 MiB"},
+		"update fails":         {driver: "mock", fail: problem.New(problem.Unavailable, "", "busy"), starts: 2, event: "failed, so the task is restarted: busy"},
+		"no update capability": {driver: "bare", starts: 2, event: "so the task is restarted: the driver does not support live updates"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -70,13 +70,13 @@ func TestLimitsChangeWhileItRuns(t *testing.T) {
 				time.Sleep(time.Minute)
 				u := n.want("a1", berthv1.Alloc_running)
 				if got := n.driver.started("a1/t"); len(got) != test.starts {
-					t.Errorf("it was started %d times", len(got))
+					t.Errorf("the task was started %d times", len(got))
 				}
 				if !strings.Contains(eventsOf(u), test.event) {
-					t.Errorf("its events are\n%s", eventsOf(u))
+					t.Errorf("events:\n%s", eventsOf(u))
 				}
 				if got := n.driver.task("a1/t"); got.Grant.GetCells()[0].GetMemoryMib() != 128 || got.Resources.GetMemoryMib() != 128 {
-					t.Errorf("its driver knows of %v", got.Grant)
+					t.Errorf("driver updates = %v", got.Grant)
 				}
 				before := eventsOf(u)
 				n.restart()
@@ -91,7 +91,7 @@ func TestLimitsChangeWhileItRuns(t *testing.T) {
 
 // CPUs pass to another task only after the driver has released them, even if the agent or the
 // driver fails meanwhile.
-func TestCPUsChangeHands(t *testing.T) {
+func TestCPUsPassToAnotherTask(t *testing.T) {
 	withCPUs := func(a *berthv1.Alloc, cpus string) *berthv1.Alloc {
 		a = a.ShallowCopy()
 		a.Assignment = &berthv1.Assignment{Tasks: []*berthv1.TaskGrant{{Task: "t", Cells: []*berthv1.CellGrant{{Cell: 1, Cpus: cpus}}}}}
@@ -157,7 +157,7 @@ func TestCPUsAreExchanged(t *testing.T) {
 }
 
 // A change that is not possible yet is retried while the task keeps running.
-func TestWhatCannotBeChangedYet(t *testing.T) {
+func TestBlockedUpdateIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -172,22 +172,22 @@ func TestWhatCannotBeChangedYet(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		u := n.want("a1", berthv1.Alloc_running)
 		if got := n.driver.started("a1/t"); len(got) != 1 {
-			t.Errorf("it was started %d times", len(got))
+			t.Errorf("the task was started %d times", len(got))
 		}
 		text := eventsOf(u)
 		if strings.Count(text, "not changed: the guest holds the disk; retrying") != 1 || !strings.Contains(text, "limits changed: ") {
-			t.Errorf("its events are\n%s", text)
+			t.Errorf("events:\n%s", text)
 		}
 		n.driver.refuse(nil)
 		time.Sleep(time.Minute)
 		if got := n.driver.task("a1/t"); got == nil {
-			t.Error("it was not tried again")
+			t.Error("the update was not retried")
 		}
 	})
 }
 
 // An agent restart does not change the remaining shutdown_delay.
-func TestShutdownDelayOverARestart(t *testing.T) {
+func TestShutdownDelaySurvivesAgentRestart(t *testing.T) {
 	for _, of := range []string{"group", "task", "both"} {
 		t.Run(of, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -14,24 +14,24 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// line is one end of a migration control stream.
-type line struct {
+// streamEnd is one end of a migration control stream.
+type streamEnd struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	in, out chan *berthv1.MoveFrame
 	why     *atomic.Pointer[error] // the error with which the other agent closed it
 }
 
-func (l *line) Send(f *berthv1.MoveFrame) error {
+func (l *streamEnd) Send(f *berthv1.MoveFrame) error {
 	select {
 	case l.out <- f:
 		return nil
 	case <-l.ctx.Done():
-		return problem.New(problem.Unavailable, "", "the talk broke off")
+		return problem.New(problem.Unavailable, "", "the control stream closed")
 	}
 }
 
-func (l *line) Recv() (*berthv1.MoveFrame, error) {
+func (l *streamEnd) Recv() (*berthv1.MoveFrame, error) {
 	select {
 	case f := <-l.in:
 		return f, nil
@@ -39,16 +39,16 @@ func (l *line) Recv() (*berthv1.MoveFrame, error) {
 		if reason := l.why.Load(); reason != nil {
 			return nil, *reason
 		}
-		return nil, problem.New(problem.Unavailable, "", "the talk broke off")
+		return nil, problem.New(problem.Unavailable, "", "the control stream closed")
 	}
 }
 
-func (l *line) Close() error { l.cancel(); return nil }
+func (l *streamEnd) Close() error { l.cancel(); return nil }
 
 // pair is the two nodes of a migration, with a stand-in for the servers.
 type pair struct {
 	old, next *node
-	talks     sync.WaitGroup
+	streams   sync.WaitGroup
 }
 
 // takeOver connects the successor's agent to the source.
@@ -56,21 +56,21 @@ func (p *pair) takeOver(ctx context.Context, alloc string) (Talk, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	up, down, reason := make(chan *berthv1.MoveFrame), make(chan *berthv1.MoveFrame), new(atomic.Pointer[error])
 	m := p.old.m
-	p.talks.Go(func() {
+	p.streams.Go(func() {
 		defer cancel()
-		if err := m.HandOver(ctx, "old", alloc, &line{ctx: ctx, cancel: cancel, in: up, out: down, why: reason}); err != nil {
+		if err := m.HandOver(ctx, "old", alloc, &streamEnd{ctx: ctx, cancel: cancel, in: up, out: down, why: reason}); err != nil {
 			reason.Store(&err)
 		}
 	})
-	return &line{ctx: ctx, cancel: cancel, in: down, out: up, why: reason}, nil
+	return &streamEnd{ctx: ctx, cancel: cancel, in: down, out: up, why: reason}, nil
 }
 
-// TestMoveCrashAnywhere kills and restarts either agent at every failpoint of a migration. The
+// TestMigrationCrashAnywhere kills and restarts either agent at every failpoint of a migration. The
 // task must migrate, and must never restart or run twice.
-func TestMoveCrashAnywhere(t *testing.T) {
+func TestMigrationCrashAnywhere(t *testing.T) {
 	for n := 1; ; n += suite.Size(3, 1) {
 		crashed := false
-		synctest.Test(t, func(t *testing.T) { crashed = moveCrashAt(t, n) })
+		synctest.Test(t, func(t *testing.T) { crashed = migrateCrashAt(t, n) })
 		if t.Failed() || !crashed {
 			t.Logf("%d points", n-1)
 			return
@@ -78,18 +78,18 @@ func TestMoveCrashAnywhere(t *testing.T) {
 	}
 }
 
-func moveCrashAt(t *testing.T, at int) bool {
+func migrateCrashAt(t *testing.T, at int) bool {
 	network := new(mock.Network)
 	p := &pair{old: newNode(t), next: newNode(t)}
 	p.next.takeOver = p.takeOver
 	// The VM migrates, and the group's other tasks restart on the destination.
-	job := jobOf(berthv1.Job_service, map[string]map[string]any{"t": nil, "beside": nil, "first": {"run_for": "1s"}})
+	job := jobOf(berthv1.Job_service, map[string]map[string]any{"t": nil, "companion": nil, "first": {"run_for": "1s"}})
 	for _, task := range job.GetGroups()[0].GetTasks() {
 		switch task.GetName() {
 		case "first":
 			task.Lifecycle = &berthv1.Lifecycle{Hook: "prestart"}
 			fallthrough
-		case "beside":
+		case "companion":
 			task.Driver = "bare"
 		}
 	}
@@ -116,7 +116,7 @@ func moveCrashAt(t *testing.T, at int) bool {
 	}
 	p.old.assign(complete(1, job, allocOf(job, "old")))
 	time.Sleep(3 * time.Second)
-	began := machineOf(p.old.want("old", berthv1.Alloc_running)).GetStartTime().AsTime()
+	began := vmOf(p.old.want("old", berthv1.Alloc_running)).GetStartTime().AsTime()
 
 	mu.Lock()
 	moving = true
@@ -124,15 +124,15 @@ func moveCrashAt(t *testing.T, at int) bool {
 	successor := allocOf(job, "next")
 	successor.PreviousAlloc, successor.Incoming = "old", true
 	p.next.assign(complete(1, job, successor))
-	came := false
+	arrived := false
 	for range 600 {
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
 		if p.old.host.Runs("old/t") && p.next.host.Runs("next/t") {
 			t.Fatalf("crash at %d (%s): it runs twice", at, where)
 		}
-		if came = came || p.next.host.Runs("next/t"); !came && p.next.host.Running() > 0 {
-			t.Fatalf("crash at %d (%s): others run before it has come", at, where)
+		if arrived = arrived || p.next.host.Runs("next/t"); !arrived && p.next.host.Running() > 0 {
+			t.Fatalf("crash at %d (%s): other tasks started before the VM arrived", at, where)
 		}
 		mu.Lock()
 		victim, lives := dead, reassigned
@@ -146,30 +146,30 @@ func moveCrashAt(t *testing.T, at int) bool {
 		}
 	}
 	u := p.next.want("next", berthv1.Alloc_running)
-	if got := machineOf(u).GetStartTime().AsTime(); !got.Equal(began) {
-		t.Errorf("crash at %d (%s): it was started anew at %s, not %s: %v", at, where, got, began, u)
+	if got := vmOf(u).GetStartTime().AsTime(); !got.Equal(began) {
+		t.Errorf("crash at %d (%s): restarted at %s, want start time %s: %v", at, where, got, began, u)
 	}
-	if m := machineOf(u).GetMigration(); m.GetPhase() != "done" {
-		t.Errorf("crash at %d (%s): the move is said to be %v", at, where, m)
+	if m := vmOf(u).GetMigration(); m.GetPhase() != "done" {
+		t.Errorf("crash at %d (%s): migration status = %v", at, where, m)
 	}
 	old := p.old.want("old", berthv1.Alloc_complete)
-	if machineOf(old).GetMovedTo() != "next" || p.old.host.Has("old/t") {
-		t.Errorf("crash at %d (%s): it has left %v", at, where, old)
+	if vmOf(old).GetMovedTo() != "next" || p.old.host.Has("old/t") {
+		t.Errorf("crash at %d (%s): left behind %v", at, where, old)
 	}
-	if !p.next.host.Runs("next/beside") || p.old.host.Running() > 0 {
-		t.Errorf("crash at %d (%s): what was beside it did not follow: %v", at, where, u)
+	if !p.next.host.Runs("next/companion") || p.old.host.Running() > 0 {
+		t.Errorf("crash at %d (%s): the group's other task did not move: %v", at, where, u)
 	}
 	p.next.end()
 	p.old.end()
-	p.talks.Wait()
+	p.streams.Wait()
 	return dead != nil
 }
 
-// machineOf returns the migrating task, which is the last by name.
-func machineOf(u *berthv1.AllocStatusUpdate) *berthv1.TaskState { return u.GetTasks()[2] }
+// vmOf returns the migrating task, which is the last by name.
+func vmOf(u *berthv1.AllocStatusUpdate) *berthv1.TaskState { return u.GetTasks()[2] }
 
 // A definitive refusal fails the successor, and the task keeps running.
-func TestMoveRefused(t *testing.T) {
+func TestMigrationRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next := newNode(t)
 		next.takeOver = func(context.Context, string) (Talk, error) {
@@ -186,7 +186,7 @@ func TestMoveRefused(t *testing.T) {
 		time.Sleep(time.Second)
 		next.want("unknown", berthv1.Alloc_failed)
 		if u := next.want("next", berthv1.Alloc_failed); u.GetTasks()[0].GetStartTime() != nil {
-			t.Errorf("it ran: %v", u)
+			t.Errorf("the task ran: %v", u)
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func TestNoteCondition(t *testing.T) {
+func TestApplyCondition(t *testing.T) {
 	guest := &berthv1.Guest{Hostname: "db", Addresses: []string{"10.0.2.15"}}
 	for name, tc := range map[string]struct {
 		before, state string
@@ -27,17 +27,17 @@ func TestNoteCondition(t *testing.T) {
 		wantEvent     string
 		changed       bool
 	}{
-		"as it should be":      {"", "running", true, "", "", "", false},
-		"not ready yet":        {"", "running", false, "", notReady, "", true},
-		"still not ready":      {notReady, "running", false, "", notReady, "", false},
-		"ready":                {notReady, "running", true, "", "", "ready ", true},
-		"paused":               {"", "paused", true, "", "paused", "paused ", true},
-		"goes on":              {"paused", "running", true, "", "", "resumed ", true},
-		"goes on, not ready":   {"paused", "running", false, "", notReady, "", true},
-		"panicked":             {"", "panicked", true, "the guest's kernel panicked", "panicked", "panicked the guest's kernel panicked", true},
-		"something happened":   {"", "running", true, "watchdog: reset", "", "machine watchdog: reset", true},
-		"what a guest chooses": {"", "running", true, "a\x1b[31mb\xff", "", "machine a?[31mb?", true},
-		"happened, not ready":  {"", "running", false, "reset", notReady, "machine reset", true},
+		"normal":                {"", "running", true, "", "", "", false},
+		"not ready yet":         {"", "running", false, "", notReady, "", true},
+		"still not ready":       {notReady, "running", false, "", notReady, "", false},
+		"ready":                 {notReady, "running", true, "", "", "ready ", true},
+		"paused":                {"", "paused", true, "", "paused", "paused ", true},
+		"resumed":               {"paused", "running", true, "", "", "resumed ", true},
+		"resumed, not ready":    {"paused", "running", false, "", notReady, "", true},
+		"panicked":              {"", "panicked", true, "the guest's kernel panicked", "panicked", "panicked the guest's kernel panicked", true},
+		"something happened":    {"", "running", true, "watchdog: reset", "", "machine watchdog: reset", true},
+		"what a guest chooses":  {"", "running", true, "a\x1b[31mb\xff", "", "machine a?[31mb?", true},
+		"event while not ready": {"", "running", false, "reset", notReady, "machine reset", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			st := &berthv1.TaskState{Condition: tc.before, Guest: guest}
@@ -110,7 +110,7 @@ func TestPausedVM(t *testing.T) {
 			t.Errorf("events %s", got)
 		}
 		if n.host.Starts(taskID("a1", "web")) != 1 {
-			t.Error("it was started again")
+			t.Error("the task was restarted")
 		}
 		if err := n.driver.Control(t.Context(), taskID("a1", "web"), drivers.ActionPause); err != nil {
 			t.Fatal(err)
@@ -119,7 +119,7 @@ func TestPausedVM(t *testing.T) {
 		n.stopAlloc(2, job, a, "enough")
 		time.Sleep(time.Minute)
 		if st := n.want("a1", berthv1.Alloc_complete).GetTasks()[0]; st.GetCondition() != "" || st.GetGuest() != nil {
-			t.Errorf("it has ended, and is %v", st)
+			t.Errorf("state after exit = %v", st)
 		}
 	})
 }
@@ -129,10 +129,10 @@ func TestNotReadyIsNotHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.load()
-		n.driver.observe = func(ctx context.Context, told func(drivers.Condition)) error {
-			told(drivers.Condition{State: "running"})
+		n.driver.observe = func(ctx context.Context, report func(drivers.Condition)) error {
+			report(drivers.Condition{State: "running"})
 			sleep(ctx, time.Minute)
-			told(drivers.Condition{State: "running", Ready: true})
+			report(drivers.Condition{State: "running", Ready: true})
 			<-ctx.Done()
 			return ctx.Err()
 		}
@@ -158,21 +158,21 @@ func TestConditionDuringSave(t *testing.T) {
 		n := newNode(t)
 		n.load()
 		first, second := make(chan struct{}), make(chan struct{})
-		n.driver.observe = func(ctx context.Context, told func(drivers.Condition)) error {
+		n.driver.observe = func(ctx context.Context, report func(drivers.Condition)) error {
 			c := drivers.Condition{State: "running", Ready: true}
-			told(c)
+			report(c)
 			time.Sleep(time.Second)
 			c.Event = "a snapshot"
-			told(c)
+			report(c)
 			<-first
 			c.Event, c.Stays = "", problem.New(problem.Conflict, "", "it has snapshots")
-			told(c)
+			report(c)
 			close(second)
 			<-ctx.Done()
 			return ctx.Err()
 		}
 		once := sync.OnceFunc(func() { close(first); <-second })
-		n.reports.heard = func(u *berthv1.AllocStatusUpdate) {
+		n.reports.onReport = func(u *berthv1.AllocStatusUpdate) {
 			if events := u.GetTasks()[0].GetEvents(); len(events) > 0 && events[len(events)-1].GetMessage() == "a snapshot" {
 				once()
 			}
@@ -183,7 +183,7 @@ func TestConditionDuringSave(t *testing.T) {
 		n.assign(complete(1, job, allocOf(job, "a1")))
 		time.Sleep(time.Minute)
 		if st := n.want("a1", berthv1.Alloc_running).GetTasks()[0]; st.GetStays().GetReason() != "it has snapshots" {
-			t.Errorf("what came meanwhile is not known: %v", st)
+			t.Errorf("a condition reported during the save was lost: %v", st)
 		}
 	})
 }
@@ -193,9 +193,9 @@ func TestGuestCannotFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.load()
-		n.driver.observe = func(ctx context.Context, told func(drivers.Condition)) error {
+		n.driver.observe = func(ctx context.Context, report func(drivers.Condition)) error {
 			for i := 0; ctx.Err() == nil; i++ {
-				told(drivers.Condition{State: "running", Ready: true, Hostname: fmt.Sprint(i)})
+				report(drivers.Condition{State: "running", Ready: true, Hostname: fmt.Sprint(i)})
 			}
 			return ctx.Err()
 		}
@@ -205,8 +205,8 @@ func TestGuestCannotFlood(t *testing.T) {
 		began := time.Now()
 		n.assign(complete(1, job, allocOf(job, "a1")))
 		time.Sleep(time.Minute)
-		if told := len(n.reports.since(began)); told > 70+conditionBurst {
-			t.Errorf("%d reports in a minute", told)
+		if count := len(n.reports.since(began)); count > 70+conditionBurst {
+			t.Errorf("%d reports in a minute", count)
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestFirstConditionTimeout(t *testing.T) {
 		n.assign(complete(1, job, allocOf(job, "a1")))
 		time.Sleep(firstConditionTimeout + time.Second)
 		if st := n.want("a1", berthv1.Alloc_running).GetTasks()[0]; st.GetCondition() != notReady {
-			t.Errorf("it is %v", st)
+			t.Errorf("state = %v", st)
 		}
 	})
 }

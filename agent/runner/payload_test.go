@@ -8,7 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func TestPayloadIsThereBeforeTheTaskStarts(t *testing.T) {
+func TestPayloadIsWrittenBeforeStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()

@@ -10,9 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestAssignedWhileItStarts starts Run between storing and launching assignments. Each task must
+// TestAssignmentDuringStartup starts Run between storing and launching assignments. Each task must
 // start exactly once.
-func TestAssignedWhileItStarts(t *testing.T) {
+func TestAssignmentDuringStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.load()
@@ -47,7 +47,7 @@ func TestServiceRunsAndStops(t *testing.T) {
 		n.assign(&berthv1.Assignments{AppliesTo: 5, ResultsIn: 6, Allocs: []*berthv1.Alloc{stop}})
 		n.want("a1", berthv1.Alloc_complete)
 		if n.host.Has("a1/web") {
-			t.Error("the driver was not told to clean up")
+			t.Error("the driver's Remove was not called")
 		}
 		if _, err := os.Stat(n.dir + "/run/node/secrets/a1"); err == nil {
 			t.Error("the secrets of an ended task are still there")
@@ -58,7 +58,7 @@ func TestServiceRunsAndStops(t *testing.T) {
 			t.Error("the directories of a removed alloc are still there")
 		}
 		if c, err := n.store.Load(); err != nil || len(c.Allocs)+len(c.Jobs)+len(c.Tasks)+len(c.Reports) != 0 {
-			t.Errorf("the store still knows it: %+v, %v", c, err)
+			t.Errorf("still in the store: %+v, %v", c, err)
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestAgentRestartRecoversTheSameProcess(t *testing.T) {
 	})
 }
 
-func TestRebootIsSaidAndDoesNotCount(t *testing.T) {
+func TestRebootIsReportedAndNotCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -168,7 +168,7 @@ func TestStoreLostIsRecoveredFromHandles(t *testing.T) {
 		}
 		n.want("b1", berthv1.Alloc_complete)
 		if calls := n.driver.Calls(); calls["Start"] != 0 {
-			t.Errorf("something was started again: %v", calls)
+			t.Errorf("a task was restarted: %v", calls)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func TestNext(t *testing.T) {
+func TestNextOp(t *testing.T) {
 	now := time.Unix(1000, 0)
 	later := now.Add(time.Second)
 	for _, tc := range []struct {
@@ -20,7 +20,7 @@ func TestNext(t *testing.T) {
 		{"new", stepInput{rec: &store.Task{Phase: store.Waiting}}, opPrepare},
 		{"waits before a restart", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: later}}, opSleep},
 		{"has waited", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: now}}, opPrepare},
-		{"stopped before it began", stepInput{rec: &store.Task{Phase: store.Waiting}, stop: true}, opRemove},
+		{"stopped before it started", stepInput{rec: &store.Task{Phase: store.Waiting}, stop: true}, opRemove},
 		{"stopped while it waits", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: later}, stop: true}, opRemove},
 		{"cannot be built", stepInput{rec: &store.Task{Phase: store.Waiting, GiveUp: "no"}}, opRemove},
 		{"prepared", stepInput{rec: &store.Task{Phase: store.Starting}}, opStart},
@@ -40,7 +40,7 @@ func TestNext(t *testing.T) {
 		{"given up within its delay", stepInput{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true, stop: true, stopAt: later}, opStop},
 		{"to be restarted", stepInput{rec: &store.Task{Phase: store.Running, Restart: "why"}, attached: true}, opStop},
 		{"unwell", stepInput{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true}, opStop},
-		{"unwell within its delay", stepInput{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true, stop: true, stopAt: later}, opStop},
+		{"unhealthy within its delay", stepInput{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true, stop: true, stopAt: later}, opStop},
 		{"to be given up", stepInput{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true}, opStop},
 		{"ended", stepInput{rec: &store.Task{Phase: store.Exited}}, opRemove},
 		{"over", stepInput{rec: &store.Task{Phase: store.Dead}}, opIdle},
@@ -55,7 +55,7 @@ func TestNext(t *testing.T) {
 
 // A task must wait exactly until its next operation is due. With an earlier deadline it would
 // busy-loop and never notice its exit.
-func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
+func TestNextDeadlineMatchesNextOp(t *testing.T) {
 	now := time.Unix(1000, 0)
 	times := []time.Time{{}, now.Add(-time.Second), now, now.Add(time.Second), now.Add(2 * time.Second)}
 	waits := 0
@@ -76,7 +76,7 @@ func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
 				then := s
 				then.now = later
 				if more := nextOp(then) != opWait; more != (!until.IsZero() && !later.Before(until)) {
-					t.Fatalf("%+v waits until %v; at %v next is %s", s, until, later, nextOp(then))
+					t.Fatalf("%+v waits until %v; at %v nextOp is %s", s, until, later, nextOp(then))
 				}
 			}
 			if !until.IsZero() && !until.After(now) {
@@ -85,18 +85,18 @@ func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
 		}
 	}
 	if waits == 0 {
-		t.Fatal("nothing ever waited")
+		t.Fatal("no input had a deadline")
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestDecideRestart(t *testing.T) {
 	now := time.Unix(10000, 0)
 	ok, bad := &drivers.Exit{}, &drivers.Exit{Code: 1}
 	service := restartPolicy{attempts: 2, interval: time.Minute, delay: time.Second, maxDelay: 10 * time.Second, onSuccess: true}
 	batch := service
 	batch.onSuccess = false
-	patient := service
-	patient.delayMode = true
+	delayed := service
+	delayed.delayMode = true
 	ago := func(d ...time.Duration) []time.Time {
 		var all []time.Time
 		for _, d := range d {
@@ -111,23 +111,23 @@ func TestJudge(t *testing.T) {
 		stop bool
 		want restartDecision
 	}{
-		{"a service ends well", &store.Task{Exit: ok}, service, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
+		{"a service exits successfully", &store.Task{Exit: ok}, service, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
 		{"a service fails", &store.Task{Exit: bad}, service, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
 		{"the delay doubles", &store.Task{Exit: bad, Restarts: ago(5 * time.Second)}, service, false, restartDecision{restart: true, counts: true, at: now.Add(2 * time.Second)}},
-		{"used up", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, restartDecision{failed: true, reason: "restart attempts are exhausted"}},
+		{"attempts exhausted", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, restartDecision{failed: true, reason: "restart attempts are exhausted"}},
 		{"old ones do not count", &store.Task{Exit: bad, Restarts: ago(2*time.Minute, 5*time.Second)}, service, false, restartDecision{restart: true, counts: true, at: now.Add(2 * time.Second)}},
-		{"used up, mode delay", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, patient, false,
+		{"attempts exhausted, mode delay", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, delayed, false,
 			restartDecision{restart: true, counts: true, at: now.Add(51 * time.Second), reason: "restart attempts are exhausted for this interval"}},
-		{"a batch task ends well", &store.Task{Exit: ok}, batch, false, restartDecision{}},
+		{"a batch task succeeds", &store.Task{Exit: ok}, batch, false, restartDecision{}},
 		{"a batch task fails", &store.Task{Exit: bad}, batch, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
 		{"stopped", &store.Task{Exit: &drivers.Exit{Signal: 15}}, service, true, restartDecision{}},
 		{"given up", &store.Task{GiveUp: "bad config"}, service, false, restartDecision{failed: true, reason: "bad config"}},
 		{"given up and stopped", &store.Task{GiveUp: "bad config"}, service, true, restartDecision{failed: true, reason: "bad config"}},
-		{"restart ordered", &store.Task{Exit: ok, Restart: "somebody ordered it", Restarts: ago(1, 2, 3)}, batch, false, restartDecision{restart: true, at: now, reason: "somebody ordered it"}},
-		{"unwell, and ended well", &store.Task{Exit: ok, Unhealthy: "check"}, batch, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
-		{"unwell, used up", &store.Task{Exit: ok, Unhealthy: "check", Restarts: ago(9*time.Second, 5*time.Second)}, batch, false,
+		{"restart ordered", &store.Task{Exit: ok, Restart: "requested by a user", Restarts: ago(1, 2, 3)}, batch, false, restartDecision{restart: true, at: now, reason: "requested by a user"}},
+		{"unhealthy, and exited successfully", &store.Task{Exit: ok, Unhealthy: "check"}, batch, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
+		{"unhealthy, attempts exhausted", &store.Task{Exit: ok, Unhealthy: "check", Restarts: ago(9*time.Second, 5*time.Second)}, batch, false,
 			restartDecision{failed: true, reason: "restart attempts are exhausted"}},
-		{"unwell and stopped", &store.Task{Exit: ok, Unhealthy: "check"}, service, true, restartDecision{}},
+		{"unhealthy and stopped", &store.Task{Exit: ok, Unhealthy: "check"}, service, true, restartDecision{}},
 		{"the clock went back", &store.Task{Exit: bad, Restarts: []time.Time{now.Add(time.Hour), now.Add(2 * time.Hour)}}, service, false,
 			restartDecision{failed: true, reason: "restart attempts are exhausted"}},
 	} {
@@ -137,7 +137,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestBackOffIsBounded(t *testing.T) {
+func TestRestartDelayIsBounded(t *testing.T) {
 	p := restartPolicy{delay: time.Second, maxDelay: time.Minute}
 	for n, want := range []int{1, 2, 4, 8, 16, 32, 60, 60} {
 		if got := restartDelay(p, n); got != time.Duration(want)*time.Second {
@@ -149,7 +149,7 @@ func TestBackOffIsBounded(t *testing.T) {
 	}
 }
 
-func TestWhoIsStartedAgainAfterAGoodEnd(t *testing.T) {
+func TestRestartAfterSuccessByRole(t *testing.T) {
 	for _, tc := range []struct {
 		hook    string
 		sidecar bool

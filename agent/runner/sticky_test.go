@@ -41,8 +41,8 @@ func (n *node) startWith(fetch func(ctx context.Context, id string) (io.ReadClos
 	n.run()
 }
 
-// left runs an allocation that leaves a disk with one file, "id".
-func (n *node) left(job *berthv1.Job, a *berthv1.Alloc) {
+// leaveDisk runs an allocation that leaves a disk with one file, "id".
+func (n *node) leaveDisk(job *berthv1.Job, a *berthv1.Alloc) {
 	n.t.Helper()
 	n.assign(complete(1, job, a))
 	n.want(a.Id, berthv1.Alloc_running)
@@ -70,8 +70,8 @@ func (n *node) wantData(id, want string) {
 	}
 }
 
-// said returns the disk-related events of an allocation's tasks.
-func said(u *berthv1.AllocStatusUpdate) string {
+// diskEvents returns the disk-related events of an allocation's tasks.
+func diskEvents(u *berthv1.AllocStatusUpdate) string {
 	var text []string
 	for _, st := range u.GetTasks() {
 		for _, e := range st.GetEvents() {
@@ -101,7 +101,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		n, job := newNode(t), stickyJob()
 		n.start()
 		defer n.end()
-		n.left(job, allocOf(job, "a1"))
+		n.leaveDisk(job, allocOf(job, "a1"))
 		if info, err := os.Stat(n.data("a1")); err != nil || info.Mode().Perm() != 0o777 {
 			t.Errorf("a new disk: %v, %v", info, err)
 		}
@@ -112,13 +112,13 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Allocs: []*berthv1.Alloc{successor(job, "a2", "a1")}})
 		u := n.want("a2", berthv1.Alloc_running)
 		n.wantData("a2", "a1")
-		if s := said(u); strings.Count(s, "took over the disks of allocation a1") != 1 {
-			t.Errorf("said %q", s)
+		if s := diskEvents(u); strings.Count(s, "took over the disks of allocation a1") != 1 {
+			t.Errorf("events = %q", s)
 		}
 		n.m.cfg.MaxDead = -1
 		n.m.deleteOldDirs()
 		if !n.m.cfg.Layout.isEmpty("a1") {
-			t.Error("what nobody wants any more is still there")
+			t.Error("the unneeded directory still exists")
 		}
 		// A task deletes the data and restarts. The agent does not fetch it again.
 		if err := os.RemoveAll(n.data("a2")); err != nil {
@@ -127,7 +127,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		if err := n.m.Restart("a2", ""); err != nil {
 			t.Fatal(err)
 		}
-		t.Log(said(n.want("a2", berthv1.Alloc_running)))
+		t.Log(diskEvents(n.want("a2", berthv1.Alloc_running)))
 		if _, err := os.Stat(n.data("a2")); err != nil {
 			t.Error(err)
 		}
@@ -135,7 +135,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 }
 
 // An active allocation keeps its disk, and one that never ran never had the latest data.
-func TestDiskOfTheNewestThatRan(t *testing.T) {
+func TestDiskComesFromLastStartedAlloc(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
 		n.start()
@@ -147,8 +147,8 @@ func TestDiskOfTheNewestThatRan(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.assign(&berthv1.Assignments{AppliesTo: 1, ResultsIn: 1, Allocs: []*berthv1.Alloc{second}})
-		if s := said(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "allocation a1 has not stopped yet") {
-			t.Errorf("said %q", s)
+		if s := diskEvents(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "allocation a1 has not stopped yet") {
+			t.Errorf("events = %q", s)
 		}
 		n.stop(job, second)
 		n.stop(job, first)
@@ -170,36 +170,36 @@ func TestDiskComesFromAnotherNode(t *testing.T) {
 			case tries == 1:
 				return nil, problem.New(problem.Unavailable, "", "node n7 is away")
 			case tries == 2: // truncated
-				return io.NopCloser(io.MultiReader(bytes.NewReader(whole[:600]), failing{})), nil
+				return io.NopCloser(io.MultiReader(bytes.NewReader(whole[:600]), failingReader{})), nil
 			case tries == 3: // the stream ends with an error
-				return io.NopCloser(io.MultiReader(bytes.NewReader(whole), failing{})), nil
+				return io.NopCloser(io.MultiReader(bytes.NewReader(whole), failingReader{})), nil
 			}
 			return io.NopCloser(bytes.NewReader(whole)), nil
 		})
 		defer n.end()
 		n.assign(complete(1, job, successor(job, "a2", "far")))
-		if s := said(n.want("a2", berthv1.Alloc_pending)); strings.Count(s, "waiting for its disk: disk: node n7 is away") != 1 {
-			t.Errorf("said %q", s)
+		if s := diskEvents(n.want("a2", berthv1.Alloc_pending)); strings.Count(s, "waiting for its disk: disk: node n7 is away") != 1 {
+			t.Errorf("events = %q", s)
 		}
 		time.Sleep(1500 * time.Millisecond)
 		n.want("a2", berthv1.Alloc_pending)
 		if _, err := os.Stat(n.data("a2")); err == nil {
-			t.Error("a part of a disk was taken for a whole")
+			t.Error("a partial disk was accepted")
 		}
 		time.Sleep(time.Minute)
-		s := said(n.want("a2", berthv1.Alloc_running))
+		s := diskEvents(n.want("a2", berthv1.Alloc_running))
 		n.wantData("a2", "far")
 		if !strings.Contains(s, "copied from another node: 3 B, 2 files") || tries != 4 {
-			t.Errorf("%d tries, said %q", tries, s)
+			t.Errorf("%d tries, events = %q", tries, s)
 		}
 	})
 }
 
-type failing struct{}
+type failingReader struct{}
 
-func (failing) Read([]byte) (int, error) { return 0, errors.New("the line is cut") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("the line is cut") }
 
-func TestDiskThatIsGone(t *testing.T) {
+func TestMissingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
 		n.startWith(func(context.Context, string) (io.ReadCloser, error) {
@@ -207,15 +207,15 @@ func TestDiskThatIsGone(t *testing.T) {
 		})
 		defer n.end()
 		n.assign(complete(1, job, successor(job, "a2", "far")))
-		s := said(n.want("a2", berthv1.Alloc_running))
+		s := diskEvents(n.want("a2", berthv1.Alloc_running))
 		n.wantData("a2", "")
 		if s != "disk: starting with empty disks: alloc far, which had it, is lost with its node n7" {
-			t.Errorf("said %q", s)
+			t.Errorf("events = %q", s)
 		}
 	})
 }
 
-func TestDiskThatIsTooLargeAndOneThatIsStopped(t *testing.T) {
+func TestOversizedAndCancelledDiskTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
 		large := packed(t, strings.Repeat("x", 2<<20))
@@ -229,8 +229,8 @@ func TestDiskThatIsTooLargeAndOneThatIsStopped(t *testing.T) {
 		defer n.end()
 		slow := successor(job, "slow", "far")
 		n.assign(complete(1, job, successor(job, "large", "far"), slow))
-		if s := said(n.want("large", berthv1.Alloc_pending)); !strings.Contains(s, "exceeds the group's disk size of 1 MiB") {
-			t.Errorf("said %q", s)
+		if s := diskEvents(n.want("large", berthv1.Alloc_pending)); !strings.Contains(s, "exceeds the group's disk size of 1 MiB") {
+			t.Errorf("events = %q", s)
 		}
 		n.want("slow", berthv1.Alloc_pending)
 		n.stop(job, slow)
@@ -264,7 +264,7 @@ func crashDisk(t *testing.T, from string, at int) (crashed bool) {
 	n.startWith(fetch)
 	defer func() { n.end() }()
 	if from == "a1" {
-		n.left(job, allocOf(job, "a1"))
+		n.leaveDisk(job, allocOf(job, "a1"))
 	}
 	count, where, points := 0, "", make(chan struct{}, 1)
 	points <- struct{}{}

@@ -72,16 +72,16 @@ func TestTemplateWaitsAndRestarts(t *testing.T) {
 		if w := events(u, "waiting"); len(w) == 0 || !strings.Contains(w[len(w)-1], `service "db"`) || !strings.Contains(w[len(w)-1], `variable "v"`) {
 			t.Errorf("events %v", u.GetTasks()[0].GetEvents())
 		}
-		n.know(service("db", "10.0.0.1"))
-		n.know(variable("v", "1"))
+		n.setTopic(service("db", "10.0.0.1"))
+		n.setTopic(variable("v", "1"))
 		u = n.want("a1", berthv1.Alloc_running)
 		pid := u.GetTasks()[0].GetPid()
 		if n.file("local/a") != "10.0.0.1 " || n.driver.task("a1/t").Env["SECRET"] != "1" {
 			t.Errorf("%q, %q", n.file("local/a"), n.driver.task("a1/t").Env["SECRET"])
 		}
 		// Both change: the task restarts once, which does not count as a failure.
-		n.know(service("db", "10.0.0.1", "10.0.0.2"))
-		n.know(variable("v", "2"))
+		n.setTopic(service("db", "10.0.0.1", "10.0.0.2"))
+		n.setTopic(variable("v", "2"))
 		time.Sleep(20 * time.Second)
 		u = n.want("a1", berthv1.Alloc_running)
 		if u.GetTasks()[0].GetRestarts() != 1 || u.GetTasks()[0].GetPid() == pid || n.file("local/a") != "10.0.0.1 10.0.0.2 " || n.driver.task("a1/t").Env["SECRET"] != "2" {
@@ -89,18 +89,18 @@ func TestTemplateWaitsAndRestarts(t *testing.T) {
 		}
 		pid = u.GetTasks()[0].GetPid()
 		// The data is deleted: the file is kept.
-		n.know(service("db"))
+		n.setTopic(service("db"))
 		time.Sleep(20 * time.Second)
 		u = n.want("a1", berthv1.Alloc_running)
 		if u.GetTasks()[0].GetPid() != pid || n.file("local/a") != "10.0.0.1 10.0.0.2 " || len(events(u, "waiting")) == 0 {
 			t.Errorf("%v, %q", u.GetTasks()[0], n.file("local/a"))
 		}
 		// The data returns unchanged and the agent restarts: nothing happens.
-		n.know(service("db", "10.0.0.1", "10.0.0.2"))
+		n.setTopic(service("db", "10.0.0.1", "10.0.0.2"))
 		n.restart()
 		time.Sleep(20 * time.Second)
 		if u = n.want("a1", berthv1.Alloc_running); u.GetTasks()[0].GetPid() != pid {
-			t.Errorf("restarted for nothing: %v", u)
+			t.Errorf("restarted without a change: %v", u)
 		}
 		// The data changes while the agent is down.
 		n.end()
@@ -130,7 +130,7 @@ func TestTemplateActions(t *testing.T) {
 		pid := n.want("a1", berthv1.Alloc_running).GetTasks()[0].GetPid()
 		before := n.driver.Calls()["Exec"]
 		for _, v := range []string{"2", "3", "4"} { // within the pause
-			n.know(variable("v", v))
+			n.setTopic(variable("v", v))
 			time.Sleep(100 * time.Millisecond)
 		}
 		if n.file("local/a") != "1" {
@@ -150,17 +150,17 @@ func TestTemplateActions(t *testing.T) {
 	})
 }
 
-func TestFilesThatFail(t *testing.T) {
+func TestFileSetupFailures(t *testing.T) {
 	for name, change := range map[string]func(*berthv1.Task){
 		"missing": func(t *berthv1.Task) {
 			t.Templates = []*berthv1.Template{{Data: `{{ var "no" }}`, Destination: "a", FailOnMissing: true}}
 		},
-		"syntax":           func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `{{`, Destination: "a"}} },
-		"leads out":        func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `x`, Destination: "../a"}} },
-		"no source":        func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Source: "local/x", Destination: "a"}} },
-		"env":              func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `x`, Destination: "a", Env: true}} },
-		"artifact":         func(t *berthv1.Task) { t.Artifacts = []*berthv1.Artifact{{Source: "s3://x/y"}} },
-		"artifact is gone": func(t *berthv1.Task) { t.Artifacts = []*berthv1.Artifact{{Source: "file:///nothing/here"}} },
+		"syntax":              func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `{{`, Destination: "a"}} },
+		"destination escapes": func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `x`, Destination: "../a"}} },
+		"no source":           func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Source: "local/x", Destination: "a"}} },
+		"env":                 func(t *berthv1.Task) { t.Templates = []*berthv1.Template{{Data: `x`, Destination: "a", Env: true}} },
+		"artifact":            func(t *berthv1.Task) { t.Artifacts = []*berthv1.Artifact{{Source: "s3://x/y"}} },
+		"artifact is gone":    func(t *berthv1.Task) { t.Artifacts = []*berthv1.Artifact{{Source: "file:///nothing/here"}} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -49,11 +49,11 @@ func TestFetchDisk(t *testing.T) {
 		want       string
 		afterwards problem.Kind
 	}{
-		"whole":         {[]*berthv1.FileChunk{chunk(0, "abc"), chunk(3, ""), chunk(3, "de")}, io.EOF, "", "abcde", ""},
-		"empty":         {nil, io.EOF, "", "", ""},
-		"gone":          {nil, gone, problem.NotFound, "", ""},
-		"cut short":     {[]*berthv1.FileChunk{chunk(0, "abc")}, away, "", "abc", problem.Unavailable},
-		"a part missed": {[]*berthv1.FileChunk{chunk(0, "abc"), chunk(4, "e")}, io.EOF, "", "abc", problem.Internal},
+		"whole":     {[]*berthv1.FileChunk{chunk(0, "abc"), chunk(3, ""), chunk(3, "de")}, io.EOF, "", "abcde", ""},
+		"empty":     {nil, io.EOF, "", "", ""},
+		"gone":      {nil, gone, problem.NotFound, "", ""},
+		"truncated": {[]*berthv1.FileChunk{chunk(0, "abc")}, away, "", "abc", problem.Unavailable},
+		"gap":       {[]*berthv1.FileChunk{chunk(0, "abc"), chunk(4, "e")}, io.EOF, "", "abc", problem.Internal},
 	} {
 		c := New(Config{Node: func() *berthv1.Node { return &berthv1.Node{Id: "n1"} }})
 		if _, err := c.FetchDisk(t.Context(), "a1"); !problem.Is(err, problem.Unavailable) {

@@ -50,7 +50,7 @@ func TestReportsKeepTheNewest(t *testing.T) {
 				delete(want, id)
 			}
 			if len(r.pending) != len(want) {
-				t.Fatalf("%d wait, want %d", len(r.pending), len(want))
+				t.Fatalf("%d are pending, want %d", len(r.pending), len(want))
 			}
 		}
 	})

@@ -53,8 +53,8 @@ func TestHealthIsKept(t *testing.T) {
 	}
 }
 
-// TestAFileOfAnOlderAgent opens a valid file that has no health bucket.
-func TestAFileOfAnOlderAgent(t *testing.T) {
+// TestOpenOlderAgentFile opens a valid file that has no health bucket.
+func TestOpenOlderAgentFile(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	fill(t, s)

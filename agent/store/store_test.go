@@ -63,7 +63,7 @@ func fill(t testing.TB, s *Store) {
 	}
 }
 
-func TestEverythingIsFoundAgain(t *testing.T) {
+func TestReopenKeepsAllRecords(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	id := s.NodeID()
@@ -149,7 +149,7 @@ func TestForget(t *testing.T) {
 	}
 }
 
-func TestConfirmKeepsWhatIsNewer(t *testing.T) {
+func TestConfirmKeepsNewerReports(t *testing.T) {
 	s := open(t, t.TempDir())
 	defer s.Close()
 	older := &berthv1.AllocStatusUpdate{AllocId: "a", Status: berthv1.Alloc_pending}
@@ -218,7 +218,7 @@ func TestSecondAgentIsRefused(t *testing.T) {
 	}
 }
 
-func TestNewerFormatIsLeftAlone(t *testing.T) {
+func TestNewerFormatIsNotModified(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	if err := s.db.Update(func(tx *bbolt.Tx) error { _, err := tx.CreateBucket([]byte("v9")); return err }); err != nil {
@@ -228,16 +228,16 @@ func TestNewerFormatIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Open(dir, slog.New(slog.DiscardHandler)); !problem.Is(err, problem.Unsupported) {
-		t.Errorf("a newer format gave %v", err)
+		t.Errorf("newer format: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "state.db")); err != nil {
 		t.Error("the newer file was moved:", err)
 	}
 }
 
-// TestDamageIsNoticed flips bytes of a valid file. Either the original data is read back, or the
+// TestDamageIsDetected flips bytes of a valid file. Either the original data is read back, or the
 // file is moved aside.
-func TestDamageIsNoticed(t *testing.T) {
+func TestDamageIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	fill(t, s)
@@ -372,17 +372,17 @@ func TestFullDisk(t *testing.T) {
 		err = s.Assign(Assignments{Revision: uint64(i), Allocs: []*berthv1.Alloc{{Id: fmt.Sprint(i), DesiredReason: strings.Repeat("x", 20000)}}})
 	}
 	if !problem.Is(err, problem.Exhausted) {
-		t.Fatalf("a full disk gave %v", err)
+		t.Fatalf("full disk: %v", err)
 	}
 	c, err := s.Load()
 	if err != nil || len(c.Allocs) == 0 {
-		t.Fatalf("what was stored before is not there: %v", err)
+		t.Fatalf("earlier records are missing: %v", err)
 	}
 	var ids []string
 	for _, a := range c.Allocs {
 		ids = append(ids, a.GetId())
 	}
 	if err := s.Forget(ids...); err != nil {
-		t.Logf("forgetting needs space as well: %v", err)
+		t.Logf("Forget on a full disk: %v", err)
 	}
 }

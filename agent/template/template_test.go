@@ -110,7 +110,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-func TestFunctionsAreThoseOfTheSchema(t *testing.T) {
+func TestFunctionsMatchSchema(t *testing.T) {
 	have := slices.Sorted(maps.Keys((&renderState{}).functions()))
 	for _, hidden := range []string{stepName, "print", "println", "printf", "html", "js", "urlquery"} {
 		have = slices.DeleteFunc(have, func(s string) bool { return s == hidden })

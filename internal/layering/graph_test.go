@@ -63,17 +63,17 @@ func violations(pkgs []pkg, rules []rule) []string {
 		byPath[p.path] = p
 	}
 	var found []string
-	told := map[string]bool{}
+	reported := map[string]bool{}
 	for _, r := range rules {
 		for _, p := range pkgs {
 			if !r.applies(p.path) {
 				continue
 			}
 			for _, chain := range forbidden(byPath, r, []string{p.path}, map[string]bool{}) {
-				way := strings.Join(chain, " -> ")
-				if !told[way] {
-					told[way] = true
-					found = append(found, way+": "+r.why)
+				chainText := strings.Join(chain, " -> ")
+				if !reported[chainText] {
+					reported[chainText] = true
+					found = append(found, chainText+": "+r.why)
 				}
 			}
 		}
@@ -105,8 +105,8 @@ func forbidden(byPath map[string]pkg, r rule, chain []string, seen map[string]bo
 	return found
 }
 
-// untidy checks package names and package comments.
-func untidy(pkgs []pkg) []string {
+// hygieneViolations checks package names and package comments.
+func hygieneViolations(pkgs []pkg) []string {
 	var found []string
 	for _, p := range pkgs {
 		if p.path == "" {

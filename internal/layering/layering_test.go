@@ -20,7 +20,7 @@ func TestModule(t *testing.T) {
 	for _, v := range violations(pkgs, rules) {
 		t.Errorf("forbidden import: %s", v)
 	}
-	for _, v := range untidy(pkgs) {
+	for _, v := range hygieneViolations(pkgs) {
 		t.Error(v)
 	}
 }
@@ -62,8 +62,8 @@ func load(t *testing.T) []pkg {
 	}
 }
 
-// TestRulesFind checks that exactly the planted violations are found.
-func TestRulesFind(t *testing.T) {
+// TestRuleViolations checks that exactly the planted violations are found.
+func TestRuleViolations(t *testing.T) {
 	for name, tc := range map[string]struct {
 		pkgs []pkg
 		want []string // prefixes of the expected violations
@@ -130,9 +130,9 @@ func TestRulesFind(t *testing.T) {
 	}
 }
 
-// TestUntidyFinds plants a vague name, a missing comment and a file in the root.
-func TestUntidyFinds(t *testing.T) {
-	got := untidy([]pkg{
+// TestPackageHygieneViolations plants a vague name, a missing comment and a file in the root.
+func TestPackageHygieneViolations(t *testing.T) {
+	got := hygieneViolations([]pkg{
 		{path: "agent/common/disk", name: "disk", doc: "Package disk ..."},
 		{path: "server/names", name: "types", doc: "Package types ..."},
 		{path: "server/plan", name: "plan"},

@@ -12,8 +12,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// whole expands an 8-character prefix to a full ID.
-func whole(short string) string { return short + "-0000-4000-8000-000000000000" }
+// fullID expands an 8-character prefix to a full ID.
+func fullID(short string) string { return short + "-0000-4000-8000-000000000000" }
 
 // alloc stores a single-task job, a node, and an allocation of the job on that node. id is the
 // allocation's 8-character ID prefix.
@@ -27,7 +27,7 @@ func (c *cluster) alloc(id, job string) {
 	}
 	result := c.write(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Placements: []*berthv1.Alloc{{
-			Id: whole(id), Namespace: "default", Job: job, JobVersion: 1, Group: "web", NodeId: "node-1", NodeName: "n1",
+			Id: fullID(id), Namespace: "default", Job: job, JobVersion: 1, Group: "web", NodeId: "node-1", NodeName: "n1",
 			Assignment: &berthv1.Assignment{},
 		}}}}
 	})
@@ -48,7 +48,7 @@ func TestAllocs(t *testing.T) {
 	c.alloc("aaaa0001", "web")
 	c.alloc("aaaa0002", "web")
 	c.alloc("bbbb0001", "db")
-	c.report(&berthv1.AllocStatusUpdate{AllocId: whole("aaaa0001"), Status: berthv1.Alloc_running})
+	c.report(&berthv1.AllocStatusUpdate{AllocId: fullID("aaaa0001"), Status: berthv1.Alloc_running})
 
 	for query, want := range map[string]string{
 		"":                          "aaaa0001 aaaa0002 bbbb0001",
@@ -76,7 +76,7 @@ func TestAllocs(t *testing.T) {
 		}
 	}
 
-	if p := m.call(t, "GET", "/v1/allocs/aaaa", "").problem(t, 400); !strings.Contains(p["reason"].(string), whole("aaaa0002")+" (web.web[0])") {
+	if p := m.call(t, "GET", "/v1/allocs/aaaa", "").problem(t, 400); !strings.Contains(p["reason"].(string), fullID("aaaa0002")+" (web.web[0])") {
 		t.Errorf("ambiguous: %v", p)
 	}
 	groups := m.call(t, "GET", "/v1/jobs/web/status", "").want(t, 200)["groups"].([]any)
@@ -91,7 +91,7 @@ func TestAllocs(t *testing.T) {
 	if e := m.call(t, "GET", "/v1/evaluations/"+stop["evaluation_id"].(string)[:8], "").want(t, 200); e["status"] != "pending" || e["job"] != "web" {
 		t.Errorf("evaluation: %v", e)
 	}
-	c.report(&berthv1.AllocStatusUpdate{AllocId: whole("aaaa0001"), Status: berthv1.Alloc_complete})
+	c.report(&berthv1.AllocStatusUpdate{AllocId: fullID("aaaa0001"), Status: berthv1.Alloc_complete})
 	m.call(t, "POST", "/v1/allocs/aaaa0001/stop", "").problem(t, 409)
 }
 
@@ -113,7 +113,7 @@ func TestInsideAlloc(t *testing.T) {
 	m := c.members[1]
 	c.alloc("aaaa0001", "web")
 	var order *berthv1.StreamOrder
-	say := func(frames ...*berthv1.StreamFrame) {
+	respondWith := func(frames ...*berthv1.StreamFrame) {
 		m.agent = func(nodeID string, o *berthv1.StreamOrder) (Stream, error) {
 			if nodeID != "node-1" {
 				t.Errorf("asked node %q", nodeID)
@@ -123,28 +123,28 @@ func TestInsideAlloc(t *testing.T) {
 		}
 	}
 
-	say(log("one\n"), log("two\n"), done())
+	respondWith(log("one\n"), log("two\n"), done())
 	logs := m.call(t, "GET", "/v1/allocs/aaaa/logs?follow&stream=stderr", "")
 	if logs.body != "one\ntwo\n" || logs.header.Get("Content-Type") != "text/plain; charset=utf-8" {
 		t.Errorf("logs: %q %v", logs.body, logs.header)
 	}
-	if l := order.GetLogs(); !l.GetFollow() || l.GetStream() != "stderr" || l.GetTask() != "server" || l.GetAllocId() != whole("aaaa0001") {
+	if l := order.GetLogs(); !l.GetFollow() || l.GetStream() != "stderr" || l.GetTask() != "server" || l.GetAllocId() != fullID("aaaa0001") {
 		t.Errorf("order: %v", order)
 	}
 
-	say(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: &berthv1.FileChunk{Data: []byte{0, 255}}}}, done())
+	respondWith(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: &berthv1.FileChunk{Data: []byte{0, 255}}}}, done())
 	if file := m.call(t, "GET", "/v1/allocs/aaaa0001/read?path=x", ""); file.body != "\x00\xff" {
 		t.Errorf("file: %q", file.body)
 	}
-	say(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Files{Files: &berthv1.ListFilesResponse{Files: []*berthv1.FileInfo{{Name: "alloc"}}}}}, done())
+	respondWith(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Files{Files: &berthv1.ListFilesResponse{Files: []*berthv1.FileInfo{{Name: "alloc"}}}}}, done())
 	if files := m.call(t, "GET", "/v1/allocs/aaaa0001/files", "").want(t, 200); len(files["files"].([]any)) != 1 {
 		t.Errorf("files: %v", files)
 	}
-	say(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_File{File: &berthv1.FileInfo{Name: "x", Size: 3}}}, done())
+	respondWith(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_File{File: &berthv1.FileInfo{Name: "x", Size: 3}}}, done())
 	if file := m.call(t, "GET", "/v1/allocs/aaaa0001/stat?path=x", "").want(t, 200); file["size"] != "3" {
 		t.Errorf("stat: %v", file)
 	}
-	say(done())
+	respondWith(done())
 	m.call(t, "POST", "/v1/allocs/aaaa0001/signal", `{"signal": "SIGHUP"}`).want(t, 200)
 	if s := order.GetSignal(); s.GetSignal() != "SIGHUP" || s.GetTask() != "" {
 		t.Errorf("order: %v", order)
@@ -152,7 +152,7 @@ func TestInsideAlloc(t *testing.T) {
 	m.call(t, "POST", "/v1/allocs/aaaa0001/restart", `{"task": "server"}`).want(t, 200)
 	m.call(t, "POST", "/v1/allocs/aaaa0001/signal", ``).problem(t, 400)
 
-	say(failed("not_found", "no such file"))
+	respondWith(failed("not_found", "no such file"))
 	if p := m.call(t, "GET", "/v1/allocs/aaaa0001/stat?path=y", "").problem(t, 404); p["reason"] != "no such file" {
 		t.Errorf("stat: %v", p)
 	}
@@ -194,7 +194,7 @@ func TestNDJSONLogs(t *testing.T) {
 }
 
 // A client can distinguish complete logs from an interrupted stream.
-func TestLogsCutShort(t *testing.T) {
+func TestInterruptedLogs(t *testing.T) {
 	c := newCluster(t, 1)
 	c.alloc("aaaa0001", "web")
 	c.members[0].agent = func(string, *berthv1.StreamOrder) (Stream, error) {
@@ -213,7 +213,7 @@ func TestLogsCutShort(t *testing.T) {
 }
 
 // The response starts before the task has written any output.
-func TestQuietLogsBegin(t *testing.T) {
+func TestLogsRespondBeforeOutput(t *testing.T) {
 	c := newCluster(t, 1)
 	c.alloc("aaaa0001", "web")
 	agent := newFakeAgent()
@@ -271,7 +271,7 @@ func TestExec(t *testing.T) {
 	write(ws, `{"start": {"command": ["sh"], "tty": true}}`)
 	write(ws, `{"stdin": "aGk="}`)
 	sent := <-agent.sent
-	if string(sent.GetExec().GetStdin()) != "hi" || order.GetExec().GetTask() != "server" || order.GetExec().GetAllocId() != whole("aaaa0001") {
+	if string(sent.GetExec().GetStdin()) != "hi" || order.GetExec().GetTask() != "server" || order.GetExec().GetAllocId() != fullID("aaaa0001") {
 		t.Fatalf("%v %v", sent, order)
 	}
 	agent.frames <- &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Exec{Exec: &berthv1.ExecFrame{Body: &berthv1.ExecFrame_Exit{Exit: &berthv1.ExecExit{Code: 3}}}}}

@@ -61,16 +61,16 @@ func TestMachines(t *testing.T) {
 	} {
 		order, answer = nil, tc.answer
 		got := m.call(t, tc.verb, "/v1/allocs/aaaa/"+tc.path, tc.body)
-		said := got.body
+		text := got.body
 		if tc.status == 200 {
-			said = strings.ReplaceAll(order.String(), ":  ", ":")
-			said = strings.ReplaceAll(said, ": ", ":")
-			if !strings.Contains(said, whole("aaaa0001")) || !strings.Contains(said, `task:"server"`) {
-				t.Errorf("%s %s: the order is %s", tc.verb, tc.path, said)
+			text = strings.ReplaceAll(order.String(), ":  ", ":")
+			text = strings.ReplaceAll(text, ": ", ":")
+			if !strings.Contains(text, fullID("aaaa0001")) || !strings.Contains(text, `task:"server"`) {
+				t.Errorf("%s %s: the order is %s", tc.verb, tc.path, text)
 			}
 		}
-		if got.status != tc.status || !strings.Contains(said, tc.want) {
-			t.Errorf("%s %s: %d %s, want %d %q", tc.verb, tc.path, got.status, said, tc.status, tc.want)
+		if got.status != tc.status || !strings.Contains(text, tc.want) {
+			t.Errorf("%s %s: %d %s, want %d %q", tc.verb, tc.path, got.status, text, tc.status, tc.want)
 		}
 		if tc.status != 200 && tc.status != 500 && order != nil {
 			t.Errorf("%s %s %s reached the agent", tc.verb, tc.path, tc.body)
@@ -84,14 +84,14 @@ func TestAttach(t *testing.T) {
 	machineAlloc(c, "console")
 	agent := newFakeAgent()
 	m.agent = func(_ string, o *berthv1.StreamOrder) (Stream, error) {
-		if o.GetAttach().GetAllocId() != whole("aaaa0001") || o.GetAttach().GetTask() != "server" {
+		if o.GetAttach().GetAllocId() != fullID("aaaa0001") || o.GetAttach().GetTask() != "server" {
 			t.Errorf("the order is %v", o)
 		}
 		return agent, nil
 	}
 	server := httptest.NewServer(m.api.Handler())
 	defer server.Close()
-	talk := func(texts ...string) *websocket.Conn {
+	dialSession := func(texts ...string) *websocket.Conn {
 		ws, _, err := websocket.Dial(t.Context(), server.URL+"/v1/allocs/aaaa/attach", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -110,7 +110,7 @@ func TestAttach(t *testing.T) {
 		}
 	}
 
-	ws := talk(`{"start": {"channel": "console"}}`, `{"data": "bHM="}`)
+	ws := dialSession(`{"start": {"channel": "console"}}`, `{"data": "bHM="}`)
 	if sent := <-agent.sent; string(sent.GetAttach().GetData()) != "ls" {
 		t.Fatalf("the agent got %v", sent)
 	}
@@ -125,6 +125,6 @@ func TestAttach(t *testing.T) {
 		`{"start": {"channel": "vnc"}}`:   "does not support vnc",
 		`{"start": {"channel": "front"}}`: "unknown channel",
 	} {
-		read(talk(first), want)
+		read(dialSession(first), want)
 	}
 }

@@ -116,16 +116,16 @@ func withToken(ctx context.Context, secret string) context.Context {
 }
 
 // rest sends a request to the follower.
-func (c *securedCluster) rest(secret, verb, path, body string) answer {
+func (c *securedCluster) rest(secret, verb, path, body string) response {
 	r, w := httptest.NewRequestWithContext(c.t.Context(), verb, path, strings.NewReader(body)), httptest.NewRecorder()
 	if secret != "" {
 		r.Header.Set("Authorization", "Bearer "+secret)
 	}
 	c.follower.api.Handler().ServeHTTP(w, r)
-	return answer{w.Code, w.Header(), w.Body.String()}
+	return response{w.Code, w.Header(), w.Body.String()}
 }
 
-func (a answer) contains(t testing.TB, status int, text string) {
+func (a response) contains(t testing.TB, status int, text string) {
 	t.Helper()
 	if a.status != status || !strings.Contains(strings.ReplaceAll(a.body, `\"`, `"`), text) {
 		t.Errorf("got %d %s, want %d with %q", a.status, a.body, status, text)
@@ -139,7 +139,7 @@ func wantRefusal(t testing.TB, err error, kind problem.Kind, text string) {
 	}
 }
 
-var shopID, rivalID = whole("aaaa0001"), whole("aaaa0002")
+var shopID, rivalID = fullID("aaaa0001"), fullID("aaaa0002")
 
 // addTenants fills the namespaces shop and rival. Objects are named after their namespace and refer
 // to the other one wherever the schema allows it.

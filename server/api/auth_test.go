@@ -244,7 +244,7 @@ func TestPrivilegedJob(t *testing.T) {
 	c.rest(developer, "POST", "/v1/jobs", privileged).contains(t, 403, "config.pid_mode")
 	c.rest(c.token("operator"), "POST", "/v1/jobs", privileged).want(t, 200)
 	c.update(func(tx *state.Tx) {
-		tx.PutAlloc(&berthv1.Alloc{Id: whole("bbbb0001"), Namespace: "shop", Job: "shop", JobVersion: 2, Group: "web", NodeId: "node-1", Assignment: &berthv1.Assignment{}})
+		tx.PutAlloc(&berthv1.Alloc{Id: fullID("bbbb0001"), Namespace: "shop", Job: "shop", JobVersion: 2, Group: "web", NodeId: "node-1", Assignment: &berthv1.Assignment{}})
 	})
 	_, err := invokeMethod(withToken(t.Context(), developer), c.connect(c.follower, c.asUser), serverMethods()["AllocService/Exec"],
 		&berthv1.ExecFrame{Body: &berthv1.ExecFrame_Start{Start: &berthv1.ExecStart{AllocId: "bbbb", Command: []string{"sh"}}}})

@@ -119,8 +119,8 @@ func (a *API) findSecret(ctx context.Context, secret string) (*berthv1.Token, er
 	return nil, errUnknownToken()
 }
 
-// awaitToken handles the two cases in which a valid token is not in this server's state: it waits
-// for its import, or this server has not yet applied the entry that created it.
+// awaitToken handles the two cases in which a valid token is not in this server's state: the token
+// has not been imported yet, or this server has not applied the entry that created it.
 func (a *API) awaitToken(ctx context.Context, secret string) error {
 	if err := a.importPending(ctx, secret); err != nil {
 		return err

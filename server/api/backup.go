@@ -26,8 +26,8 @@ var exportFormats = []string{"", "qcow2", "raw", "ova"}
 
 type copyFrames = grpc.ServerStreamingServer[berthv1.CopyFrame]
 
-// pass forwards an agent's frames.
-func pass(stream copyFrames) func(*berthv1.StreamFrame) error {
+// forwardFrames forwards an agent's frames.
+func forwardFrames(stream copyFrames) func(*berthv1.StreamFrame) error {
 	return func(f *berthv1.StreamFrame) error {
 		if f.GetCopy() == nil {
 			return nil
@@ -48,7 +48,7 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	}
 	q = proto.CloneOf(q)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Export{Export: q}}
-	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
+	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, forwardFrames(stream))
 }
 
 // checkCopySource validates the choice between a snapshot and the current disks.
@@ -76,7 +76,7 @@ func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFra
 	}
 	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
-	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
+	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, forwardFrames(stream))
 }
 
 // backupVMName returns the name of a VM's backups, which is the same for all its allocations.
@@ -108,7 +108,7 @@ func (s backupService) ref(ctx context.Context, q *berthv1.BackupRef) (*berthv1.
 	return q, node, err
 }
 
-func (s backupService) ask(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
+func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
 	agent, err := s.a.streams.Open(ctx, node.GetId(), order)
 	if err != nil {
 		return err
@@ -123,7 +123,7 @@ func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*
 		return nil, err
 	}
 	var found *berthv1.ListBackupsResponse
-	err = s.ask(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
+	err = s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
 		found = f.GetBackups()
 		return nil
 	})
@@ -138,7 +138,7 @@ func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) err
 	if err != nil {
 		return err
 	}
-	return s.ask(stream.Context(), node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_VerifyBackup{VerifyBackup: q}}, pass(stream))
+	return s.request(stream.Context(), node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_VerifyBackup{VerifyBackup: q}}, forwardFrames(stream))
 }
 
 func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyFrames) error {
@@ -149,5 +149,5 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	}
 	q.Machine = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask()))
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
-	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
+	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, forwardFrames(stream))
 }

@@ -36,13 +36,13 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 			d.in.Abort()
 		}
 	}()
-	err = s.ask(ctx, node, order, func(f *berthv1.StreamFrame) error {
+	err = s.request(ctx, node, order, func(f *berthv1.StreamFrame) error {
 		if b := f.GetCopy().GetBackup(); b != nil {
 			arch = cmp.Or(guestArch(b.GetJob(), b.GetGroup(), b.GetTask()), arch)
 		}
 		c := f.GetCopy().GetChunk()
 		if c == nil {
-			return pass(stream)(f)
+			return forwardFrames(stream)(f)
 		}
 		if len(disks) == 0 || disks[len(disks)-1].disk != c.GetDisk() {
 			in, err := s.a.images.Begin()
@@ -64,7 +64,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 			return err
 		}
 		return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{
-			Progress: &berthv1.CopyProgress{Step: "keeping " + d.disk, Done: at, Total: d.size},
+			Progress: &berthv1.CopyProgress{Step: "storing " + d.disk, Done: at, Total: d.size},
 		}})
 	})
 	if err != nil {
@@ -85,11 +85,11 @@ func (s backupService) registerCaptured(stream copyFrames, disks []*capturedDisk
 		}
 	}
 	for _, d := range disks {
-		kept, err := imageService{a: s.a}.register(stream.Context(), d.image)
+		registered, err := imageService{a: s.a}.register(stream.Context(), d.image)
 		if err != nil {
 			return err
 		}
-		err = stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{Disk: d.disk, Image: kept}}})
+		err = stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{Disk: d.disk, Image: registered}}})
 		if err != nil {
 			return err
 		}
@@ -115,20 +115,20 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 	if err := checkCopySource(q.GetAlloc()); err != nil {
 		return nil, nil, "", err
 	}
-	of := proto.CloneOf(q.GetAlloc())
-	if of == nil {
+	source := proto.CloneOf(q.GetAlloc())
+	if source == nil {
 		return nil, nil, "", problem.New(problem.Invalid, "alloc", "specify a VM or a backup")
 	}
-	of.Disk, of.Format = "", ""
-	alloc, job, node, err := s.allocs().locateTask(ctx, of.GetAllocId(), &of.Task)
+	source.Disk, source.Format = "", ""
+	alloc, job, node, err := s.allocs().locateTask(ctx, source.GetAllocId(), &source.Task)
 	if err != nil {
 		return nil, nil, "", err
 	}
-	o.From, of.AllocId = &berthv1.CaptureOrder_Alloc{Alloc: of}, alloc.GetId()
-	if err := checkCapability(job, alloc, node, of.GetTask(), order); err != nil {
+	o.From, source.AllocId = &berthv1.CaptureOrder_Alloc{Alloc: source}, alloc.GetId()
+	if err := checkCapability(job, alloc, node, source.GetTask(), order); err != nil {
 		return nil, nil, "", err
 	}
-	return order, node, cmp.Or(guestArch(job, alloc.GetGroup(), of.GetTask()), node.GetArch()), nil
+	return order, node, cmp.Or(guestArch(job, alloc.GetGroup(), source.GetTask()), node.GetArch()), nil
 }
 
 // guestArch returns the guest architecture in a task's config, or "".

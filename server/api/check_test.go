@@ -28,9 +28,9 @@ func TestCheckMessage(t *testing.T) {
 	}
 	const place = "job.groups[1].tasks[0]."
 	tests := []struct {
-		name        string
-		m           proto.Message
-		field, says string
+		name           string
+		m              proto.Message
+		field, wantErr string
 	}{
 		{"good", config(structpb.NewStringValue("x")), "", ""},
 		{"NaN", config(structpb.NewNumberValue(math.NaN())), place + `config.fields["a b"]`, "NaN"},
@@ -48,13 +48,13 @@ func TestCheckMessage(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			err := checkMessage(test.m)
-			if test.says == "" {
+			if test.wantErr == "" {
 				if err != nil {
 					t.Fatal(err)
 				}
 				return
 			}
-			if err == nil || !strings.Contains(err.Error(), test.says) || !strings.HasPrefix(err.Error(), test.field) {
+			if err == nil || !strings.Contains(err.Error(), test.wantErr) || !strings.HasPrefix(err.Error(), test.field) {
 				t.Fatalf("%v", err)
 			}
 		})

@@ -99,7 +99,7 @@ func (c *cluster) start(id string, options []grpc.ServerOption, change []func(*C
 		f(&config)
 	}
 	m.store = config.Store
-	m.fsm = fsm.New(m.store, func(err error) { c.t.Errorf("the FSM of %s gave up: %v", id, err) })
+	m.fsm = fsm.New(m.store, func(err error) { c.t.Errorf("the FSM of %s halted: %v", id, err) })
 	var err error
 	if m.api, err = New(config); err != nil {
 		c.t.Fatal(err)
@@ -129,7 +129,7 @@ func (c *cluster) dial(ctx context.Context, address string) (net.Conn, error) {
 			return m.listener.DialContext(ctx)
 		}
 	}
-	return nil, fmt.Errorf("nobody is at %s", address)
+	return nil, fmt.Errorf("no server at %s", address)
 }
 
 // elect makes m the leader. If m is nil, the cluster has no leader.
@@ -147,7 +147,7 @@ func (c *cluster) write(set func(*berthv1.LogEntry)) fsm.Result {
 	c.t.Helper()
 	result, err := c.apply(fsm.NewEntry(time.Now(), set))
 	if err != nil || result.Err != nil {
-		c.t.Fatalf("writing a fact: %v, %v", err, result.Err)
+		c.t.Fatalf("applying an entry: %v, %v", err, result.Err)
 	}
 	return result
 }
@@ -320,37 +320,37 @@ func (a *fakeAgent) Close() error {
 	return nil
 }
 
-// answer is an HTTP response.
-type answer struct {
+// response is an HTTP response.
+type response struct {
 	status int
 	header http.Header
 	body   string
 }
 
 // call sends an HTTP request to the server.
-func (m *member) call(t testing.TB, verb, path, body string) answer {
+func (m *member) call(t testing.TB, verb, path, body string) response {
 	t.Helper()
 	r := httptest.NewRequest(verb, path, strings.NewReader(body))
 	w := httptest.NewRecorder()
 	m.api.Handler().ServeHTTP(w, r)
-	return answer{w.Code, w.Header(), w.Body.String()}
+	return response{w.Code, w.Header(), w.Body.String()}
 }
 
 // want checks the response's status and returns the decoded body.
-func (a answer) want(t testing.TB, status int) map[string]any {
+func (a response) want(t testing.TB, status int) map[string]any {
 	t.Helper()
 	if a.status != status {
 		t.Fatalf("status %d, want %d: %s", a.status, status, a.body)
 	}
 	var decoded map[string]any
 	if err := json.Unmarshal([]byte(a.body), &decoded); err != nil {
-		t.Fatalf("the body is no JSON object: %v: %s", err, a.body)
+		t.Fatalf("the body is not a JSON object: %v: %s", err, a.body)
 	}
 	return decoded
 }
 
 // problem checks the response's status and returns the problem in its body.
-func (a answer) problem(t testing.TB, status int) map[string]any {
+func (a response) problem(t testing.TB, status int) map[string]any {
 	t.Helper()
 	p, ok := a.want(t, status)["error"].(map[string]any)
 	if !ok {

@@ -59,7 +59,7 @@ func TestDeploymentsOverHTTP(t *testing.T) {
 	m.call(t, "GET", "/v1/deployments/d3000000", "").problem(t, 404)
 	status := m.call(t, "GET", "/v1/jobs/web/status", "").want(t, 200)
 	if d := status["deployment"].(map[string]any); d["id"] != deploymentTwo {
-		t.Errorf("the job's: %v", d)
+		t.Errorf("deployments of the job: %v", d)
 	}
 }
 
@@ -83,7 +83,7 @@ func TestDeploymentsAreChanged(t *testing.T) {
 	change("RESUME", 409)
 }
 
-func TestHealthByHand(t *testing.T) {
+func TestManualHealth(t *testing.T) {
 	_, m := rolledJob(t)
 	if got := m.call(t, "POST", "/v1/allocs/a0000000/health", `{"healthy": true}`).want(t, 200); got["health"] != "healthy" || got["health_time"] == nil {
 		t.Errorf("healthy: %v", got)
@@ -112,11 +112,11 @@ func TestJobsAreReverted(t *testing.T) {
 	m.call(t, "POST", "/v1/jobs/none/revert", `{}`).problem(t, 404)
 	m.call(t, "POST", "/v1/jobs", jobJSON("new", 1)).want(t, 200)
 	if p := m.call(t, "POST", "/v1/jobs/new/revert", `{}`).problem(t, 404); !strings.Contains(p["remedy"].(string), "job history") {
-		t.Errorf("nothing to go back to: %v", p)
+		t.Errorf("no version to revert to: %v", p)
 	}
 }
 
-func TestPlansSayHowTheyAreRolledOut(t *testing.T) {
+func TestPlanDescribesRollout(t *testing.T) {
 	_, m := rolledJob(t)
 	got := m.call(t, "POST", "/v1/jobs/plan", jobJSON("web", 3)).want(t, 200)
 	if lines := got["rollout"].([]any); len(lines) != 1 {

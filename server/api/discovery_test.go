@@ -30,12 +30,12 @@ func TestServices(t *testing.T) {
 		})
 	}
 	listed := func(query string) string {
-		var words []string
+		var parts []string
 		for _, x := range m.call(t, "GET", "/v1/services"+query, "").want(t, 200)["services"].([]any) {
 			s := x.(map[string]any)
-			words = append(words, fmt.Sprint(s["name"], " ", s["ready"], "/", s["instances"], " ", s["tags"]))
+			parts = append(parts, fmt.Sprint(s["name"], " ", s["ready"], "/", s["instances"], " ", s["tags"]))
 		}
-		return strings.Join(words, ", ")
+		return strings.Join(parts, ", ")
 	}
 	for query, want := range map[string]string{
 		"":                              "shop 0/1 [], site 0/1 [], web 1/2 [shop site t]",

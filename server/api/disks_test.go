@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-func TestAStoppedVMRunsAfterItsImageIsDeleted(t *testing.T) {
+func TestStoppedVMRunsAfterItsImageIsDeleted(t *testing.T) {
 	vm := func(image string) *berthv1.Job {
 		config := &structpb.Struct{Fields: map[string]*structpb.Value{"image": structpb.NewStringValue(image)}}
 		return &berthv1.Job{Namespace: "default", Name: "vm", Version: 1, Stopped: true,

@@ -40,12 +40,12 @@ func TestDrainNode(t *testing.T) {
 	revision := m.store.Revision()
 	drain(`{"disable":true}`, 200)
 	if m.store.Revision() != revision {
-		t.Error("ending no drain was written")
+		t.Error("cancelling a missing drain wrote an entry")
 	}
 	m.call(t, "POST", "/v1/nodes/none/drain", `{}`).want(t, 404)
 }
 
-func TestStopAllocElsewhereAndByForce(t *testing.T) {
+func TestStopAllocRescheduleAndForce(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
 	c.alloc("aaaa0001", "web")
@@ -55,7 +55,7 @@ func TestStopAllocElsewhereAndByForce(t *testing.T) {
 		m.call(t, "POST", "/v1/allocs/"+id+"/stop", body).want(t, status)
 	}
 	stop("aaaa0001", `{"reschedule":true}`, 200)
-	if a := m.store.View().Alloc(whole("aaaa0001")); a.Wanted() || !a.GetMoved() {
+	if a := m.store.View().Alloc(fullID("aaaa0001")); a.Wanted() || !a.GetMoved() {
 		t.Fatalf("%v", a)
 	}
 	stop("aaaa0001", `{"force":true}`, 409) // its node is up
@@ -64,7 +64,7 @@ func TestStopAllocElsewhereAndByForce(t *testing.T) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{"node-1"}, Status: &down}}
 	})
 	stop("aaaa0001", `{"force":true}`, 200)
-	if a := m.store.View().Alloc(whole("aaaa0001")); a.GetStatus() != berthv1.Alloc_failed || a.HoldsGrant() {
+	if a := m.store.View().Alloc(fullID("aaaa0001")); a.GetStatus() != berthv1.Alloc_failed || a.HoldsGrant() {
 		t.Fatalf("%v", a)
 	}
 	stop("aaaa0001", `{"force":true}`, 409) // already terminal

@@ -47,12 +47,12 @@ func TestEvents(t *testing.T) {
 		next := m.events(t, &berthv1.StreamEventsRequest{})
 		begin := expect(t, next, "", "", "").GetIndex()
 		if begin != m.store.Revision() {
-			t.Fatalf("it begins at %d, want %d", begin, m.store.Revision())
+			t.Fatalf("first index = %d, want %d", begin, m.store.Revision())
 		}
 		m.call(t, "POST", "/v1/jobs", jobJSON("web", 1)).want(t, 200)
 		job := expect(t, next, "job", "created", "web")
 		if job.GetJob().GetName() != "web" || job.GetIndex() != begin {
-			t.Fatalf("more of its revision follows, so its index is the one before: %v", job)
+			t.Fatalf("want the previous index while more events of the revision follow: %v", job)
 		}
 		eval, err := next()
 		if err != nil || eval.GetEvaluation() == nil || eval.GetIndex() != m.store.Revision() {

@@ -38,7 +38,7 @@ func TestExportIsTheFile(t *testing.T) {
 	}
 	for _, end := range []*berthv1.StreamFrame{failed("unavailable", "the agent has gone"), done()} {
 		if data, _, err := get(append(file[:3:3], end)...); err == nil {
-			t.Errorf("half of it passes for the whole: %q", data)
+			t.Errorf("a partial export looks complete: %q", data)
 		}
 	}
 	m.agent = func(string, *berthv1.StreamOrder) (Stream, error) {

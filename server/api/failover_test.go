@@ -25,7 +25,7 @@ func TestCallForwardedToHungLeader(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3)
 				c.members[0].hang = make(chan struct{})
-				answers := make(chan answer, 1)
+				answers := make(chan response, 1)
 				go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", tc.body) }()
 				synctest.Wait()
 				began := time.Now()
@@ -47,7 +47,7 @@ func TestForwardedCallSurvivesMissedHeartbeats(t *testing.T) {
 		c := newCluster(t, 2)
 		leader := c.members[0]
 		leader.hang = make(chan struct{})
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		checked := strings.TrimSuffix(jobJSON("web", 1), "}") + `, "check": true}`
 		go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", checked) }()
 		synctest.Wait()

@@ -30,9 +30,9 @@ func (m *member) dialed(t testing.TB) *grpc.ClientConn {
 	return conn
 }
 
-// TestWhere pins which server executes each method, so that a new method is not routed by
+// TestMethodRouting pins which server executes each method, so that a new method is not routed by
 // accident.
-func TestWhere(t *testing.T) {
+func TestMethodRouting(t *testing.T) {
 	var asked []string
 	for _, m := range methods {
 		if m.local {
@@ -42,7 +42,7 @@ func TestWhere(t *testing.T) {
 	slices.Sort(asked)
 	want := `AllocService/Attach AllocService/ControlAlloc AllocService/DeleteAllocSnapshot AllocService/Exec AllocService/GetDiskUsage AllocService/ListAllocSnapshots AllocService/ListFiles AllocService/Logs AllocService/ReadFile AllocService/RestartAlloc AllocService/RevertAlloc AllocService/ScreenshotAlloc AllocService/SignalAlloc AllocService/SnapshotAlloc AllocService/StatFile BackupService/BackupAlloc BackupService/ExportAlloc BackupService/ListBackups BackupService/RestoreAlloc BackupService/VerifyBackup DeviceService/GetDeviceStats DeviceService/PartitionDevice JobService/ParseJob JobService/ValidateJob KeyringService/ExportServerKeys MachineService/AttachMachine SchedulerService/StreamChanges StatusService/GetHealth StatusService/GetMembers StatusService/GetVersion StatusService/JoinServers StatusService/LeaveServer StatusService/StreamEvents UsageService/GetAllocStats`
 	if got := strings.Join(asked, " "); got != want {
-		t.Errorf("the asked server carries out\n%s\nwant\n%s", got, want)
+		t.Errorf("local methods:\n%s\nwant\n%s", got, want)
 	}
 }
 
@@ -56,7 +56,7 @@ func TestForward(t *testing.T) {
 		t.Fatalf("%v; proposed %d and %d", resp, leader.proposed, follower.proposed)
 	}
 	if p := follower.call(t, "GET", "/v1/jobs/nope", "").problem(t, 404); p["field"] != "job" || p["remedy"] == "" {
-		t.Fatalf("a problem lost something on its way: %v", p)
+		t.Fatalf("a forwarded problem lost fields: %v", p)
 	}
 
 	// A lagging server serves stale reads from its own state, but not consistent reads.
@@ -102,11 +102,11 @@ func TestForwardStreams(t *testing.T) {
 	follower.call(t, "PUT", "/v1/operator/snapshot", "nonsense").problem(t, 400)
 }
 
-func TestRidesOverElection(t *testing.T) {
+func TestCallSurvivesElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.elect(nil)
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", jobJSON("web", 1)) }()
 		time.Sleep(3 * time.Second)
 		c.elect(c.members[2])
@@ -144,7 +144,7 @@ func TestNoLeader(t *testing.T) {
 }
 
 // A write with an unknown outcome is retried only if it is idempotent.
-func TestUncertain(t *testing.T) {
+func TestUncertainWriteRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		uncertain := problem.New(problem.Unavailable, "", "%w", consensus.ErrUncertain)
@@ -154,7 +154,7 @@ func TestUncertain(t *testing.T) {
 		if n := c.members[0].proposed; n != 1 || !strings.Contains(p["reason"].(string), "leadership was lost") {
 			t.Fatalf("proposed %d times: %v", n, p)
 		}
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", jobJSON("web", 1)) }()
 		time.Sleep(time.Second)
 		c.members[0].refuses(nil)
@@ -167,7 +167,7 @@ func TestLeaderLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		c.members[0].hang = make(chan struct{})
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		checked := strings.TrimSuffix(jobJSON("web", 1), "}") + `, "check": true}`
 		go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", checked) }()
 		synctest.Wait()
@@ -184,8 +184,8 @@ func TestLoopGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
 		a, b := c.members[0], c.members[1]
-		b.api.leadership = believer{b, "s0"}
-		a.api.leadership = believer{a, "s1"}
+		b.api.leadership = staleLeadership{b, "s0"}
+		a.api.leadership = staleLeadership{a, "s1"}
 		p := a.call(t, "POST", "/v1/jobs", jobJSON("web", 1)).problem(t, 503)
 		if p["field"] != "leader" {
 			t.Fatalf("%v", p)
@@ -193,14 +193,14 @@ func TestLoopGuard(t *testing.T) {
 	})
 }
 
-// believer reports another server as the leader.
-type believer struct {
+// staleLeadership reports another server as the leader.
+type staleLeadership struct {
 	*member
 	address string
 }
 
-func (b believer) IsLeader() bool                    { return false }
-func (b believer) Leader() (string, <-chan struct{}) { return b.address, nil }
+func (b staleLeadership) IsLeader() bool                    { return false }
+func (b staleLeadership) Leader() (string, <-chan struct{}) { return b.address, nil }
 
 func TestPanicIsAProblem(t *testing.T) {
 	c := newCluster(t, 1)

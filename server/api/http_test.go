@@ -47,7 +47,7 @@ func TestOpenAPI(t *testing.T) {
 	for _, r := range bytes.Split([]byte(got.body), []byte(`"#/components/schemas/`))[1:] {
 		name, _, _ := strings.Cut(string(r), `"`)
 		if doc.Components.Schemas[name] == nil {
-			t.Errorf("schema %s is not there", name)
+			t.Errorf("schema %s is missing", name)
 		}
 	}
 }
@@ -77,9 +77,9 @@ func TestEveryRouteAnswers(t *testing.T) {
 func TestNoRoute(t *testing.T) {
 	m := newCluster(t, 1).members[0]
 	tests := []struct {
-		verb, path string
-		status     int
-		kind, says string
+		verb, path    string
+		status        int
+		kind, wantErr string
 	}{
 		{"GET", "/v1/job/web", 404, "not_found", "/v1/jobs/{job}"},
 		{"GET", "/jobs", 404, "not_found", "use /v1/jobs"},
@@ -100,7 +100,7 @@ func TestNoRoute(t *testing.T) {
 		}
 		if test.kind != "" {
 			p := got.problem(t, test.status)
-			if p["kind"] != test.kind || !strings.Contains(p["reason"].(string)+p["remedy"].(string), test.says) {
+			if p["kind"] != test.kind || !strings.Contains(p["reason"].(string)+p["remedy"].(string), test.wantErr) {
 				t.Errorf("%s %s: %v", test.verb, test.path, p)
 			}
 		}
@@ -211,7 +211,7 @@ func TestPlanValidateParse(t *testing.T) {
 	}
 }
 
-func TestOtherSitesAreRefused(t *testing.T) {
+func TestCrossOriginRequestsAreRefused(t *testing.T) {
 	m := newCluster(t, 1).members[0]
 	r := httptest.NewRequest("POST", "/v1/system/gc", strings.NewReader("{}"))
 	r.Header.Set("Sec-Fetch-Site", "cross-site")

@@ -72,12 +72,12 @@ func TestDispatch(t *testing.T) {
 	}
 	m.call(t, "DELETE", "/v1/jobs/form?children", "").want(t, 200)
 	if child := m.call(t, "GET", "/v1/jobs/"+one["job"].(string), "").want(t, 200); child["stopped"] != true {
-		t.Error("stopping the children did not")
+		t.Error("the children were not stopped")
 	}
 }
 
 // Concurrent dispatches with the same token return the same child, on any server.
-func TestDispatchAtOnce(t *testing.T) {
+func TestConcurrentDispatch(t *testing.T) {
 	const users = 12
 	c := newCluster(t, 3)
 	c.members[0].call(t, "POST", "/v1/jobs", batchJSON("form", `"parameters": {}`)).want(t, 200)
@@ -119,7 +119,7 @@ func TestForceSchedule(t *testing.T) {
 	first = m.call(t, "POST", "/v1/jobs/replace/force", `{}`).want(t, 200)
 	m.call(t, "POST", "/v1/jobs/replace/force", `{}`).want(t, 200)
 	if old := m.call(t, "GET", "/v1/jobs/"+first["job"].(string), "").want(t, 200); old["stopped"] != true {
-		t.Error("the run before was not replaced")
+		t.Error("the previous run was not replaced")
 	}
 	m.call(t, "POST", "/v1/jobs", jobJSON("web", 1)).want(t, 200)
 	m.call(t, "POST", "/v1/jobs/web/force", `{}`).problem(t, 400)
@@ -139,7 +139,7 @@ func TestForceSchedule(t *testing.T) {
 }
 
 // A new job version keeps the position of an unchanged schedule, and a child keeps its parent.
-func TestNewVersionsOfFamilies(t *testing.T) {
+func TestNewVersionsOfParentsAndChildren(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
 	job := func(name string) *berthv1.Job { return m.store.View().Job("default", name) }
@@ -147,11 +147,11 @@ func TestNewVersionsOfFamilies(t *testing.T) {
 	begun := job("tick").GetLastScheduled().AsTime()
 	m.call(t, "POST", "/v1/jobs", batchJSON("tick", `"priority": 7, "schedule": {"crons": ["@yearly"]}`)).want(t, 200)
 	if now := job("tick").GetLastScheduled().AsTime(); begun.IsZero() || !now.Equal(begun) {
-		t.Errorf("it began at %s, and at %s in the next version", begun, now)
+		t.Errorf("the schedule starts at %s, but at %s in the next version", begun, now)
 	}
 	m.call(t, "POST", "/v1/jobs", batchJSON("tick", `"schedule": {"crons": ["@monthly"]}`)).want(t, 200)
 	if now := job("tick").GetLastScheduled().AsTime(); !now.After(begun) {
-		t.Errorf("another schedule goes on from %s", now)
+		t.Errorf("a changed schedule continues from %s", now)
 	}
 	child := m.call(t, "POST", "/v1/jobs/tick/force", `{}`).want(t, 200)["job"].(string)
 	m.call(t, "POST", "/v1/jobs/"+child+"/scale", `{"count": 3}`).want(t, 200)

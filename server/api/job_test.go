@@ -19,7 +19,7 @@ func TestRegisterJob(t *testing.T) {
 	}
 	again := m.call(t, "POST", "/v1/jobs", jobJSON("web", 3)).want(t, 200)
 	if again["version"] != "1" || again["unchanged"] != true || again["spec_revision"] != first["spec_revision"] || again["evaluation_id"] == first["evaluation_id"] {
-		t.Fatalf("the same again: %v", again)
+		t.Fatalf("unchanged job: %v", again)
 	}
 	second := m.call(t, "POST", "/v1/jobs", jobJSON("web", 4)).want(t, 200)
 	if second["version"] != "2" || second["unchanged"] != false {
@@ -53,11 +53,11 @@ func TestExplainJob(t *testing.T) {
 	leader, follower := c.members[0], c.members[1]
 	written := leader.call(t, "POST", "/v1/jobs", jobJSON("web", 1)).want(t, 200)["evaluation_id"]
 	if e := follower.call(t, "GET", "/v1/jobs/web/explanation", "").want(t, 200); e["id"] != written {
-		t.Errorf("nothing waits: %v", e)
+		t.Errorf("no pending instances: %v", e)
 	}
 	leader.why = &berthv1.Evaluation{Id: "now", Job: "web", Status: berthv1.Evaluation_blocked}
 	if e := follower.call(t, "GET", "/v1/jobs/web/explanation", "").want(t, 200); e["id"] != "now" || e["status"] != "blocked" {
-		t.Errorf("something waits: %v", e)
+		t.Errorf("pending instances: %v", e)
 	}
 	if e := leader.call(t, "GET", "/v1/jobs/web/explanation?stale", "").want(t, 200); e["id"] != written {
 		t.Errorf("stale: %v", e)
@@ -111,7 +111,7 @@ func TestRegisterJobRefuses(t *testing.T) {
 }
 
 // Concurrent submissions of the same job each get their own version.
-func TestRegisterAtOnce(t *testing.T) {
+func TestConcurrentRegister(t *testing.T) {
 	const users = 6
 	m := newCluster(t, 1).members[0]
 	versions := make(chan string, users)

@@ -145,7 +145,7 @@ func httpStatus(t *testing.T, server *httptest.Server, secret string, m *method)
 	noError(t, ws.Write(t.Context(), websocket.MessageText, []byte(`{"start":{}}`)))
 	_, reply, err := ws.Read(t.Context())
 	noError(t, err)
-	return problem.Kind(fmt.Sprint(answer{body: string(reply)}.problem(t, 0)["kind"])).HTTP()
+	return problem.Kind(fmt.Sprint(response{body: string(reply)}.problem(t, 0)["kind"])).HTTP()
 }
 
 // admitted reports whether the last call passed access control.

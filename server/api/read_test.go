@@ -31,7 +31,7 @@ func TestBlockingQuery(t *testing.T) {
 		index := m.call(t, "GET", "/v1/namespaces", "").header.Get("Berth-Index")
 
 		// Only a change to the queried data wakes a blocking query.
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		start := time.Now()
 		go func() { answers <- m.call(t, "GET", "/v1/namespaces?wait=1m&index="+index, "") }()
 		time.Sleep(10 * time.Second)
@@ -77,7 +77,7 @@ func TestBlockingQueryOnOneItem(t *testing.T) {
 		m := c.members[0]
 		m.call(t, "POST", "/v1/jobs", jobJSON("web", 1)).want(t, 200)
 		index := m.call(t, "GET", "/v1/jobs/web", "").header.Get("Berth-Index")
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		go func() { answers <- m.call(t, "GET", "/v1/jobs/web?index="+index, "") }()
 		synctest.Wait()
 		m.call(t, "POST", "/v1/jobs", jobJSON("other", 1)).want(t, 200)
@@ -102,18 +102,18 @@ func TestBlockingJobStatus(t *testing.T) {
 		c.alloc("bbbb0001", "other")
 		index := m.call(t, "GET", "/v1/jobs/web/status", "").header.Get("Berth-Index")
 		m.call(t, "POST", "/v1/jobs/other/evaluate", "").want(t, 200) // once before the query and once during it
-		answers := make(chan answer, 1)
+		answers := make(chan response, 1)
 		go func() { answers <- m.call(t, "GET", "/v1/jobs/web/status?index="+index, "") }()
 		synctest.Wait()
 		m.call(t, "POST", "/v1/jobs/other/evaluate", "").want(t, 200)
-		c.report(&berthv1.AllocStatusUpdate{AllocId: whole("bbbb0001"), Status: berthv1.Alloc_running})
+		c.report(&berthv1.AllocStatusUpdate{AllocId: fullID("bbbb0001"), Status: berthv1.Alloc_running})
 		synctest.Wait()
 		select {
 		case a := <-answers:
 			t.Fatalf("another job woke it: %s", a.body)
 		default:
 		}
-		c.report(&berthv1.AllocStatusUpdate{AllocId: whole("aaaa0001"), Status: berthv1.Alloc_running})
+		c.report(&berthv1.AllocStatusUpdate{AllocId: fullID("aaaa0001"), Status: berthv1.Alloc_running})
 		if g := (<-answers).want(t, 200)["groups"].([]any)[0].(map[string]any); g["running"] != 1.0 {
 			t.Fatalf("%v", g)
 		}
@@ -230,7 +230,7 @@ func TestEveryFilterField(t *testing.T) {
 	}
 }
 
-func TestFindById(t *testing.T) {
+func TestFindByID(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
 	for id, name := range map[string]string{"aaaa1111": "n1", "aaaa2222": "n2", "bbbb3333": "aaaa", "cccc4444": "twin", "dddd5555": "twin"} {

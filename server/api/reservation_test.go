@@ -31,7 +31,7 @@ func TestReservations(t *testing.T) {
 		t.Errorf("the emptiest two are %s", ids)
 	}
 	if got := m.call(t, "GET", "/v1/reservations/training", "").want(t, 200); fmt.Sprint(got) != fmt.Sprint(made) {
-		t.Errorf("made %v, stored %v", made, got)
+		t.Errorf("created %v, stored %v", made, got)
 	}
 	if list := m.call(t, "GET", "/v1/reservations?prefix=tr", "").want(t, 200)["reservations"].([]any); len(list) != 1 {
 		t.Errorf("listed: %v", list)
@@ -41,10 +41,10 @@ func TestReservations(t *testing.T) {
 	}
 	m.call(t, "POST", "/v1/jobs", job("train")).want(t, 200)
 	if p := m.call(t, "POST", "/v1/jobs", job("other")).problem(t, 403); p["field"] != "job.reservation" || !strings.Contains(p["remedy"].(string), "default/train") {
-		t.Errorf("a job that may not: %v", p)
+		t.Errorf("job outside the reservation: %v", p)
 	}
 	if p := m.call(t, "POST", "/v1/jobs/plan", strings.ReplaceAll(job("train"), "training", "nights")).problem(t, 404); p["field"] != "job.reservation" {
-		t.Errorf("a reservation that is not there: %v", p)
+		t.Errorf("missing reservation: %v", p)
 	}
 	m.call(t, "DELETE", "/v1/reservations/training", "").want(t, 200)
 	m.call(t, "DELETE", "/v1/reservations/training", "").problem(t, 404)
@@ -75,7 +75,7 @@ func TestReservationRefusals(t *testing.T) {
 		field  string
 	}{
 		"name":       {`{"reservation": {"name": "R 1"}}`, 400, "reservation.name"},
-		"nobody":     {`{"reservation": {"name": "r2", "node_ids": ["n2"]}}`, 400, "reservation.jobs"},
+		"no users":   {`{"reservation": {"name": "r2", "node_ids": ["n2"]}}`, 400, "reservation.jobs"},
 		"job":        {`{"reservation": {"name": "r2", "node_ids": ["n2"], "jobs": ["train"]}}`, 400, "reservation.jobs"},
 		"no nodes":   {`{"reservation": {"name": "r2", "namespaces": ["x"]}}`, 400, "reservation.node_ids"},
 		"both":       {`{"reservation": {"name": "r2", "namespaces": ["x"], "node_ids": ["n2"]}, "count": 1}`, 400, "count"},
@@ -107,7 +107,7 @@ func TestNodeTaints(t *testing.T) {
 		t.Errorf("removed: %v", got)
 	}
 	if p := m.call(t, "POST", "/v1/nodes/n1/taints", `{"remove": ["own"]}`).problem(t, 409); !strings.Contains(p["reason"].(string), "agent") {
-		t.Errorf("the agent's: %v", p)
+		t.Errorf("taint from the agent's configuration: %v", p)
 	}
 	if p := m.call(t, "POST", "/v1/nodes/n1/taints", `{"add": [{"key": "a=b"}]}`).problem(t, 400); p["field"] != "add" {
 		t.Errorf("no key: %v", p)

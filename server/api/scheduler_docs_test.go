@@ -28,7 +28,7 @@ func TestSchedulerDocs(t *testing.T) {
 			byPath[m.route.Path] = m
 		}
 	}
-	told := map[string]bool{}
+	topics := map[string]bool{}
 	for _, call := range curlLine.FindAllStringSubmatch(text, -1) {
 		path, body := "/v1"+call[1], call[3]
 		m := byPath[path]
@@ -36,25 +36,25 @@ func TestSchedulerDocs(t *testing.T) {
 			t.Errorf("%s is not served", path)
 			continue
 		}
-		told[path] = true
+		topics[path] = true
 		if (body != "") != (m.route.Verb == "POST") {
 			t.Errorf("%s takes a %s", path, m.route.Verb)
 		}
 		if body != "" {
 			if err := gateway.Unmarshal([]byte(body), m.in.New().Interface()); err != nil {
-				t.Errorf("%s does not understand %s: %v", path, body, err)
+				t.Errorf("%s cannot parse %s: %v", path, body, err)
 			}
 		}
 	}
 	for path := range byPath {
-		if !told[path] {
-			t.Errorf("%s is not shown", path)
+		if !topics[path] {
+			t.Errorf("%s is not documented", path)
 		}
 	}
 	for _, names := range []map[string]int32{berthv1.PlanConflict_Reason_value, berthv1.WantedInstances_Reason_value} {
 		for name := range names {
 			if !strings.Contains(text, "| `"+name+"` |") {
-				t.Errorf("no table says what %s is", name)
+				t.Errorf("no table describes %s", name)
 			}
 		}
 	}

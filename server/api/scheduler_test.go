@@ -75,15 +75,15 @@ func TestSchedulerChanges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var told []string
-	for len(told) < 5 {
+	var topics []string
+	for len(topics) < 5 {
 		e, err := stream.Recv()
 		if err != nil {
 			t.Fatal(err)
 		}
-		told = append(told, e.GetTopic()+e.GetType())
+		topics = append(topics, e.GetTopic()+e.GetType())
 	}
-	if got := strings.Join(told, " "); got != " nodecreated alloccreated alloccreated allocupdated" {
+	if got := strings.Join(topics, " "); got != " nodecreated alloccreated alloccreated allocupdated" {
 		t.Fatal(got)
 	}
 }
@@ -110,7 +110,7 @@ func TestSchedulerLeasesBelongToTheLeader(t *testing.T) {
 	}
 }
 
-func TestSchedulerGarbage(t *testing.T) {
+func TestSchedulerInvalidInput(t *testing.T) {
 	m := newCluster(t, 1).members[0]
 	for path, bodies := range map[string][]string{
 		"register": {`{`, `[]`, `{"name": 7}`, `{"name": "x", "ttl": "-1s"}`, `{"name": "x", "ttl": "abc"}`, `{"nonsense": 1}`, `{"name": "A"}`},

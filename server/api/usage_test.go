@@ -43,7 +43,7 @@ func putFleet(tx *state.Tx, nodes int) {
 		for i := range 10 {
 			n := (j + i) % nodes
 			tx.PutAlloc(&berthv1.Alloc{
-				Id: whole(fmt.Sprintf("%08x", j*10+i+1)), Namespace: "default", Job: job, JobVersion: 1, Group: "web", Index: uint32(i),
+				Id: fullID(fmt.Sprintf("%08x", j*10+i+1)), Namespace: "default", Job: job, JobVersion: 1, Group: "web", Index: uint32(i),
 				NodeId: fmt.Sprintf("id-%d", nodes-n), NodeName: fmt.Sprintf("n%05d", n), Status: berthv1.Alloc_running, Assignment: grant,
 			})
 		}
@@ -71,8 +71,8 @@ func TestFleetUsage(t *testing.T) {
 		node := proto.CloneOf(tx.Node("id-1"))
 		node.Status = berthv1.Node_down
 		tx.PutNode(node)
-		for id, next := range map[string]string{"00000001": "", "00000002": whole("00000003")} {
-			alloc := proto.CloneOf(tx.Alloc(whole(id)))
+		for id, next := range map[string]string{"00000001": "", "00000002": fullID("00000003")} {
+			alloc := proto.CloneOf(tx.Alloc(fullID(id)))
 			alloc.Status, alloc.StatusReason, alloc.NextAlloc = berthv1.Alloc_failed, "exit code 3", next
 			tx.PutAlloc(alloc)
 		}
@@ -84,7 +84,7 @@ func TestFleetUsage(t *testing.T) {
 		Capacity:  &berthv1.ResourceTotals{CpuMilli: 299 * 7000, MemoryMib: 299 * 17 << 10, GpuMilli: 299 * 2000},
 		Allocated: &berthv1.ResourceTotals{CpuMilli: running * 500, MemoryMib: running * 1024, GpuMilli: running * 100},
 		Nodes:     map[string]uint32{"ready": 299, "down": 1}, Allocs: 2998, UnhealthyDevices: 1,
-		FailingJobs: []*berthv1.FailingJob{{Namespace: "default", Job: "job00000", Instances: 1, AllocId: whole("00000001"), Reason: "exit code 3"}},
+		FailingJobs: []*berthv1.FailingJob{{Namespace: "default", Job: "job00000", Instances: 1, AllocId: fullID("00000001"), Reason: "exit code 3"}},
 	}
 	if diff := cmp.Diff(want, fleet, protocmp.Transform(), protocmp.IgnoreFields(want, "ranges")); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

@@ -7,7 +7,7 @@ import (
 
 func TestVariables(t *testing.T) {
 	m := newCluster(t, 3).members[2]
-	set := func(name, items, more string) answer {
+	set := func(name, items, more string) response {
 		return m.call(t, "POST", "/v1/variables", `{"variable": {"name": "`+name+`", "items": `+items+`}`+more+`}`)
 	}
 	first := set("shop.db", `{"host": "10.0.0.1", "port": "5432"}`, "").want(t, 200)

@@ -22,7 +22,7 @@ func TestCheckedLog(t *testing.T) {
 	for _, want := range entries {
 		var got raft.Log
 		if err := c.GetLog(want.Index, &got); err != nil || !reflect.DeepEqual(&got, want) {
-			t.Errorf("%+v came back as %+v, %v", want, got, err)
+			t.Errorf("%+v was read back as %+v, %v", want, got, err)
 		}
 	}
 	if err := c.GetLog(3, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {

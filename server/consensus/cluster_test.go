@@ -186,7 +186,7 @@ func (c *cluster) wait(operation string, ok func() bool) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	c.t.Fatalf("after a minute there is still no: %s\n%s", operation, c.describe())
+	c.t.Fatalf("timed out after a minute waiting for %s\n%s", operation, c.describe())
 }
 
 func (c *cluster) describe() string {
@@ -274,7 +274,7 @@ func bubble(t *testing.T, f func(t *testing.T, c *cluster)) {
 	})
 }
 
-func TestOneServerStartsAtOnce(t *testing.T) {
+func TestSingleServerBootstrapsImmediately(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		s := c.start("a", 1, nil)
 		c.leader("a")
@@ -283,7 +283,7 @@ func TestOneServerStartsAtOnce(t *testing.T) {
 	})
 }
 
-func TestThreeServersStartOnce(t *testing.T) {
+func TestThreeServersBootstrapOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		c.start("a", 3, []string{"b", "c"})
 		c.start("b", 3, []string{"a", "c"})
@@ -301,10 +301,10 @@ func TestThreeServersStartOnce(t *testing.T) {
 			}
 			who, ok := s.Leader()
 			if !ok || who.ID != l.id || who.GRPCAddress != l.id+":7461" {
-				t.Errorf("%s takes %+v for the leader", s.id, who)
+				t.Errorf("%s reports %+v as the leader", s.id, who)
 			}
 			if age, ok := s.LastContact(); !ok || age > time.Second {
-				t.Errorf("%s heard the leader %v ago, %v", s.id, age, ok)
+				t.Errorf("%s last had leader contact %v ago, %v", s.id, age, ok)
 			}
 		}
 	})
@@ -327,7 +327,7 @@ func TestFollowerRefusesToPropose(t *testing.T) {
 }
 
 // A follower must learn of a commit without waiting for the next entry or Raft's commit timeout.
-func TestFollowersHearOfACommitAtOnce(t *testing.T) {
+func TestFollowersLearnOfCommitImmediately(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		slow := func(conf *consensus.Config) { conf.Timing.Commit = 200 * time.Millisecond }
 		c.start("a", 3, []string{"b", "c"}, slow)
@@ -371,7 +371,7 @@ func TestLeaderHandsOverWhenItStops(t *testing.T) {
 		c.stop(l.id)
 		c.leader(others(l.id, "a", "b", "c")...)
 		if d := time.Since(start); d > 400*time.Millisecond {
-			t.Errorf("handing over took %v, as long as an election", d)
+			t.Errorf("the leadership transfer took %v, as long as an election", d)
 		}
 	})
 }
@@ -384,7 +384,7 @@ func TestDutiesEndWithLeadership(t *testing.T) {
 		next := c.leader(rest...)
 		c.wait("end of the old leader's duties", func() bool { l.mu.Lock(); defer l.mu.Unlock(); return l.leads == 0 })
 		if _, err := l.Propose(t.Context(), []byte("lost")); !problem.Is(err, problem.Unavailable) {
-			t.Errorf("the old leader took an entry: %v", err)
+			t.Errorf("the old leader accepted an entry: %v", err)
 		}
 		c.propose(next, "x")
 		c.net.Partition()
@@ -423,7 +423,7 @@ func TestOrderOfPipelinedProposals(t *testing.T) {
 		}
 		c.agree(want, "a", "b", "c")
 		if s := l.Stats(); s.Applied != 500 || s.ApplyBatches > 250 || s.LogBytes == 0 {
-			t.Errorf("nothing was grouped: %+v", s)
+			t.Errorf("no entries were batched: %+v", s)
 		}
 	})
 }
@@ -459,7 +459,7 @@ func TestGrowAndShrink(t *testing.T) {
 
 // A server that is partitioned from Raft while leaving never learns of its removal, but still
 // exits.
-func TestLeaveWithoutAnAnswer(t *testing.T) {
+func TestLeaveWhilePartitioned(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
 		leaver := others(l.id, "a", "b", "c")[0]
@@ -480,7 +480,7 @@ func TestDeadServerIsRemovedAndComesBack(t *testing.T) {
 		c.crash(dead)
 		time.Sleep(50 * time.Second)
 		if got := voters(l); got != "a b c" {
-			t.Fatalf("removed before the grace was over: %s", got)
+			t.Fatalf("removed before the grace period expired: %s", got)
 		}
 		rest := strings.Join(others(dead, "a", "b", "c"), " ")
 		c.wait("removal of "+dead, func() bool { return voters(l) == rest })
@@ -492,7 +492,7 @@ func TestDeadServerIsRemovedAndComesBack(t *testing.T) {
 }
 
 // On its own, Raft retries a long-unreachable server only every ten seconds.
-func TestServerThatWasAwayCatchesUpAtOnce(t *testing.T) {
+func TestReturningServerCatchesUpImmediately(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
 		back := others(l.id, "a", "b", "c")[0]
@@ -504,7 +504,7 @@ func TestServerThatWasAwayCatchesUpAtOnce(t *testing.T) {
 			c.start(back, 3, nil)
 			c.agree(l.fsm.all(), back)
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("away for %v, it had what it missed after %v", away, took)
+				t.Errorf("after %v of absence, it caught up in %v", away, took)
 			}
 		}
 	})
@@ -550,7 +550,7 @@ func TestRestartOfAll(t *testing.T) {
 }
 
 // The next start restores the snapshot instead of replaying the log.
-func TestAServerThatEndsWritesASnapshot(t *testing.T) {
+func TestShutdownWritesSnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		a := c.start("a", 1, nil)
 		c.leader("a")
@@ -575,14 +575,14 @@ func TestAServerThatEndsWritesASnapshot(t *testing.T) {
 		}
 		c.stop("a")
 		if kept() == 0 {
-			t.Error("there is none for 1100 entries")
+			t.Error("no snapshot was written for 1100 entries")
 		}
 		c.start("a", 1, nil)
 		c.agree(want, "a")
 	})
 }
 
-func TestChangedAddressIsTakenOver(t *testing.T) {
+func TestChangedAddressIsApplied(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
 		moved := others(l.id, "a", "b", "c")[0]
@@ -605,10 +605,10 @@ func TestRemovePeer(t *testing.T) {
 		gone := others(l.id, "a", "b", "c")[0]
 		c.wait("voters", func() bool { return voters(l) == "a b c" })
 		if err := l.RemovePeer(t.Context(), gone); !problem.Is(err, problem.Conflict) {
-			t.Errorf("removing a living server: %v", err)
+			t.Errorf("removing a live server: %v", err)
 		}
 		if err := l.RemovePeer(t.Context(), "nobody"); !problem.Is(err, problem.NotFound) {
-			t.Errorf("removing nobody: %v", err)
+			t.Errorf("removing an unknown server: %v", err)
 		}
 		c.crash(gone)
 		if err := l.RemovePeer(t.Context(), gone); err != nil {
@@ -631,7 +631,7 @@ func TestTransferLeadership(t *testing.T) {
 	})
 }
 
-func TestForeignClusterIsNotSwallowed(t *testing.T) {
+func TestForeignClusterIsNotMerged(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		a := c.start("a", 1, nil)
 		b := c.start("b", 1, nil)
@@ -679,14 +679,14 @@ func (s slow) ApplyBatch(logs []*raft.Log) []any {
 }
 
 // Entries that are slow to apply trigger a snapshot well before the snapshot interval.
-func TestMuchWorkIsSaved(t *testing.T) {
+func TestSlowEntriesTriggerSnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		s := c.start("a", 1, nil, func(conf *consensus.Config) { conf.FSM = slow{conf.FSM.(*journal)} })
 		c.leader("a")
 		c.propose(s, "a little")
 		time.Sleep(10 * time.Second)
 		if i := s.Stats().SnapshotIndex; i != 0 {
-			t.Errorf("a snapshot was written for a little, at %d", i)
+			t.Errorf("a snapshot was written after little work, at %d", i)
 		}
 		for range 25 {
 			c.propose(s, "much")
@@ -714,7 +714,7 @@ func TestSaveAndRestoreSnapshot(t *testing.T) {
 			t.Errorf("a follower restored: %v", err)
 		}
 		if _, err := l.RestoreSnapshot(t.Context(), bytes.NewReader(file.Bytes()[:file.Len()-1])); !problem.Is(err, problem.Invalid) {
-			t.Errorf("a file cut short was restored: %v", err)
+			t.Errorf("a truncated file was restored: %v", err)
 		}
 		c.agree([]string{"x", "y", "z"}, "a", "b", "c")
 		if _, err := l.RestoreSnapshot(t.Context(), &file); err != nil {
@@ -753,7 +753,7 @@ func TestRefusedSnapshotContentChangesNothing(t *testing.T) {
 
 // For 15 simulated minutes, messages are lost, delayed and duplicated, a disk is slow, and servers
 // crash. Acknowledged entries must survive, in the same order on every server.
-func TestTroubledCluster(t *testing.T) {
+func TestClusterUnderFaults(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		slow := &consensustest.SlowLog{}
 		ids := []string{"a", "b", "c"}
@@ -809,7 +809,7 @@ func TestTroubledCluster(t *testing.T) {
 			}
 		}
 		if len(acked) < 100 {
-			t.Errorf("only %d entries came through", len(acked))
+			t.Errorf("only %d entries were committed", len(acked))
 		}
 	})
 }

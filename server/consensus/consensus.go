@@ -170,7 +170,7 @@ func (c *Consensus) Run(ctx context.Context) (err error) {
 		c.logger.Error("stopping: the log cannot be written", "error", failure)
 	}
 	if r.raft.State() == raft.Leader && !r.left.Load() {
-		c.transferOnShutdown(context.WithoutCancel(ctx), r)
+		c.stepDown(context.WithoutCancel(ctx), r)
 	}
 	r.drain(c.conf.Timing.Drain)
 	cancel()
@@ -270,8 +270,8 @@ func (r *running) drain(atMost time.Duration) {
 	}
 }
 
-// transferOnShutdown transfers leadership to another voter, if there is one, to avoid an election timeout.
-func (c *Consensus) transferOnShutdown(ctx context.Context, r *running) {
+// stepDown transfers leadership to another voter, if there is one, to avoid an election timeout.
+func (c *Consensus) stepDown(ctx context.Context, r *running) {
 	ctx, cancel := context.WithTimeout(ctx, c.conf.Timing.Drain)
 	defer cancel()
 	if !c.hasOtherVoter(r) {

@@ -23,9 +23,9 @@ import (
 //	+d    a gossip member that is not a peer
 //	d@a   the same, at a's address
 //	+d*   a member of another Raft configuration
-func parseView(words string) view {
+func parseView(tokens string) view {
 	v := view{self: "a", set: "set", members: map[string]Member{}, goneFor: map[string]time.Duration{}, behind: map[string]uint64{}, grace: time.Minute}
-	for _, w := range strings.Fields(words) {
+	for _, w := range strings.Fields(tokens) {
 		if w[0] == '+' || strings.Contains(w, "@") {
 			id, at, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(w, "+"), "*"), "@")
 			if at == "" {
@@ -110,28 +110,28 @@ func TestDecide(t *testing.T) {
 // server is not already a peer.
 func TestDecideIsSafe(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		words := []string{"a"}
+		tokens := []string{"a"}
 		for _, id := range "bcdefg" {
 			mark := rapid.SampledFrom([]string{"", "?", "?1", "?9999", "-", "--", "!", "~", ">", "+", "+*", "none"}).Draw(t, string(id))
 			switch mark {
 			case "none":
 			case "+", "+*":
-				words = append(words, "+"+string(id)+mark[1:])
+				tokens = append(tokens, "+"+string(id)+mark[1:])
 			default:
-				words = append(words, string(id)+mark)
+				tokens = append(tokens, string(id)+mark)
 			}
 		}
-		v := parseView(strings.Join(words, " "))
+		v := parseView(strings.Join(tokens, " "))
 		got := decide(v)
 		switch got.kind {
 		case remove:
 			if string(got.server.ID) == v.self || !v.quorumWithout(got.server.ID) {
-				t.Fatalf("%v: %+v", words, got)
+				t.Fatalf("%v: %+v", tokens, got)
 			}
 		case addServer:
 			for _, p := range v.peers {
 				if p.ID == got.server.ID {
-					t.Fatalf("%v: %+v", words, got)
+					t.Fatalf("%v: %+v", tokens, got)
 				}
 			}
 		}
@@ -142,7 +142,7 @@ func fresh(id, promise string) Member {
 	return Member{ID: id, State: Alive, Expect: 3, Promise: promise, RaftAddress: id}
 }
 
-func TestDecideFirst(t *testing.T) {
+func TestDecideBootstrap(t *testing.T) {
 	abc := decideBootstrap(fresh("a", ""), []Member{fresh("a", ""), fresh("b", ""), fresh("c", "")}).digest
 	formedB := fresh("b", abc)
 	formedB.Formed = true
@@ -161,12 +161,12 @@ func TestDecideFirst(t *testing.T) {
 	}{
 		{"alone", fresh("a", ""), nil, false, "1 are here"},
 		{"two of three", fresh("a", ""), []Member{fresh("b", "")}, false, "2 are here"},
-		{"nobody agreed yet", fresh("a", ""), []Member{fresh("b", ""), fresh("c", "")}, false, "to agree"},
+		{"no promises yet", fresh("a", ""), []Member{fresh("b", ""), fresh("c", "")}, false, "to agree"},
 		{"one is missing", fresh("a", abc), []Member{fresh("b", abc), fresh("c", "")}, false, "waiting for c to agree"},
 		{"all agreed, the lowest starts", fresh("a", abc), []Member{fresh("b", abc), fresh("c", abc)}, true, ""},
 		{"all agreed, the others wait", fresh("b", abc), []Member{fresh("a", abc), fresh("c", abc)}, false, ""},
 		{"one agreed to another set", fresh("a", abc), []Member{fresh("b", abc), fresh("c", "xyz")}, false, "another set"},
-		{"a cluster is there", fresh("a", abc), []Member{formedB, fresh("c", abc)}, false, "to be added to the cluster that b"},
+		{"a cluster exists", fresh("a", abc), []Member{formedB, fresh("c", abc)}, false, "to be added to the cluster that b"},
 		{"different expectations", fresh("a", ""), []Member{five, fresh("c", "")}, false, "bootstrap_expect 5"},
 		{"one joins only", fresh("a", ""), []Member{fresh("b", ""), joiner}, false, "2 are here"},
 		{"one is dead", fresh("a", abc), []Member{fresh("b", abc), dead}, false, "2 are here"},

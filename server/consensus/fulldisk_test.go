@@ -37,7 +37,7 @@ func (b *breakingLog) StoreLogs(l []*raft.Log) error {
 
 // A leader or follower whose log cannot be written exits and reports the cause. The other servers
 // continue, and it catches up after a restart.
-func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
+func TestServerExitsOnLogWriteFailure(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		err    error
@@ -48,8 +48,8 @@ func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
 		{"quota", syscall.EDQUOT, problem.Exhausted, "the disk is full"},
 		{"broken disk", syscall.EIO, problem.Unavailable, "the log cannot be written"},
 	} {
-		for _, leads := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s/leads=%v", c.what, leads), func(t *testing.T) {
+		for _, isLeader := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s/leads=%v", c.what, isLeader), func(t *testing.T) {
 				bubble(t, func(t *testing.T, cl *cluster) {
 					disks := map[string]*breakingLog{}
 					breakable := func(conf *consensus.Config) {
@@ -64,20 +64,20 @@ func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
 					l := cl.leader("a", "b", "c")
 					cl.propose(l, "x")
 					broken := l
-					if !leads {
+					if !isLeader {
 						broken = cl.servers[others(l.id, "a", "b", "c")[0]]
 					}
 					rest := others(broken.id, "a", "b", "c")
 					disks[broken.id].err.Store(&c.err)
 					_, err := l.Propose(t.Context(), []byte("y"))
-					if leads == (err == nil) {
+					if isLeader == (err == nil) {
 						t.Errorf("proposing: %v", err)
 					}
 					err = <-broken.ended
 					broken.ended <- nil
 					p := problem.From(err)
 					if p == nil || p.Kind != c.kind || !strings.Contains(p.Reason, c.reason) || p.Remedy == "" {
-						t.Errorf("it ended with %v", err)
+						t.Errorf("Run returned %v", err)
 					}
 					if n := disks[broken.id].writes.Load(); n != 1 {
 						t.Errorf("%d writes were tried", n)
@@ -85,7 +85,7 @@ func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
 					next := cl.leader(rest...)
 					cl.propose(next, "z")
 					want := next.fsm.all()
-					if want[0] != "x" || want[len(want)-1] != "z" || !leads && !slices.Contains(want, "y") {
+					if want[0] != "x" || want[len(want)-1] != "z" || !isLeader && !slices.Contains(want, "y") {
 						t.Errorf("the others have %v", want)
 					}
 					cl.start(broken.id, 3, rest)
@@ -115,7 +115,7 @@ func TestFullDisk(t *testing.T) {
 		}
 	})
 	dir := filepath.Join(disk, "data")
-	s := real(t, dir, 1, nil, nil)
+	s := startLoopback(t, dir, 1, nil, nil)
 	eventually(t, "leader", func() bool { return s.IsLeader() && s.Barrier(t.Context()) == nil })
 	acked := 0
 	for data := bytes.Repeat([]byte("x"), consensus.MaxEntry); acked < 3000; acked++ {
@@ -127,20 +127,20 @@ func TestFullDisk(t *testing.T) {
 	err := <-s.ended
 	s.ended <- nil
 	if p := problem.From(err); !full(err) || p.Kind != problem.Exhausted || !strings.HasPrefix(p.Field, dir) {
-		t.Fatalf("after %d entries it ended with %v", acked, err)
+		t.Fatalf("after %d entries, Run returned %v", acked, err)
 	}
 	if _, err := consensus.New(consensus.Config{DataDir: dir, FSM: &journal{}, Transport: &raft.InmemTransport{}, GossipBind: "127.0.0.1:0"}); !full(err) {
-		t.Errorf("on the full disk it starts with %v", err)
+		t.Errorf("starting on the full disk: %v", err)
 	}
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", syscall.MS_REMOUNT, "size=300m"); err != nil {
 		t.Fatal(err)
 	}
-	s = real(t, dir, 1, nil, nil)
+	s = startLoopback(t, dir, 1, nil, nil)
 	eventually(t, "leader", func() bool { return s.IsLeader() && s.Barrier(t.Context()) == nil })
 	if got := len(s.fsm.all()); got != acked && got != acked+1 { // the failed entry may be durable
-		t.Errorf("%d entries came back, and %d were acknowledged", got, acked)
+		t.Errorf("%d entries were recovered, but %d were acknowledged", got, acked)
 	}
 	if _, err := s.Propose(t.Context(), []byte("on")); err != nil {
-		t.Errorf("going on: %v", err)
+		t.Errorf("after freeing space: %v", err)
 	}
 }

@@ -11,19 +11,19 @@ import (
 func (c *Consensus) lead(ctx context.Context, r *running) {
 	stop := func() {}
 	defer func() { stop() }()
-	leads := false
+	isLeader := false
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case leads = <-r.raft.LeaderCh():
+		case isLeader = <-r.raft.LeaderCh():
 			// Raft overwrites unread values, so a second true means that leadership was lost and
 			// regained.
 		case <-r.renew:
 		}
 		stop()
 		stop = func() {}
-		if leads {
+		if isLeader {
 			stop = c.runTerm(ctx, r)
 		}
 	}

@@ -43,8 +43,8 @@ func testTLS(t testing.TB) (server, client *tls.Config) {
 	return &tls.Config{Certificates: pair, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}, &tls.Config{Certificates: pair, RootCAs: pool}
 }
 
-// real starts a server on loopback with the production components.
-func real(t testing.TB, dir string, expect int, join []string, change func(*consensus.Config)) *server {
+// startLoopback starts a server on loopback with the production components.
+func startLoopback(t testing.TB, dir string, expect int, join []string, change func(*consensus.Config)) *server {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func eventually(t testing.TB, operation string, ok func() bool) {
 			return
 		}
 	}
-	t.Fatalf("after 30 s there is still no: %s", operation)
+	t.Fatalf("timed out after 30 s waiting for %s", operation)
 }
 
 // This covers the full stack: encrypted memberlist, TCP with mutual TLS, and on-disk stores.
@@ -107,7 +107,7 @@ func TestRealClusterOnLoopback(t *testing.T) {
 		if i > 0 {
 			join = []string{first}
 		}
-		all = append(all, real(t, dir, 3, join, func(c *consensus.Config) {
+		all = append(all, startLoopback(t, dir, 3, join, func(c *consensus.Config) {
 			secure(c)
 			if i == 0 {
 				c.GossipBind = first
@@ -150,7 +150,7 @@ func TestRealClusterOnLoopback(t *testing.T) {
 	if _, err := l.Propose(t.Context(), []byte("missed")); err != nil {
 		t.Fatal(err)
 	}
-	back := real(t, dirs[i], 3, nil, func(c *consensus.Config) {
+	back := startLoopback(t, dirs[i], 3, nil, func(c *consensus.Config) {
 		secure(c)
 		c.GossipBind = gossip(down)
 	})
@@ -160,7 +160,7 @@ func TestRealClusterOnLoopback(t *testing.T) {
 	eventually(t, "101 entries after the restart", func() bool { return len(back.fsm.all()) == 101 })
 
 	// A plaintext connection and a server of another cluster are rejected.
-	stranger := real(t, t.TempDir(), 0, nil, func(c *consensus.Config) { c.Cluster = "other" })
+	stranger := startLoopback(t, t.TempDir(), 0, nil, func(c *consensus.Config) { c.Cluster = "other" })
 	eventually(t, "start of the stranger", func() bool { return len(stranger.Members()) == 1 })
 	if _, err := stranger.Join(t.Context(), []string{gossip(l)}); !problem.Is(err, problem.Unavailable) {
 		t.Errorf("a server of another cluster joined: %v", err)
@@ -182,7 +182,7 @@ func BenchmarkPropose(b *testing.B) {
 			first := freeGossip(b)
 			var all []*server
 			for i := range servers {
-				all = append(all, real(b, b.TempDir(), servers, []string{first}[:min(servers-1, 1)], func(c *consensus.Config) {
+				all = append(all, startLoopback(b, b.TempDir(), servers, []string{first}[:min(servers-1, 1)], func(c *consensus.Config) {
 					if i == 0 {
 						c.GossipBind = first
 					}

@@ -34,7 +34,7 @@ func segments(t testing.TB, dir string) []string {
 
 // A log that lost its only segment, or that segment's head, is not mistaken for a new server's.
 // This holds even if nothing was written after the first append, and on a second open.
-func TestLostLogIsNoticed(t *testing.T) {
+func TestLostLogIsDetected(t *testing.T) {
 	for operation, end := range map[string]func(*Stores) error{"stopped": func(s *Stores) error { return s.Close() }, "crashed": crash} {
 		for how, spoil := range map[string]func(path string, content []byte) error{
 			"missing":               func(path string, _ []byte) error { return os.Remove(path) },
@@ -94,8 +94,8 @@ func TestLostLogIsNoticed(t *testing.T) {
 }
 
 // After a clean shutdown, even the loss of the last batch is detected.
-func TestLostEndOfLogIsNoticed(t *testing.T) {
-	dir := stocked(t)
+func TestLostEndOfLogIsDetected(t *testing.T) {
+	dir := populatedStores(t)
 	path := segments(t, dir)[0]
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -112,8 +112,8 @@ func TestLostEndOfLogIsNoticed(t *testing.T) {
 	}
 }
 
-// filled appends entries until the log starts its second segment, and returns the last index.
-func filled(t testing.TB, dir string) (*Stores, uint64) {
+// fillSegment appends entries until the log starts its second segment, and returns the last index.
+func fillSegment(t testing.TB, dir string) (*Stores, uint64) {
 	s, err := openStores(dir, silent)
 	if err != nil {
 		t.Fatal(err)
@@ -129,12 +129,12 @@ func filled(t testing.TB, dir string) (*Stores, uint64) {
 }
 
 // The loss of the newest segment is detected as soon as that segment holds an entry.
-func TestLostNewestSegmentIsNoticed(t *testing.T) {
+func TestLostNewestSegmentIsDetected(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 64 MiB")
 	}
 	dir := t.TempDir()
-	s, at := filled(t, dir)
+	s, at := fillSegment(t, dir)
 	if err := errors.Join(s.Log.StoreLog(entry(at+1)), crash(s)); err != nil {
 		t.Fatal(err)
 	}
@@ -148,30 +148,30 @@ func TestLostNewestSegmentIsNoticed(t *testing.T) {
 	}
 }
 
-// cutOff is the point at which a log update is interrupted.
-type cutOff int
+// interruption is the point at which a log update is interrupted.
+type interruption int
 
 const (
-	nowhere    cutOff = iota
-	before            // the segment table is not written
-	beforeVote        // like before, but another write reaches the stable store
-	after             // the segment table is written, but nothing after it
-	cutOffs
+	nowhere    interruption = iota
+	before                  // the segment table is not written
+	beforeVote              // like before, but another write reaches the stable store
+	after                   // the segment table is written, but nothing after it
+	interruptions
 )
 
 // failMeta is a segment table whose writes start to fail at a chosen point.
 type failMeta struct {
 	*stableStore
-	at    cutOff
+	at    interruption
 	in    int // number of writes until the failure
 	spent bool
 }
 
-var errCutOff = errors.New("cut off")
+var errInterrupted = errors.New("cut off")
 
 func (f *failMeta) CommitState(state types.PersistentState) error {
 	if f.spent {
-		return errCutOff
+		return errInterrupted
 	}
 	if f.at == nowhere || f.in > 0 {
 		f.in--
@@ -180,11 +180,11 @@ func (f *failMeta) CommitState(state types.PersistentState) error {
 	f.spent = true
 	switch f.at {
 	case beforeVote:
-		return errors.Join(errCutOff, f.SetUint64([]byte("CurrentTerm"), 8))
+		return errors.Join(errInterrupted, f.SetUint64([]byte("CurrentTerm"), 8))
 	case after:
-		return errors.Join(errCutOff, f.stableStore.CommitState(state))
+		return errors.Join(errInterrupted, f.stableStore.CommitState(state))
 	}
-	return errCutOff
+	return errInterrupted
 }
 
 // openFailing opens a log whose segment table can be made to fail.
@@ -209,7 +209,7 @@ func openFailing(t interface{ Fatal(...any) }, dir string) (*Stores, *failMeta) 
 }
 
 // A healthy store reopens wherever a log update was interrupted, in the old or the new state.
-func TestCutOffAnywhereOpens(t *testing.T) {
+func TestLogOpensAfterAnyInterruption(t *testing.T) {
 	put := func(l raft.LogStore, from, to uint64) error {
 		var batch []*raft.Log
 		for i := from; i <= to; i++ {
@@ -235,7 +235,7 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 		{"conflict", 10, func(l raft.LogStore) error { return errors.Join(l.DeleteRange(6, 10), put(l, 6, 7)) }, []uint64{10, 5, 7}},
 		{"snapshot restored", 10, func(l raft.LogStore) error { return errors.Join(l.DeleteRange(1, 10), put(l, 50, 51)) }, []uint64{10, 0, 51}},
 	} {
-		for at := nowhere; at < cutOffs; at++ {
+		for at := nowhere; at < interruptions; at++ {
 			for in := range 3 {
 				for _, marked := range []bool{true, false} {
 					name := fmt.Sprintf("%s, cut off %d at write %d, marked %v", c.what, at, in, marked)
@@ -252,7 +252,7 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 						log = checkedLog{unmarked{log.(checkedLog).LogStore.(*markedLog)}}
 					}
 					err := failOnce(c.do, log)
-					if err != nil && !errors.Is(err, errCutOff) {
+					if err != nil && !errors.Is(err, errInterrupted) {
 						t.Fatalf("%s: %v", name, err)
 					}
 					if err := crash(s); err != nil {
@@ -309,8 +309,8 @@ func TestHealthyLogAlwaysOpens(t *testing.T) {
 			last, _ := log.LastIndex()
 			want := []uint64{last}
 			var err error
-			meta.at = cutOff(rapid.IntRange(0, int(cutOffs)*4).Draw(r, "cut off"))
-			if meta.at >= cutOffs {
+			meta.at = interruption(rapid.IntRange(0, int(interruptions)*4).Draw(r, "cut off"))
+			if meta.at >= interruptions {
 				meta.at = nowhere
 			}
 			switch op := rapid.SampledFrom([]string{"append", "append", "tail", "head", "all", "vote"}).Draw(r, "op"); {
@@ -335,7 +335,7 @@ func TestHealthyLogAlwaysOpens(t *testing.T) {
 			case op == "head" && first < last:
 				err = log.DeleteRange(first, rapid.Uint64Range(first, last-1).Draw(r, "at"))
 			}
-			if err != nil && !errors.Is(err, errCutOff) {
+			if err != nil && !errors.Is(err, errInterrupted) {
 				r.Fatal(err)
 			}
 			if err == nil {

@@ -26,7 +26,7 @@ func TestNudgesEnd(t *testing.T) {
 	round(second) // another entry is committed meanwhile
 	for i := 0; len(begun) > 0; i++ {
 		if i == 10 {
-			t.Fatal("they go on for ever")
+			t.Fatal("the nudges never stop")
 		}
 		n.end(begun[0])
 		begun = append(begun[1:], round(second)...)

@@ -30,7 +30,7 @@ func (c *Consensus) Peers() ([]Peer, error) {
 		members[m.ID] = m
 	}
 	_, leader := r.raft.LeaderWithID()
-	leads, last := r.raft.State() == raft.Leader, r.raft.LastIndex()
+	isLeader, last := r.raft.State() == raft.Leader, r.raft.LastIndex()
 	var out []Peer
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		m := members[string(s.ID)]
@@ -38,7 +38,7 @@ func (c *Consensus) Peers() ([]Peer, error) {
 		switch response, ok := r.trans.progressOf(s.ID); {
 		case p.ID == c.conf.ID:
 			p.Behind = last - min(last, r.raft.AppliedIndex())
-		case leads && ok:
+		case isLeader && ok:
 			p.Behind = last - min(last, response.last)
 		}
 		out = append(out, p)
@@ -145,10 +145,10 @@ func (c *Consensus) Leave(ctx context.Context) error {
 	// removal. If the silence only means that there is no leader, the next leader removes the
 	// server.
 	start := time.Now()
-	for handed := false; c.inConfiguration(r) && !c.lostLeader(r, start); {
-		if c.IsLeader() && !handed {
-			c.transferOnShutdown(ctx, r)
-			handed = true
+	for steppedDown := false; c.inConfiguration(r) && !c.lostLeader(r, start); {
+		if c.IsLeader() && !steppedDown {
+			c.stepDown(ctx, r)
+			steppedDown = true
 		}
 		select {
 		case <-ctx.Done():
@@ -166,8 +166,8 @@ func (c *Consensus) Leave(ctx context.Context) error {
 // lostLeader reports whether this server is a follower without leader contact for several election
 // timeouts.
 func (c *Consensus) lostLeader(r *running, since time.Time) bool {
-	if response := r.raft.LastContact(); response.After(since) {
-		since = response
+	if contact := r.raft.LastContact(); contact.After(since) {
+		since = contact
 	}
 	return !c.IsLeader() && time.Since(since) > 3*(c.conf.Timing.Heartbeat+c.conf.Timing.Election)
 }

@@ -10,7 +10,7 @@ import (
 
 // hashicorp/raft stops reading responses after a rejection. A send must then fail instead of
 // blocking forever.
-func TestPipelineEndsWhenNobodyReadsAnswers(t *testing.T) {
+func TestPipelineClosesWhenResponsesAreUnread(t *testing.T) {
 	transport := func() *raft.NetworkTransport {
 		n, err := raft.NewTCPTransport("127.0.0.1:0", nil, 2, 10*time.Second, io.Discard)
 		if err != nil {

@@ -13,13 +13,13 @@ import (
 // flaky is a transport whose peer can be made unreachable.
 type flaky struct {
 	raft.Transport
-	away atomic.Bool
-	sent atomic.Int32 // messages sent
+	unreachable atomic.Bool
+	sent        atomic.Int32 // messages sent
 }
 
 func (f *flaky) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
 	f.sent.Add(1)
-	if f.away.Load() {
+	if f.unreachable.Load() {
 		return errors.New("connection refused")
 	}
 	return nil
@@ -27,10 +27,10 @@ func (f *flaky) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEnt
 
 // A long-unreachable server receives its entries as soon as it answers a heartbeat, because
 // hashicorp/raft sees no failure that would make it back off.
-func TestEntriesWaitForWhoIsAway(t *testing.T) {
+func TestEntriesWaitForUnreachablePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &flaky{}
-		other.away.Store(true)
+		other.unreachable.Store(true)
 		w := newTrackingTransport(other, time.Second, time.Second, func(_ raft.ServerID, at raft.ServerAddress) raft.ServerAddress { return at })
 		send := func(req *raft.AppendEntriesRequest) error {
 			return w.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
@@ -44,9 +44,9 @@ func TestEntriesWaitForWhoIsAway(t *testing.T) {
 		}()
 		time.Sleep(8 * time.Second)
 		if err := send(&raft.AppendEntriesRequest{}); err == nil || got != 0 {
-			t.Errorf("a heartbeat to who is away: %v; the entries were done after %v", err, got)
+			t.Errorf("heartbeat to an unreachable peer: %v; the entries finished after %v", err, got)
 		}
-		other.away.Store(false)
+		other.unreachable.Store(false)
 		if err := send(&raft.AppendEntriesRequest{}); err != nil {
 			t.Error(err)
 		}
@@ -54,9 +54,9 @@ func TestEntriesWaitForWhoIsAway(t *testing.T) {
 		if failed != nil || got != 8*time.Second || other.sent.Load() != 4 {
 			t.Errorf("entries that waited: %v after %v, %d messages", failed, got, other.sent.Load())
 		}
-		other.away.Store(true) // the peer has just responded, so the send fails instead of waiting
+		other.unreachable.Store(true) // the peer has just responded, so the send fails instead of waiting
 		if err := send(&raft.AppendEntriesRequest{PrevLogEntry: 7}); err == nil || other.sent.Load() != 5 {
-			t.Errorf("entries that fail beside heartbeats that do not: %v, %d messages", err, other.sent.Load())
+			t.Errorf("entries that fail while heartbeats succeed: %v, %d messages", err, other.sent.Load())
 		}
 	})
 }

@@ -212,9 +212,9 @@ func (c *Consensus) CommitIndex() uint64 { return c.raftStat((*raft.Raft).Commit
 func (c *Consensus) Term() uint64 { return c.raftStat((*raft.Raft).CurrentTerm) }
 
 // raftStat returns a Raft counter, or 0 if Raft is not running.
-func (c *Consensus) raftStat(of func(*raft.Raft) uint64) uint64 {
+func (c *Consensus) raftStat(get func(*raft.Raft) uint64) uint64 {
 	if r := c.running.Load(); r != nil {
-		return of(r.raft)
+		return get(r.raft)
 	}
 	return 0
 }

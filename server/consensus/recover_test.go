@@ -41,7 +41,7 @@ func TestSaveSnapshotWithoutQuorum(t *testing.T) {
 // stoppedServer returns a data directory with entry x in a snapshot and entry y after it.
 func stoppedServer(t *testing.T) string {
 	dir := t.TempDir()
-	s := real(t, dir, 1, nil, nil)
+	s := startLoopback(t, dir, 1, nil, nil)
 	eventually(t, "leader", s.IsLeader)
 	_, errX := s.Propose(t.Context(), []byte("x"))
 	_, errSave := s.SaveSnapshot(t.Context(), io.Discard)

@@ -56,7 +56,7 @@ func truncateWithoutIndex(t *testing.T, dir string, last uint64) {
 }
 
 func TestSegmentsWithoutIndexOpen(t *testing.T) {
-	dir := stocked(t)
+	dir := populatedStores(t)
 	truncateWithoutIndex(t, dir, 17)
 	checkAndAppend(t, dir, 1, 17, 18)
 	checkAndAppend(t, dir, 1, 18, 19)
@@ -75,10 +75,10 @@ func TestSegmentsWithoutIndexOpen(t *testing.T) {
 }
 
 func TestCrashAfterSealingTheTail(t *testing.T) {
-	dir := stocked(t)
+	dir := populatedStores(t)
 	s, meta := openFailing(t, dir)
 	meta.at = before
-	if err := s.Log.DeleteRange(15, 20); !errors.Is(err, errCutOff) {
+	if err := s.Log.DeleteRange(15, 20); !errors.Is(err, errInterrupted) {
 		t.Fatal(err)
 	}
 	must(t, crash(s))
@@ -96,7 +96,7 @@ func TestCrashAfterInstallingSnapshot(t *testing.T) {
 		"own snapshot of last": {20, 7, 1, 20, 21},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := stocked(t)
+			dir := populatedStores(t)
 			s, err := openStores(dir, silent)
 			must(t, err)
 			sink, err := s.Snapshots.Create(1, tc.index, tc.term, raft.Configuration{}, 1, nil)

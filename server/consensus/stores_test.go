@@ -19,9 +19,9 @@ import (
 
 var silent = slog.New(slog.DiscardHandler)
 
-// stocked creates stores with a term, a vote and entries 1 to 20, and returns their data
+// populatedStores creates stores with a term, a vote and entries 1 to 20, and returns their data
 // directory.
-func stocked(t *testing.T) string {
+func populatedStores(t *testing.T) string {
 	dir := t.TempDir()
 	s, err := openStores(dir, silent)
 	if err != nil {
@@ -49,8 +49,8 @@ func entry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 7, Data: fmt.Appendf(nil, "entry %d", i)}
 }
 
-func TestStoresKeepWhatWasWritten(t *testing.T) {
-	s, err := openStores(stocked(t), silent)
+func TestStoresPersist(t *testing.T) {
+	s, err := openStores(populatedStores(t), silent)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestStoresKeepWhatWasWritten(t *testing.T) {
 		t.Errorf("vote %q, %v", vote, err)
 	}
 	if v, err := s.Stable.Get([]byte("nothing")); v != nil || err != nil {
-		t.Errorf("nothing is %q, %v", v, err)
+		t.Errorf("missing key = %q, %v", v, err)
 	}
 	if last, err := s.Log.LastIndex(); last != 20 || err != nil {
 		t.Errorf("last entry %d, %v", last, err)
@@ -83,7 +83,7 @@ func TestStoresKeepWhatWasWritten(t *testing.T) {
 }
 
 func TestStoresRemoveUnfinishedSnapshots(t *testing.T) {
-	dir := stocked(t)
+	dir := populatedStores(t)
 	unfinished := filepath.Join(dir, raftDir, snapshotsDir, "7-20-1.tmp")
 	if err := errors.Join(os.MkdirAll(unfinished, 0o700), os.WriteFile(filepath.Join(unfinished, "state.bin"), []byte("x"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -94,12 +94,12 @@ func TestStoresRemoveUnfinishedSnapshots(t *testing.T) {
 	}
 	defer func() { _ = s.Close() }()
 	if _, err := os.Stat(unfinished); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("it is still there: %v", err)
+		t.Errorf("the partial snapshot still exists: %v", err)
 	}
 }
 
 func TestStoresAreHeldByOneProcess(t *testing.T) {
-	dir := stocked(t)
+	dir := populatedStores(t)
 	s, err := openStores(dir, silent)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func readAll(t *testing.T, dir string) error {
 		if term, err := s.Stable.GetUint64([]byte("CurrentTerm")); err != nil {
 			return err
 		} else if term != 7 {
-			t.Errorf("term %d was read as if it were good", term)
+			t.Errorf("damaged term %d was accepted", term)
 		}
 		last, err := s.Log.LastIndex()
 		if err != nil {
@@ -144,7 +144,7 @@ func readAll(t *testing.T, dir string) error {
 // Damage to any file either causes an error that names the file, or is harmless because it hit
 // unused space. It never causes a panic or wrong data.
 func TestDamagedStores(t *testing.T) {
-	opened := stocked(t)
+	opened := populatedStores(t)
 	var files []string
 	_ = filepath.WalkDir(opened, func(path string, d fs.DirEntry, _ error) error {
 		if !d.IsDir() {
@@ -204,8 +204,8 @@ func TestDamagedStores(t *testing.T) {
 	}
 }
 
-func TestStoreProblemsNameTheWayOut(t *testing.T) {
-	dir := stocked(t)
+func TestStoreProblemsHaveRemedy(t *testing.T) {
+	dir := populatedStores(t)
 	stable := filepath.Join(dir, raftDir, stableFile)
 	if err := os.Truncate(stable, 5000); err != nil {
 		t.Fatal(err)
@@ -225,8 +225,8 @@ func TestStoreProblemsNameTheWayOut(t *testing.T) {
 
 // The log was compacted up to a snapshot that is now missing. The server must not start with a
 // gap.
-func TestLostSnapshotIsNoticed(t *testing.T) {
-	dir := stocked(t)
+func TestLostSnapshotIsDetected(t *testing.T) {
+	dir := populatedStores(t)
 	s, err := openStores(dir, silent)
 	if err != nil {
 		t.Fatal(err)
@@ -241,8 +241,8 @@ func TestLostSnapshotIsNoticed(t *testing.T) {
 }
 
 // If the stable store is lost, the log must be neither deleted nor reused by a new server.
-func TestLostStableStoreIsNoticed(t *testing.T) {
-	dir := stocked(t)
+func TestLostStableStoreIsDetected(t *testing.T) {
+	dir := populatedStores(t)
 	stable := filepath.Join(dir, raftDir, stableFile)
 	content, err := os.ReadFile(stable)
 	if err != nil {

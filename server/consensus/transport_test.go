@@ -38,7 +38,7 @@ func listen(t *testing.T) *streamLayer {
 	return s
 }
 
-func TestConnectionsReachWhomTheyAreFor(t *testing.T) {
+func TestConnectionsReachOnlyTheirTarget(t *testing.T) {
 	s := listen(t)
 	at := raft.ServerAddress(s.Addr().String())
 	for id, want := range map[raft.ServerID]error{"b": nil, "a": io.EOF, "": io.EOF} {
@@ -60,7 +60,7 @@ func TestConnectionsReachWhomTheyAreFor(t *testing.T) {
 }
 
 // A client that sends nothing, or the wrong protocol, is disconnected.
-func TestStrangersAreCutOff(t *testing.T) {
+func TestInvalidPreambleIsDisconnected(t *testing.T) {
 	s := listen(t)
 	for operation, first := range map[string]string{"silence": "", "another protocol": "GET / HTTP/1.1\r\n", "half a greeting": "\x01\x05ab"} {
 		c, err := net.Dial("tcp", s.Addr().String())

@@ -154,7 +154,7 @@ func TestDisksAreRelayed(t *testing.T) {
 
 // A successor waits while the node with its disk is disconnected. Once that node is permanently
 // gone, the disk is lost.
-func TestADiskWhoseNodeIsAway(t *testing.T) {
+func TestDiskOnDisconnectedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, clients := diskWorld(t)
 		go func() { // n2 stays connected
@@ -176,12 +176,12 @@ func TestADiskWhoseNodeIsAway(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			_, err := w.fetch("n2", 2)
 			if !problem.Is(err, problem.Unavailable) {
-				t.Errorf("its node is away: %v", err)
+				t.Errorf("disconnected node: %v", err)
 			}
 			t.Log(err)
 		}
 		if s := w.store.View().Node("n1").GetStatus(); s != berthv1.Node_down {
-			t.Fatalf("it is %v", s)
+			t.Fatalf("node status = %v", s)
 		}
 		w.propose(func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{"n1"}, Remove: true}}
@@ -196,7 +196,7 @@ func TestADiskWhoseNodeIsAway(t *testing.T) {
 
 // A large disk is not buffered for a slow receiver, and the transfer ends if the receiver
 // disconnects.
-func TestASlowAgentSlowsDownTheSender(t *testing.T) {
+func TestSlowAgentSlowsDownTheSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, clients := diskWorld(t)
 		w.succeed("n1", "g", 1, 0, true)
@@ -215,13 +215,13 @@ func TestASlowAgentSlowsDownTheSender(t *testing.T) {
 		time.Sleep(time.Minute)
 		stuck := sent.Load()
 		if stuck == 0 || stuck > 2000 {
-			t.Errorf("%d kB of 100 MB are on the way to an agent that has read 1 kB", stuck)
+			t.Errorf("%d kB of 100 MB are in flight to an agent that has read 1 kB", stuck)
 		}
-		t.Logf("%d kB are on the way", stuck)
+		t.Logf("%d kB are in flight", stuck)
 		cancel()
 		time.Sleep(time.Minute)
 		if got := sent.Load(); got > stuck+2000 {
-			t.Errorf("it goes on to nobody: %d kB", got)
+			t.Errorf("the transfer continues without a receiver: %d kB", got)
 		}
 	})
 }

@@ -61,9 +61,9 @@ func (w *world) Propose(_ context.Context, entry *berthv1.LogEntry) (fsm.Result,
 	return w.fsm.Apply(&raft.Log{Index: w.index, Type: raft.LogCommand, Data: data}).(fsm.Result), nil
 }
 
-func (w *world) propose(fact func(*berthv1.LogEntry)) fsm.Result {
+func (w *world) propose(set func(*berthv1.LogEntry)) fsm.Result {
 	w.t.Helper()
-	r, err := w.Propose(context.Background(), fsm.NewEntry(time.Now(), fact))
+	r, err := w.Propose(context.Background(), fsm.NewEntry(time.Now(), set))
 	if err != nil || r.Err != nil || len(r.Refused) > 0 {
 		w.t.Fatalf("proposing: %v %+v", err, r)
 	}
@@ -210,7 +210,7 @@ func (w *world) place(node string, ids ...int) {
 }
 
 // A server that has just started registers nodes that are not in its own state yet.
-func TestNodeThatIsKnownIsNotWrittenAgain(t *testing.T) {
+func TestKnownNodeIsNotRewritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		w.dial("s1", testNode("n1")).assignments()
@@ -218,7 +218,7 @@ func TestNodeThatIsKnownIsNotWrittenAgain(t *testing.T) {
 		before := w.store.Revision()
 		resp, err := servers["s1"].RegisterNode(t.Context(), &berthv1.RegisterNodeRequest{Node: testNode("n1"), ServerId: "s2"})
 		if err != nil || resp.GetRevision() != before || w.store.Revision() != before {
-			t.Errorf("%v %v: it is to wait for revision %d, and the state has come to %d", resp, err, before, w.store.Revision())
+			t.Errorf("%v %v: the response has revision %d, but the state is at %d", resp, err, before, w.store.Revision())
 		}
 	})
 }
@@ -253,7 +253,7 @@ func TestSessionIsCompleteThenDeltas(t *testing.T) {
 }
 
 // Unrelated changes do not cause a full resync: the agent still receives deltas.
-func TestOtherChangesAreFollowed(t *testing.T) {
+func TestUnrelatedChangesCauseNoResync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		c := w.dial("s2", testNode("n1"))
@@ -268,13 +268,13 @@ func TestOtherChangesAreFollowed(t *testing.T) {
 		}
 		w.place("n1", 1)
 		if a := c.assignments(); a.GetComplete() || len(a.GetAllocs()) != 1 {
-			t.Errorf("after many nodes have come it is sent %v", a)
+			t.Errorf("after many node registrations, got %v", a)
 		}
 	})
 }
 
 // During a burst, updates are delayed and batched. A small update is still sent immediately.
-func TestARushIsToldInFewMessages(t *testing.T) {
+func TestBurstIsBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const entries, each = 150, maxUnbatchedChanges + 1
 		w, _ := newWorld(t)
@@ -288,8 +288,8 @@ func TestARushIsToldInFewMessages(t *testing.T) {
 		all := make(chan struct{})
 		go func() {
 			defer close(all)
-			for told := 0; told < entries*each; messages++ {
-				told += len(c.assignments().GetAllocs())
+			for received := 0; received < entries*each; messages++ {
+				received += len(c.assignments().GetAllocs())
 			}
 			took = time.Since(began)
 		}()
@@ -303,16 +303,16 @@ func TestARushIsToldInFewMessages(t *testing.T) {
 		}
 		w.place("n2", entries*each)
 		if a := other.assignments(); len(a.GetAllocs()) != 1 || time.Since(began) != 0 {
-			t.Errorf("one allocation in a rush came after %v: %v", time.Since(began), a)
+			t.Errorf("a single allocation during a burst arrived after %v: %v", time.Since(began), a)
 		}
 		if <-all; messages > entries*3/4 || took == 0 || took > 300*time.Millisecond {
-			t.Errorf("%d entries came in %d messages, the last after %v", entries, messages, took)
+			t.Errorf("%d entries arrived in %d messages, the last after %v", entries, messages, took)
 		}
 	})
 }
 
 // A burst of many small entries is batched too.
-func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
+func TestBurstOfSmallEntriesIsBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const placed = 300
 		w, _ := newWorld(t)
@@ -327,17 +327,17 @@ func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
 			synctest.Wait()
 		}
 		messages := 0
-		for told := 0; told < placed; messages++ {
-			told += len(c.assignments().GetAllocs())
+		for received := 0; received < placed; messages++ {
+			received += len(c.assignments().GetAllocs())
 		}
 		if took := time.Since(began); messages > placed/2 || took > 300*time.Millisecond {
-			t.Errorf("%d allocations came in %d messages, the last after %v", placed, messages, took)
+			t.Errorf("%d allocations arrived in %d messages, the last after %v", placed, messages, took)
 		}
 	})
 }
 
-// made returns the assignments that a session builds, or nil if it builds none.
-func made(t *testing.T, s *session, complete bool, updates ...allocUpdate) *berthv1.Assignments {
+// buildAssignments returns the assignments that a session builds, or nil if it builds none.
+func buildAssignments(t *testing.T, s *session, complete bool, updates ...allocUpdate) *berthv1.Assignments {
 	t.Helper()
 	b := s.assignments(nil, complete, updates)
 	if len(b) == 0 {
@@ -351,7 +351,7 @@ func made(t *testing.T, s *session, complete bool, updates ...allocUpdate) *bert
 }
 
 // A late update from the feed must not resend state that the complete assignments already covered.
-func TestLateNewsAreNoNews(t *testing.T) {
+func TestStaleUpdatesAreSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		w.dial("s2", testNode("n1")).assignments()
@@ -359,12 +359,12 @@ func TestLateNewsAreNoNews(t *testing.T) {
 		early := w.store.View()
 		w.place("n1", 2)
 		s := &session{nodeID: "n1", server: servers["s2"]}
-		everything := made(t, s, true)
+		everything := buildAssignments(t, s, true)
 		row, other := early.AllocRow(allocID(1)), w.store.View().AllocRow(allocID(2))
-		if a := made(t, s, false, allocUpdate{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
-			t.Errorf("after %v came %v", everything, a)
+		if a := buildAssignments(t, s, false, allocUpdate{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
+			t.Errorf("after %v, got %v", everything, a)
 		}
-		next := made(t, s, false, allocUpdate{row: row, revision: 98}, allocUpdate{row: other, revision: 99}, allocUpdate{row: row, revision: 99, deleted: true})
+		next := buildAssignments(t, s, false, allocUpdate{row: row, revision: 98}, allocUpdate{row: other, revision: 99}, allocUpdate{row: row, revision: 99, deleted: true})
 		if len(next.GetAllocs()) != 1 || len(next.GetRemoved()) != 1 || next.GetAppliesTo() != everything.GetResultsIn() || next.GetResultsIn() != 99 {
 			t.Errorf("then %v", next)
 		}
@@ -385,7 +385,7 @@ func TestReportsAreAcknowledgedWhenDurable(t *testing.T) {
 			t.Fatalf("got %v", m)
 		}
 		if s := w.store.View().Alloc(allocID(1)).GetStatus(); s != berthv1.Alloc_running {
-			t.Errorf("acknowledged, but the state says %s", s)
+			t.Errorf("acknowledged, but the stored status is %s", s)
 		}
 		w.mu.Lock()
 		w.leader = ""
@@ -398,7 +398,7 @@ func TestReportsAreAcknowledgedWhenDurable(t *testing.T) {
 	})
 }
 
-func TestASilentNodeIsDownAndComesBack(t *testing.T) {
+func TestSilentNodeGoesDownAndRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		c := w.dial("s2", testNode("n1"))
@@ -418,7 +418,7 @@ func TestASilentNodeIsDownAndComesBack(t *testing.T) {
 		}()
 		beat(60)
 		if s := w.store.View().Node("n1").GetStatus(); s != berthv1.Node_ready {
-			t.Fatalf("a node that is heard is %s", s)
+			t.Fatalf("a node that sends heartbeats is %s", s)
 		}
 		silent := time.Now()
 		for w.store.View().Node("n1").GetStatus() == berthv1.Node_ready {
@@ -433,12 +433,12 @@ func TestASilentNodeIsDownAndComesBack(t *testing.T) {
 		}
 		w.dial("s1", testNode("n1")).assignments()
 		if s := w.store.View().Node("n1").GetStatus(); s != berthv1.Node_ready {
-			t.Errorf("a node that came back is %s", s)
+			t.Errorf("a reconnected node is %s", s)
 		}
 	})
 }
 
-func TestServersWithoutALeaderSendAgentsAway(t *testing.T) {
+func TestLeaderlessServerRedirectsAgents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		c := w.dial("s2", testNode("n1"))
@@ -452,7 +452,7 @@ func TestServersWithoutALeaderSendAgentsAway(t *testing.T) {
 			redirected = redirected || m.GetRedirect() != nil
 			if err != nil {
 				if !problem.Is(err, problem.Unavailable) || !redirected {
-					t.Errorf("the session ended by %v", err)
+					t.Errorf("the session ended with %v", err)
 				}
 				break
 			}
@@ -469,7 +469,7 @@ func TestHelloIsChecked(t *testing.T) {
 		bad := testNode("n1")
 		bad.Hardware.Cells[0].Cores = []string{"0", "0"}
 		if _, err := w.dial("s2", bad).stream.Recv(); !problem.Is(err, problem.Invalid) {
-			t.Errorf("a CPU that is there twice: %v", err)
+			t.Errorf("duplicate CPU: %v", err)
 		}
 		if _, err := w.dial("s2", &berthv1.Node{Id: "x"}).stream.Recv(); !problem.Is(err, problem.Invalid) {
 			t.Errorf("a node without a name: %v", err)
@@ -569,7 +569,7 @@ func TestReportsFitEntries(t *testing.T) {
 		}
 	}}})
 	if refused != 1 {
-		t.Error("a report that is none was not refused")
+		t.Error("an invalid report was accepted")
 	}
 	if total != len(updates) {
 		t.Errorf("%d of %d updates", total, len(updates))
@@ -577,7 +577,7 @@ func TestReportsFitEntries(t *testing.T) {
 }
 
 // An agent that reconnects receives its updates on the new session.
-func TestNewsGoToTheSessionThatIsOpen(t *testing.T) {
+func TestUpdatesGoToCurrentSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		for i := range 3 {
@@ -585,14 +585,14 @@ func TestNewsGoToTheSessionThatIsOpen(t *testing.T) {
 			c.assignments()
 			w.place("n1", i)
 			if a := c.assignments(); len(a.GetAllocs()) != 1 || a.GetAllocs()[0].GetId() != allocID(i) {
-				t.Fatalf("session %d heard %v", i, a)
+				t.Fatalf("session %d received %v", i, a)
 			}
 		}
 	})
 }
 
 // A message contains each job once, however the jobs' allocations are interleaved on the node.
-func TestAMessageHasAJobOnce(t *testing.T) {
+func TestMessageContainsEachJobOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs = 2 * maxSentJobs
 		w, servers := newWorld(t)
@@ -614,7 +614,7 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 		for row := range w.store.View().AllocRows() {
 			updates = append(updates, allocUpdate{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
 		}
-		for _, m := range []*berthv1.Assignments{made(t, s, true), made(t, s, false, updates...)} {
+		for _, m := range []*berthv1.Assignments{buildAssignments(t, s, true), buildAssignments(t, s, false, updates...)} {
 			if len(m.GetAllocs()) != 3*jobs || len(m.GetJobs()) != jobs {
 				t.Errorf("%d jobs for %d allocations of %d", len(m.GetJobs()), len(m.GetAllocs()), jobs)
 			}
@@ -624,7 +624,7 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 
 // A job that is purged and resubmitted restarts at version 1. It must be sent again, or the agent
 // would run the old job.
-func TestAJobOfTheSameNameIsSentAgain(t *testing.T) {
+func TestResubmittedJobIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		c := w.dial("s2", testNode("n1"))
@@ -647,7 +647,7 @@ func TestAJobOfTheSameNameIsSentAgain(t *testing.T) {
 		})
 		w.place("n1", 2)
 		if a := c.assignments(); len(a.GetJobs()) != 1 || a.GetJobs()[0].GetPriority() != 77 {
-			t.Errorf("the new job did not come with its allocation: %v", a)
+			t.Errorf("the new job was not sent with its allocation: %v", a)
 		}
 	})
 }

@@ -84,8 +84,8 @@ func (d *Dispatcher) notify(all []allocUpdate, pace *pacer, bypass *batchLimiter
 		if s == nil {
 			continue
 		}
-		if of := (jobVersion{row.Namespace(), row.Job(), row.JobVersion()}); !n.deleted && (of != version || job == nil) {
-			version, job = of, d.cfg.Store.JobVersion(of.namespace, of.job, of.version)
+		if rowVersion := (jobVersion{row.Namespace(), row.Job(), row.JobVersion()}); !n.deleted && (rowVersion != version || job == nil) {
+			version, job = rowVersion, d.cfg.Store.JobVersion(rowVersion.namespace, rowVersion.job, rowVersion.version)
 		}
 		if n.job = job; s.mark(*n) {
 			pace.waiting = append(pace.waiting, s) // a small update uses a token too, but does not wait for it

@@ -18,7 +18,7 @@ func (c *client) known() *berthv1.Known {
 	}
 }
 
-func TestAgentsAreToldWhatTheyFollow(t *testing.T) {
+func TestAgentsReceiveWatchedTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		c := w.dial("s1", testNode("n1"))

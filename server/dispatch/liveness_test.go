@@ -9,7 +9,7 @@ import (
 )
 
 // A leader that was frozen, for example in a paused VM, could not receive heartbeats meanwhile.
-func TestWhoStoodStillGivesTime(t *testing.T) {
+func TestFrozenLeaderGrantsGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		w.dial("s2", testNode("n1")).assignments()
@@ -22,20 +22,20 @@ func TestWhoStoodStillGivesTime(t *testing.T) {
 			return len(l.expired(w.store.View(), at, ttl, listening, grace)) > 0
 		}
 		if listening := listeningSince(start, now.Add(-time.Second), now, ttl); !lateAt(now, listening) {
-			t.Error("a node that was silent for 14 s is not late")
+			t.Error("a node that was silent for 14 s has not expired")
 		}
 		listening := listeningSince(start, start, now, ttl)
 		if lateAt(now, listening) {
-			t.Error("a node is late that nobody could hear")
+			t.Error("a node expired while the leader was frozen")
 		}
 		if !lateAt(now.Add(grace+ttl+1), listening) {
-			t.Error("a node is never late that was not heard since")
+			t.Error("a node without heartbeats since the freeze never expires")
 		}
 	})
 }
 
 // No node can be late until the oldest heartbeat expires. That expiry is detected immediately.
-func TestQuietUntilSomebodyCanBeLate(t *testing.T) {
+func TestNoneExpiredUntilOldestHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		w.dial("s2", testNode("n1")).assignments()
@@ -44,19 +44,19 @@ func TestQuietUntilSomebodyCanBeLate(t *testing.T) {
 		start := time.Now()
 		l := newLiveness()
 		if l.noneExpired(start, ttl) {
-			t.Error("it is quiet before anybody looked")
+			t.Error("noneExpired is true before the first scan")
 		}
 		l.touch("s2", start.Add(-time.Second), "n1")
 		l.touch("s2", start, "n2")
 		if late := l.expired(w.store.View(), start, ttl, start.Add(-time.Minute), 0); len(late) > 0 {
-			t.Errorf("%v are late", late)
+			t.Errorf("expired: %v", late)
 		}
 		l.touch("s2", start.Add(time.Second), "n2")
 		if last := start.Add(-time.Second + ttl); !l.noneExpired(last, ttl) || l.noneExpired(last.Add(1), ttl) {
-			t.Error("it is not quiet until n1 can be late")
+			t.Error("noneExpired is false before n1 can expire")
 		}
 		if late := l.expired(w.store.View(), start.Add(ttl), ttl, start.Add(-time.Minute), 0); len(late) != 1 || l.noneExpired(start.Add(ttl), ttl) {
-			t.Errorf("%v are late, or it is quiet while n1 is", late)
+			t.Errorf("expired: %v; or noneExpired is true although n1 has expired", late)
 		}
 	})
 }
@@ -71,10 +71,10 @@ func TestHeartbeatsSlowDownAsTheClusterGrows(t *testing.T) {
 		servers["s1"].period.Store(int64(20 * time.Second))
 		c.send(beat)
 		if m := c.recv(); m.GetHeartbeat() == nil {
-			t.Errorf("the answer to a heartbeat is %v", m)
+			t.Errorf("heartbeat response = %v", m)
 		}
 		if m := c.recv(); m.GetWelcome().GetHeartbeatPeriod().AsDuration() != 20*time.Second {
-			t.Errorf("and not the new period, but %v", m)
+			t.Errorf("want the new interval, got %v", m)
 		}
 	})
 }

@@ -13,16 +13,16 @@ import (
 
 func TestPacer(t *testing.T) {
 	for _, c := range []struct {
-		name     string
-		sessions int
-		idle     time.Duration // since the last turn was used
-		goesOn   bool          // updates keep arriving
-		last     time.Duration // when the last session is woken, to within a tick
+		name       string
+		sessions   int
+		idle       time.Duration // since the last wake-up
+		continuous bool          // updates keep arriving
+		last       time.Duration // when the last session is woken, to within a tick
 	}{
-		{"what comes alone goes at once", 5000, time.Second, true, 0},
-		{"a rush goes at the rate", paceRate / 2, 0, true, time.Second / 2},
-		{"very many wait no longer than the bound", 50_000, 0, true, paceMaxDelay},
-		{"nobody waits for news that does not come", 50_000, 0, false, paceIdle},
+		{"a single update is sent immediately", 5000, time.Second, true, 0},
+		{"a burst is sent at the pace rate", paceRate / 2, 0, true, time.Second / 2},
+		{"a large backlog is bounded by the maximum delay", 50_000, 0, true, paceMaxDelay},
+		{"all sessions are woken once updates stop", 50_000, 0, false, paceIdle},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			began := time.Unix(1e9, 0)
@@ -34,9 +34,9 @@ func TestPacer(t *testing.T) {
 			p.waiting = append(p.waiting, all...)
 			for pause := p.wake(now); pause > 0; pause = p.wake(now) {
 				if len(all[len(all)-1].wake) == 1 {
-					t.Fatal("the last that came was woken before others")
+					t.Fatal("the last session was woken before earlier ones")
 				}
-				if now = now.Add(pause); c.goesOn {
+				if now = now.Add(pause); c.continuous {
 					p.lastUpdate = now
 				}
 			}
@@ -53,7 +53,7 @@ func TestPacer(t *testing.T) {
 }
 
 // The plan loop adds a small job to the current entry, between slices of large jobs.
-func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
+func TestSmallJobInALargeEntryDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
 		d := New(Config{Store: w.store, Logger: slog.New(slog.DiscardHandler)})
@@ -84,7 +84,7 @@ func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 
 // Agents answer every delta with a report. If its acknowledgement carried the next delta, pacing
 // would have no effect.
-func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
+func TestAckDoesNotReleaseUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		w.dial("s1", testNode("n0")).assignments()
@@ -94,27 +94,27 @@ func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
 		s.mark(allocUpdate{row: rows[0], revision: revision})
 		s.enqueue(&berthv1.ServerMessage{})
 		if out, delta := s.due(t.Context()); len(out) != 1 || delta != nil {
-			t.Fatalf("before the news is released: %d messages, a delta: %t", len(out), delta != nil)
+			t.Fatalf("before the updates are released: %d messages, a delta: %t", len(out), delta != nil)
 		}
 		s.release()
 		if _, delta := s.due(t.Context()); delta == nil {
-			t.Error("news that was released is not sent")
+			t.Error("released updates were not sent")
 		}
 	})
 }
 
-func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
+func TestSmallJobBypassesEncodeQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		c, d := w.dial("s1", testNode("n0")), servers["s1"]
 		c.assignments()
-		for i := range 20 { // with free turns, the sender picks either path at random
+		for i := range 20 { // with free slots, the sender picks either path at random
 			w.place("n0", 100+i)
 			if c.assignments(); len(d.session("n0").urgent) > 0 {
-				t.Fatal("a small job has left its right of way to whatever comes next")
+				t.Fatal("a small job's bypass was left for the next update")
 			}
 		}
-		for range cap(d.encodeSlots) { // other sessions hold every turn
+		for range cap(d.encodeSlots) { // other sessions hold every slot
 			d.encodeSlots <- struct{}{}
 		}
 		var large []int
@@ -123,11 +123,11 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 		}
 		w.place("n0", large...)
 		if synctest.Wait(); !d.session("n0").hasUpdates() {
-			t.Fatal("a large job did not wait for its turn")
+			t.Fatal("a large job did not wait for an encode slot")
 		}
 		w.place("n0", len(large))
 		if synctest.Wait(); d.session("n0").hasUpdates() {
-			t.Fatal("a small job waits for its turn")
+			t.Fatal("a small job waited for an encode slot")
 		}
 		if got := len(c.assignments().GetAllocs()); got != len(large)+1 {
 			t.Errorf("the agent has %d allocations of %d", got, len(large)+1)

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-func TestNestedHasLengthsOfAnySize(t *testing.T) {
+func TestAppendNestedLengths(t *testing.T) {
 	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 1 << 21} {
 		body := bytes.Repeat([]byte{7}, n)
 		got := appendNested([]byte("before"), 5, func(b []byte) []byte { return append(b, body...) })

@@ -23,15 +23,15 @@ type fakeLoop struct {
 	desk   *Desk
 	refuse error
 
-	mu   sync.Mutex
-	told []string
+	mu        sync.Mutex
+	explained []string
 }
 
 // reasons returns the recorded user-visible reasons.
 func (l *fakeLoop) reasons() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.told)
+	return slices.Clone(l.explained)
 }
 
 func (l *fakeLoop) Submit(_ context.Context, namespace, job, _ string, _ *plan.Plan) (*berthv1.SubmitPlanResponse, error) {
@@ -45,7 +45,7 @@ func (l *fakeLoop) Submit(_ context.Context, namespace, job, _ string, _ *plan.P
 func (l *fakeLoop) Explain(_ context.Context, _, job, _ string, reason *plan.Reason) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.told = append(l.told, job+": "+reason.Text)
+	l.explained = append(l.explained, job+": "+reason.Text)
 	return nil
 }
 
@@ -114,14 +114,14 @@ func (b *bench) submit(lease, job string) error {
 	return err
 }
 
-func (b *bench) wantError(err error, kind problem.Kind, says string) {
+func (b *bench) wantError(err error, kind problem.Kind, want string) {
 	b.t.Helper()
-	if !problem.Is(err, kind) || !strings.Contains(err.Error(), says) {
-		b.t.Fatalf("%v, want %s with %q", err, kind, says)
+	if !problem.Is(err, kind) || !strings.Contains(err.Error(), want) {
+		b.t.Fatalf("%v, want %s with %q", err, kind, want)
 	}
 }
 
-func TestTheMostUrgentFirst(t *testing.T) {
+func TestClaimsFollowPriority(t *testing.T) {
 	desk(t, func(b *bench) {
 		mine, other := b.register("mine", time.Minute), b.register("other", time.Minute)
 		b.offer("mine", "low", 10)
@@ -136,7 +136,7 @@ func TestTheMostUrgentFirst(t *testing.T) {
 	})
 }
 
-func TestAClaimWaits(t *testing.T) {
+func TestClaimWaits(t *testing.T) {
 	desk(t, func(b *bench) {
 		lease := b.register("mine", 2*time.Second)
 		time.AfterFunc(30*time.Second, func() { b.offer("mine", "web", 50) })
@@ -151,7 +151,7 @@ func TestAClaimWaits(t *testing.T) {
 }
 
 // A dead scheduler's claim lasts until its lease expires, and no longer.
-func TestADeadSchedulersWorkGoesToAnother(t *testing.T) {
+func TestExpiredClaimPassesToAnotherScheduler(t *testing.T) {
 	desk(t, func(b *bench) {
 		b.offer("mine", "web", 50)
 		dead := b.register("mine", 10*time.Second)
@@ -253,7 +253,7 @@ func TestSupersededAndWithdrawn(t *testing.T) {
 	})
 }
 
-func TestPeopleAreToldThatNobodyComes(t *testing.T) {
+func TestUnclaimedEvaluationIsExplained(t *testing.T) {
 	desk(t, func(b *bench) {
 		b.offer("mine", "web", 50)
 		time.Sleep(Overdue + time.Second)
@@ -262,7 +262,7 @@ func TestPeopleAreToldThatNobodyComes(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		if len(b.loop.reasons()) != 1 {
-			t.Fatal("told more than once", b.loop.reasons())
+			t.Fatal("reported more than once", b.loop.reasons())
 		}
 		lease := b.register("mine", time.Minute)
 		b.wantClaim(lease, 1, "web")
@@ -281,7 +281,7 @@ func TestPeopleAreToldThatNobodyComes(t *testing.T) {
 	})
 }
 
-func TestWhatASchedulerTakes(t *testing.T) {
+func TestNamespaceAndPoolFilters(t *testing.T) {
 	desk(t, func(b *bench) {
 		r, err := b.Register(&berthv1.RegisterSchedulerRequest{Name: "mine", Namespaces: []string{"a"}, NodePools: []string{"gpu"}})
 		if err != nil {
@@ -327,7 +327,7 @@ func TestListAndDeregister(t *testing.T) {
 	})
 }
 
-func TestGarbage(t *testing.T) {
+func TestInvalidRequests(t *testing.T) {
 	desk(t, func(b *bench) {
 		for _, q := range []*berthv1.RegisterSchedulerRequest{
 			{}, {Name: "Mine"}, {Name: "berth"}, {Name: strings.Repeat("a", 65)},
@@ -351,7 +351,7 @@ func TestGarbage(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsIsToldThatTheTermIsOver(t *testing.T) {
+func TestBlockedClaimFailsWhenTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(context.Background())
@@ -367,7 +367,7 @@ func TestWhoWaitsIsToldThatTheTermIsOver(t *testing.T) {
 			t.Fatal(err, time.Since(started))
 		}
 		if _, err := d.Register(&berthv1.RegisterSchedulerRequest{Name: "mine"}); err == nil {
-			t.Fatal("registered after the end")
+			t.Fatal("registered after the term ended")
 		}
 	})
 }

@@ -16,8 +16,8 @@ func BenchmarkApply(b *testing.B) {
 	const nodes, each = 10_000, 1000
 	f, store := newTestFSM(b)
 	index := uint64(0)
-	apply := func(fact func(*berthv1.LogEntry)) {
-		data, err := Encode(NewEntry(time.Now(), fact))
+	apply := func(command func(*berthv1.LogEntry)) {
+		data, err := Encode(NewEntry(time.Now(), command))
 		if err != nil {
 			b.Fatal(err)
 		}

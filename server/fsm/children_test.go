@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// family generates an entry about child jobs, scaling, variables or images.
-func (s *source) family(e *berthv1.LogEntry) {
+// childEntry generates an entry about child jobs, scaling, variables or images.
+func (s *source) childEntry(e *berthv1.LogEntry) {
 	parent := s.jobName()
 	child := fmt.Sprintf("%s.%d", parent, s.rng.IntN(6))
 	at := timestamp(epoch.Add(time.Duration(s.serial-s.rng.IntN(20)) * time.Second))
@@ -106,7 +106,7 @@ func scheduled(last *timestamppb.Timestamp) *berthv1.JobRegistered {
 	return &berthv1.JobRegistered{Job: &berthv1.Job{Name: "tick", LastScheduled: last, Schedule: &berthv1.Schedule{Crons: []string{"@every 1s"}}}}
 }
 
-func TestATimeIsRunOnce(t *testing.T) {
+func TestScheduledTimeRunsOnce(t *testing.T) {
 	w := newWorld(t)
 	if err := w.register(scheduled(second(0))); err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestATimeIsRunOnce(t *testing.T) {
 			t.Fatalf("%+v: %v", step, err)
 		}
 		if existing := w.job(step.child) != nil; existing != step.there || w.job("tick").GetLastScheduled().AsTime() != second(step.last).AsTime() {
-			t.Fatalf("%+v: there %t, last %s", step, existing, w.job("tick").GetLastScheduled().AsTime())
+			t.Fatalf("%+v: exists %t, last %s", step, existing, w.job("tick").GetLastScheduled().AsTime())
 		}
 	}
 	if v := w.job("tick.1").GetVersion(); v != 1 {
@@ -144,7 +144,7 @@ func TestATimeIsRunOnce(t *testing.T) {
 	}
 }
 
-func TestAScheduleGoesOnWhereItWas(t *testing.T) {
+func TestScheduleKeepsItsPosition(t *testing.T) {
 	w := newWorld(t)
 	last := func() time.Time { return w.job("tick").GetLastScheduled().AsTime() }
 	put := func(r *berthv1.JobRegistered) {
@@ -188,7 +188,7 @@ func TestReplacedChildrenAreStopped(t *testing.T) {
 	}
 }
 
-func TestATokenIsDispatchedOnce(t *testing.T) {
+func TestTokenIsDispatchedOnce(t *testing.T) {
 	w := newWorld(t)
 	child := func(name, token string) error {
 		return w.register(&berthv1.JobRegistered{Job: &berthv1.Job{Name: name, Parent: "form", DispatchToken: token, Payload: []byte("x")}, UniqueToken: token != ""})

@@ -12,10 +12,10 @@ import (
 // the meantime, the update is dropped and the leader reevaluates it.
 func (a *applier) deploymentPlanned(d *berthv1.Deployment) {
 	job, stored := a.Job(d.GetNamespace(), d.GetJob()), a.Deployment(d.GetId())
-	switch of := a.DeploymentOf(d.GetNamespace(), d.GetJob(), d.GetJobVersion()); {
+	switch forVersion := a.DeploymentOf(d.GetNamespace(), d.GetJob(), d.GetJobVersion()); {
 	case d.GetId() == "" || job == nil || job.GetStopped() || job.GetVersion() != d.GetJobVersion():
 		return
-	case stored.GetModifyRevision() != d.GetModifyRevision() || of.GetId() != stored.GetId():
+	case stored.GetModifyRevision() != d.GetModifyRevision() || forVersion.GetId() != stored.GetId():
 		return
 	case stored != nil && !stored.Active() && stored.GetStatus() != d.GetStatus():
 		return // terminal states are final

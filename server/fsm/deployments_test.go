@@ -53,16 +53,16 @@ func (s *source) deployed(e *berthv1.LogEntry) {
 	e.Fact = &berthv1.LogEntry_DeploymentChanged{DeploymentChanged: c}
 }
 
-// roll is a job whose version 2 is being deployed with a canary.
-type roll struct {
+// rollout is a job whose version 2 is being deployed with a canary.
+type rollout struct {
 	*FSM
 	t     *testing.T
 	index uint64
 }
 
-func newRoll(t *testing.T) *roll {
+func newRollout(t *testing.T) *rollout {
 	f, _ := newTestFSM(t)
-	r := &roll{FSM: f, t: t}
+	r := &rollout{FSM: f, t: t}
 	r.must(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}
 	})
@@ -82,19 +82,19 @@ func newRoll(t *testing.T) *roll {
 	return r
 }
 
-func (r *roll) propose(fact func(*berthv1.LogEntry)) error {
+func (r *rollout) propose(command func(*berthv1.LogEntry)) error {
 	r.index++
-	return r.apply(r.index, encode(NewEntry(epoch, fact))).Err
+	return r.apply(r.index, encode(NewEntry(epoch, command))).Err
 }
 
-func (r *roll) must(fact func(*berthv1.LogEntry)) {
+func (r *rollout) must(command func(*berthv1.LogEntry)) {
 	r.t.Helper()
-	if err := r.propose(fact); err != nil {
+	if err := r.propose(command); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-func (r *roll) register(version uint64, health string) {
+func (r *rollout) register(version uint64, health string) {
 	r.t.Helper()
 	r.must(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: &berthv1.Job{Name: "j", Namespace: "default", Version: version,
@@ -102,7 +102,7 @@ func (r *roll) register(version uint64, health string) {
 	})
 }
 
-func (r *roll) deployment(version uint64, status berthv1.Deployment_Status, canaries uint32) {
+func (r *rollout) deployment(version uint64, status berthv1.Deployment_Status, canaries uint32) {
 	r.t.Helper()
 	id := deploymentID("j", version)
 	r.must(func(e *berthv1.LogEntry) {
@@ -112,24 +112,24 @@ func (r *roll) deployment(version uint64, status berthv1.Deployment_Status, cana
 	})
 }
 
-func (r *roll) get(version uint64) *berthv1.Deployment {
+func (r *rollout) get(version uint64) *berthv1.Deployment {
 	return r.store.View().DeploymentOf("default", "j", version)
 }
 
-func (r *roll) act(action berthv1.DeploymentAction, groups ...string) error {
+func (r *rollout) act(action berthv1.DeploymentAction, groups ...string) error {
 	return r.propose(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_DeploymentChanged{DeploymentChanged: &berthv1.DeploymentChanged{DeploymentId: deploymentID("j", 2), Action: action, Groups: groups}}
 	})
 }
 
-func (r *roll) refused(err error, words string) {
+func (r *rollout) refused(err error, want string) {
 	r.t.Helper()
-	if p := problem.From(err); err == nil || !strings.Contains(p.Reason, words) {
-		r.t.Errorf("%v does not say %q", err, words)
+	if p := problem.From(err); err == nil || !strings.Contains(p.Reason, want) {
+		r.t.Errorf("%v does not contain %q", err, want)
 	}
 }
 
-func (r *roll) healthSet(id string, h berthv1.Alloc_Health) error {
+func (r *rollout) healthSet(id string, h berthv1.Alloc_Health) error {
 	return r.propose(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_AllocHealthSet{AllocHealthSet: &berthv1.AllocHealthSet{AllocIds: []string{id}, Health: h}}
 	})
@@ -143,7 +143,7 @@ const (
 )
 
 func TestPromotionWaitsForHealthyCanaries(t *testing.T) {
-	r := newRoll(t)
+	r := newRollout(t)
 	if a := r.store.View().Alloc(allocID(1)); a.GetHealth() != berthv1.Alloc_undecided || !a.GetCanary() {
 		t.Errorf("placed as %v", a)
 	}
@@ -166,7 +166,7 @@ func TestPromotionWaitsForHealthyCanaries(t *testing.T) {
 }
 
 func TestDeploymentsArePausedResumedAndFailed(t *testing.T) {
-	r := newRoll(t)
+	r := newRollout(t)
 	r.refused(r.act(resume), "not paused")
 	if err := r.act(pause); err != nil || r.get(2).GetStatus() != berthv1.Deployment_paused || r.get(2).GetGroups()[0].GetProgressBy() != nil {
 		t.Errorf("paused: %v %v", err, r.get(2))
@@ -182,14 +182,14 @@ func TestDeploymentsArePausedResumedAndFailed(t *testing.T) {
 	r.refused(r.act(0), "has ended")
 }
 
-func TestANewerVersionOrStoppingCancels(t *testing.T) {
-	r := newRoll(t)
+func TestNewerVersionOrStoppingCancels(t *testing.T) {
+	r := newRollout(t)
 	r.register(3, "checks")
 	if d := r.get(2); d.GetStatus() != berthv1.Deployment_cancelled || d.GetStatusReason() != "version 3 took over" {
 		t.Errorf("%v", d)
 	}
 	if d := r.get(1); d.GetStatus() != berthv1.Deployment_successful {
-		t.Errorf("what is over has changed: %v", d)
+		t.Errorf("a terminal deployment changed: %v", d)
 	}
 	r.deployment(3, berthv1.Deployment_running, 0)
 	r.must(func(e *berthv1.LogEntry) {
@@ -200,12 +200,12 @@ func TestANewerVersionOrStoppingCancels(t *testing.T) {
 	}
 	r.deployment(3, berthv1.Deployment_successful, 0)
 	if d := r.get(3); d.GetStatus() != berthv1.Deployment_cancelled || r.store.View().Job("default", "j").GetStable() {
-		t.Errorf("what is over came back: %v", d)
+		t.Errorf("a terminal deployment was reactivated: %v", d)
 	}
 }
 
-func TestALateWordOnADeploymentIsPassedOver(t *testing.T) {
-	r := newRoll(t)
+func TestStaleDeploymentUpdateIsIgnored(t *testing.T) {
+	r := newRollout(t)
 	late := r.get(2)
 	if err := r.act(pause); err != nil {
 		t.Fatal(err)
@@ -220,10 +220,10 @@ func TestALateWordOnADeploymentIsPassedOver(t *testing.T) {
 }
 
 func TestSuccessMakesAVersionStableAndKeepsIt(t *testing.T) {
-	r := newRoll(t)
+	r := newRollout(t)
 	view := r.store.View()
 	if !view.JobVersion("default", "j", 1).GetStable() || view.Job("default", "j").GetStable() {
-		t.Fatal("version 1 is to be stable, version 2 not yet")
+		t.Fatal("want version 1 stable and version 2 not yet")
 	}
 	r.register(3, "checks")
 	r.must(func(e *berthv1.LogEntry) {
@@ -243,8 +243,8 @@ func TestSuccessMakesAVersionStableAndKeepsIt(t *testing.T) {
 	}
 }
 
-func TestHealthIsOfAVersion(t *testing.T) {
-	r := newRoll(t)
+func TestHealthIsPerJobVersion(t *testing.T) {
+	r := newRollout(t)
 	report := func(h berthv1.Alloc_Health, version uint64) berthv1.Alloc_Health {
 		r.must(func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{Updates: []*berthv1.AllocStatusUpdate{
@@ -265,14 +265,14 @@ func TestHealthIsOfAVersion(t *testing.T) {
 		t.Errorf("reported: %s", h)
 	}
 	if h := report(berthv1.Alloc_undecided, 0); h != berthv1.Alloc_healthy {
-		t.Errorf("a report without a word on it: %s", h)
+		t.Errorf("a report without health: %s", h)
 	}
 	if h := inPlace(2); h != berthv1.Alloc_healthy {
-		t.Errorf("version 2 asks the same: %s", h)
+		t.Errorf("version 2 has the same health criteria: %s", h)
 	}
 	r.register(3, "checks")
 	if h := inPlace(3); h != berthv1.Alloc_undecided {
-		t.Errorf("version 3 asks otherwise: %s", h)
+		t.Errorf("version 3 has other health criteria: %s", h)
 	}
 	r.refused(r.healthSet(allocID(0), berthv1.Alloc_healthy), "does not use manual health")
 	r.refused(r.healthSet(allocID(5), berthv1.Alloc_healthy), "not found")

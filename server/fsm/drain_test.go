@@ -18,12 +18,12 @@ func (s *scripted) nodes(change *berthv1.NodesChanged) *berthv1.Node {
 	return s.store.View().Node("n0")
 }
 
-func TestADrainKeepsTheNodeEmptyUntilItEnds(t *testing.T) {
+func TestDrainKeepsTheNodeEmptyUntilItEnds(t *testing.T) {
 	s := newScripted(t)
 	first := &berthv1.Drain{StartTime: timestamp(s.at), Deadline: timestamp(s.at.Add(time.Hour))}
 	n := s.nodes(&berthv1.NodesChanged{Drain: first})
 	if !proto.Equal(n.GetDrain(), first) || n.GetEligibility() != berthv1.Node_ineligible {
-		t.Fatalf("after its begin: %v", n)
+		t.Fatalf("after the drain started: %v", n)
 	}
 	s.apply(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{Id: "n0", Name: "n0", Version: "2"}}}
@@ -32,7 +32,7 @@ func TestADrainKeepsTheNodeEmptyUntilItEnds(t *testing.T) {
 		t.Fatalf("after the agent has registered again: %v", n)
 	}
 	if err := s.place(allocID(0), "j0", "n0", &berthv1.Assignment{DiskMib: 1}); err == nil {
-		t.Fatal("something was placed on it")
+		t.Fatal("an allocation was placed on the draining node")
 	}
 	second := &berthv1.Drain{StartTime: timestamp(s.at), IgnoreSystem: true}
 	s.nodes(&berthv1.NodesChanged{Drain: second})
@@ -40,24 +40,24 @@ func TestADrainKeepsTheNodeEmptyUntilItEnds(t *testing.T) {
 		return cloneWith(d, func(d *berthv1.Drain) { d.DoneTime = timestamp(s.at) })
 	}
 	if n = s.nodes(&berthv1.NodesChanged{Drain: done(first)}); !proto.Equal(n.GetDrain(), second) {
-		t.Fatalf("that an older drain was done counted: %v", n.GetDrain())
+		t.Fatalf("the completion of an older drain was applied: %v", n.GetDrain())
 	}
 	if n = s.nodes(&berthv1.NodesChanged{Drain: done(second)}); n.GetDrain().GetDoneTime() == nil || n.GetEligibility() != berthv1.Node_ineligible {
-		t.Fatalf("after it was done: %v", n)
+		t.Fatalf("after completion: %v", n)
 	}
 	if n = s.nodes(&berthv1.NodesChanged{EndDrain: true}); n.GetDrain() != nil || n.GetEligibility() != berthv1.Node_ineligible {
-		t.Fatalf("after its end: %v", n)
+		t.Fatalf("after the drain was cancelled: %v", n)
 	}
 	s.nodes(&berthv1.NodesChanged{Drain: first})
 	if n = s.nodes(&berthv1.NodesChanged{Eligibility: berthv1.Node_eligible.Enum()}); n.GetDrain() != nil || n.GetEligibility() != berthv1.Node_eligible {
 		t.Fatalf("after it was made eligible: %v", n)
 	}
 	if n = s.nodes(&berthv1.NodesChanged{Drain: done(first)}); n.GetDrain() != nil {
-		t.Fatalf("that a drain was done began one: %v", n)
+		t.Fatalf("a completion started a drain: %v", n)
 	}
 }
 
-func TestWhatIsMovedIsNoted(t *testing.T) {
+func TestMovedFlagIsStored(t *testing.T) {
 	s := newScripted(t)
 	if err := s.place(allocID(0), "j0", "n0", &berthv1.Assignment{DiskMib: 1}); err != nil {
 		t.Fatal(err)

@@ -53,10 +53,10 @@ func TestSameLogSameHash(t *testing.T) {
 		}
 		two.ApplyBatch(batch)
 		if !bytes.Equal(oneStore.View().Hash(), twoStore.View().Hash()) {
-			t.Fatalf("seed %d: the same log gave two states", seed)
+			t.Fatalf("seed %d: the same log produced two states", seed)
 		}
 		if oneStore.View().AllocCount() == 0 {
-			t.Fatalf("seed %d: the log placed nothing, the test is void", seed)
+			t.Fatalf("seed %d: the log placed nothing, so the test is vacuous", seed)
 		}
 	}
 }
@@ -85,14 +85,14 @@ func TestRestoreAtEveryIndexThenContinue(t *testing.T) {
 			}
 		}
 		if !bytes.Equal(store.View().Hash(), want) {
-			t.Fatalf("restored at %d and continued: another state", at)
+			t.Fatalf("restored at %d and continued: the state differs", at)
 		}
 	}
 }
 
 // Rows are only an encoding: the same entries as messages must produce the same state and the same
 // refusals.
-func TestRowsSayWhatMessagesSay(t *testing.T) {
+func TestRowsMatchMessages(t *testing.T) {
 	for seed := range uint64(10) {
 		compact, compactStore := newTestFSM(t)
 		plain, plainStore := newTestFSM(t)
@@ -128,11 +128,11 @@ func TestRowsSayWhatMessagesSay(t *testing.T) {
 				t.Fatalf("seed %d, entry %d: %+v, as messages %+v", seed, i, got, want)
 			}
 			if !bytes.Equal(compactStore.View().Hash(), plainStore.View().Hash()) {
-				t.Fatalf("seed %d, entry %d: another state", seed, i)
+				t.Fatalf("seed %d, entry %d: the state differs", seed, i)
 			}
 		}
 		if placed == 0 {
-			t.Errorf("seed %d: no row was placed, the test is void", seed)
+			t.Errorf("seed %d: no row was placed, so the test is vacuous", seed)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestNothingIsGrantedTwice(t *testing.T) {
 		}
 	}
 	if refused == 0 {
-		t.Error("nothing was ever refused, the test is void")
+		t.Error("nothing was refused, so the test is vacuous")
 	}
 }
 
@@ -165,10 +165,10 @@ func checkGrants(t *testing.T, view *state.View) {
 	}
 }
 
-func TestAPlanThatNamesAnAllocationTwice(t *testing.T) {
+func TestDuplicateAllocationInPlan(t *testing.T) {
 	for _, atomic := range []bool{false, true} {
 		f, store := newTestFSM(t)
-		for i, fact := range []func(*berthv1.LogEntry){
+		for i, command := range []func(*berthv1.LogEntry){
 			func(e *berthv1.LogEntry) {
 				e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}
 			},
@@ -179,7 +179,7 @@ func TestAPlanThatNamesAnAllocationTwice(t *testing.T) {
 				e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{Id: "n", Name: "n", Hardware: &berthv1.Hardware{DiskMib: 10}}}}
 			},
 		} {
-			f.apply(uint64(i+1), encode(NewEntry(epoch, fact)))
+			f.apply(uint64(i+1), encode(NewEntry(epoch, command)))
 		}
 		alloc := &berthv1.Alloc{Id: "00000000-0000-4000-8000-000000000001", Namespace: "default", Job: "j", JobVersion: 1, NodeId: "n",
 			Assignment: &berthv1.Assignment{DiskMib: 4}}
@@ -249,7 +249,7 @@ func FuzzApply(f *testing.F) {
 		fsm.apply(1001, data)
 		restored, _ := newTestFSM(t)
 		if err := restored.Restore(io.NopCloser(bytes.NewReader(snapshotOf(t, store)))); err != nil {
-			t.Fatalf("what was applied cannot be restored: %v", err)
+			t.Fatalf("the applied state cannot be restored: %v", err)
 		}
 	})
 }

@@ -34,11 +34,11 @@ func TestImages(t *testing.T) {
 		}
 	}
 	if err := register("debian", ""); err == nil {
-		t.Error("an image without a digest was taken")
+		t.Error("an image without a digest was accepted")
 	}
 	_ = register("debian-13", "c")
 	if got := digests("debian"); !slices.Equal(got, []string{"a", "b"}) {
-		t.Errorf("%v: the one that was imported last is to be the first", got)
+		t.Errorf("%v: want the latest import first", got)
 	}
 	view := w.store.View()
 	a := view.Image("debian")
@@ -65,6 +65,6 @@ func TestImages(t *testing.T) {
 	}
 	remove("debian", "b")
 	if w.store.View().Image("debian") != nil || w.store.View().Image("debian-13") == nil {
-		t.Error("not what was to be forgotten")
+		t.Error("the wrong image was deleted")
 	}
 }

@@ -37,7 +37,7 @@ func TestQuotaRefuses(t *testing.T) {
 		t.Errorf("a second GPU: %v", err)
 	}
 	if err := s.place(allocID(1), "j0", "n1", plain); err != nil {
-		t.Errorf("what needs none: %v", err)
+		t.Errorf("an allocation without a GPU: %v", err)
 	}
 	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 500}, DiskMib: 5, CpuMilli: 2000}) // a lower quota stops nothing
 	if n := s.store.View().AllocCount(); n != 2 {
@@ -103,6 +103,6 @@ func TestQuotaIsNeverExceeded(t *testing.T) {
 		}
 	}
 	if placed == 0 || refused == 0 {
-		t.Errorf("%d placed, %d refused: the test is void", placed, refused)
+		t.Errorf("%d placed, %d refused: the test is vacuous", placed, refused)
 	}
 }

@@ -164,7 +164,7 @@ func TestReservationsAreNeverViolated(t *testing.T) {
 		}
 	}
 	if refused == 0 || onReserved == 0 {
-		t.Errorf("%d refused, %d on reserved nodes: the test is void", refused, onReserved)
+		t.Errorf("%d refused, %d on reserved nodes: the test is vacuous", refused, onReserved)
 	}
 }
 

@@ -38,16 +38,16 @@ func TestResize(t *testing.T) {
 			t.Errorf("%s: it was written", what)
 		}
 	}
-	refused(allocID(0), "what is held", 1, holding("0-2", 10), problem.Conflict)
-	refused(allocID(0), "memory that is not there", 1, holding("0,2", 3097), problem.Conflict)
-	refused(allocID(0), "a version that is not kept", 7, holding("0", 10), problem.Conflict)
+	refused(allocID(0), "resources in use", 1, holding("0-2", 10), problem.Conflict)
+	refused(allocID(0), "more memory than the node has", 1, holding("0,2", 3097), problem.Conflict)
+	refused(allocID(0), "a version that is not retained", 7, holding("0", 10), problem.Conflict)
 	refused(allocID(0), "nonsense", 1, holding("0-", 10), problem.Invalid)
 	refused(allocID(5), "none", 1, holding("0", 10), problem.NotFound)
 	if err := s.resize(allocID(0), 1, holding("0,2-3", 3096)); err != nil {
 		t.Fatal(err)
 	}
 	if a := s.store.View().Alloc(allocID(0)); a.GetAssignment().GetTasks()[0].GetCells()[0].GetMemoryMib() != 3096 || a.GetAssignRevision() != s.index {
-		t.Errorf("it is %v", a)
+		t.Errorf("allocation = %v", a)
 	}
 	s.quota(&berthv1.Quota{MemoryMib: 500})
 	refused(allocID(1), "above the quota", 1, holding("1", 1001), problem.Exhausted)
@@ -61,11 +61,11 @@ func TestResize(t *testing.T) {
 	s.apply(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{{AllocId: allocID(0), Desired: berthv1.Alloc_stop.Enum()}}}}
 	})
-	refused(allocID(0), "what is to be stopped", 1, holding("0", 10), problem.Conflict)
+	refused(allocID(0), "a stopped allocation", 1, holding("0", 10), problem.Conflict)
 }
 
 // An older server must halt at an entry that it would only partly understand.
-func TestResizeHasAVersionOfItsOwn(t *testing.T) {
+func TestResizeHasOwnEntryVersion(t *testing.T) {
 	for want, c := range map[uint32]*berthv1.AllocChange{1: {AllocId: "a", JobVersion: 2}, 3: {AllocId: "a", Assignment: &berthv1.Assignment{}}} {
 		e := NewEntry(epoch, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{c}}}

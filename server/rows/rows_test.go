@@ -24,8 +24,8 @@ func grant(cell uint32) *berthv1.Assignment {
 	return &berthv1.Assignment{DiskMib: 1, Tasks: []*berthv1.TaskGrant{{Task: "t", Cells: []*berthv1.CellGrant{{Cell: cell, CpuMilli: 10, MemoryMib: 16}}}}}
 }
 
-// some returns encoded placements of every kind, and the equivalent messages.
-func some() ([]byte, []*berthv1.Alloc) {
+// samplePlacements returns encoded placements of every kind, and the equivalent messages.
+func samplePlacements() ([]byte, []*berthv1.Alloc) {
 	w := NewPlacementWriter(base)
 	var want []*berthv1.Alloc
 	add := func(c Cohort, node string, index uint32, g *berthv1.Assignment, extra *berthv1.Alloc) {
@@ -63,13 +63,13 @@ func golden(t *testing.T, name string, got []byte) []byte {
 		t.Fatal(err)
 	}
 	if string(want) != hex.Dump(got) {
-		t.Errorf("%s is written in another way now: a log may hold the old one, so that is a new version", path)
+		t.Errorf("the encoding of %s has changed: logs may hold the old one, so this needs a new version", path)
 	}
 	return got
 }
 
 func TestPlacementsAreReadAsWritten(t *testing.T) {
-	data, want := some()
+	data, want := samplePlacements()
 	got, err := ToAllocs(golden(t, "placements.v2.hex", data))
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("%d of %d, %v", len(got), len(want), err)
@@ -95,14 +95,14 @@ func TestIDsDifferAndAreUUIDs(t *testing.T) {
 	}
 	for ids, want := range map[*IDs]string{idsForFormat(1, base): "dbf18411-2eb9-4116-9971-2bafcff2ab24", ids: "01020304-0506-4708-890a-0b0c0d0e0000"} {
 		if first := ids.At(0).String(); first != want {
-			t.Errorf("the first is %s now, not %s: servers would differ about what a log says", first, want)
+			t.Errorf("the first ID is %s, want %s: servers would disagree about a log's IDs", first, want)
 		}
 	}
 }
 
 // Logs that predate sequential IDs decode to the same placements, with their original IDs.
 func TestPlacementsInFormat1AreRead(t *testing.T) {
-	data, want := some()
+	data, want := samplePlacements()
 	data[0] = 1
 	got, err := ToAllocs(golden(t, "placements.v1.hex", data))
 	if err != nil || len(got) != len(want) {
@@ -145,7 +145,7 @@ func TestAnyPlacementsAreReadAsWritten(t *testing.T) {
 	})
 }
 
-func someReports() ([]byte, []*berthv1.AllocStatusUpdate) {
+func sampleReports() ([]byte, []*berthv1.AllocStatusUpdate) {
 	id := func(n byte) string { return ID{15: n}.String() }
 	want := []*berthv1.AllocStatusUpdate{
 		{AllocId: id(1), Status: berthv1.Alloc_running, StatusTime: &timestamppb.Timestamp{Seconds: 1767323045, Nanos: 17}},
@@ -165,7 +165,7 @@ func someReports() ([]byte, []*berthv1.AllocStatusUpdate) {
 }
 
 func TestReportsAreReadAsWritten(t *testing.T) {
-	data, want := someReports()
+	data, want := sampleReports()
 	got, err := ToUpdates(golden(t, "reports.v1.hex", data))
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("%d of %d, %v", len(got), len(want), err)
@@ -179,11 +179,11 @@ func TestReportsAreReadAsWritten(t *testing.T) {
 
 // Truncation at any byte yields an error or a shorter list, never a panic.
 func TestTruncations(t *testing.T) {
-	placements, allocs := some()
-	reports, _ := someReports()
+	placements, allocs := samplePlacements()
+	reports, _ := sampleReports()
 	for n := range placements {
 		if got, err := ToAllocs(placements[:n]); err == nil && len(got) >= len(allocs) {
-			t.Errorf("%d of %d bytes gave everything", n, len(placements))
+			t.Errorf("%d of %d bytes decoded to all rows", n, len(placements))
 		}
 	}
 	for n := range reports {
@@ -195,12 +195,12 @@ func TestTruncations(t *testing.T) {
 }
 
 func FuzzPlacements(f *testing.F) {
-	data, _ := some()
+	data, _ := samplePlacements()
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		allocs, err := ToAllocs(data)
 		if (err == nil) != (new(PlacementReader).Check(data) == nil) {
-			t.Fatal("checked otherwise than read")
+			t.Fatal("Check and Read disagree")
 		}
 		if err != nil {
 			return
@@ -223,7 +223,7 @@ func FuzzPlacements(f *testing.F) {
 }
 
 func FuzzReports(f *testing.F) {
-	data, _ := someReports()
+	data, _ := sampleReports()
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		read, err := ToUpdates(data)
@@ -271,7 +271,7 @@ func BenchmarkPlacements(b *testing.B) {
 }
 
 // A reader returns the right grant for each row, cached or not, and its cache stays bounded.
-func TestAReaderRemembersGrantsWithinItsBound(t *testing.T) {
+func TestGrantCacheIsBounded(t *testing.T) {
 	var reader PlacementReader
 	const different = 2 * maxGrantCacheBytes / 1000
 	for i := range uint64(2 * different) {
@@ -284,7 +284,7 @@ func TestAReaderRemembersGrantsWithinItsBound(t *testing.T) {
 			t.Fatalf("entry %d: %v, %v", i, got.allocs, err)
 		}
 		if n := len(reader.grants); n == 0 || n > different/2 {
-			t.Fatalf("it remembers %d grants of 1000 bytes", n)
+			t.Fatalf("the cache holds %d grants of 1000 bytes", n)
 		}
 	}
 }

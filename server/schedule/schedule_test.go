@@ -148,7 +148,7 @@ func TestEachTimeIsRunOnceUnderManyLeaders(t *testing.T) {
 	})
 }
 
-func TestRunsAcrossTheChangesOfClocks(t *testing.T) {
+func TestRunsAcrossDSTChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog(t)
 		job := tick("30 2 * * *")
@@ -197,7 +197,7 @@ func TestOverlap(t *testing.T) {
 					want = "00:03:00 the previous run, tick.20000101-000100, was still active"
 				}
 				if got := skipped.GetTime().AsTime().Format("15:04:05 ") + skipped.GetReason(); skipped != nil && got != want || (skipped == nil) != (want == "") {
-					t.Errorf("passed over: %q", got)
+					t.Errorf("skipped: %q", got)
 				}
 			})
 		})
@@ -231,11 +231,11 @@ func TestCatchUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		run, newest := due(s, test.catchUp, at(test.last), at(test.now))
-		var words []string
+		var parts []string
 		for _, r := range run {
-			words = append(words, r.Format("15:04:05"))
+			parts = append(parts, r.Format("15:04:05"))
 		}
-		got := strings.Join(words, " ")
+		got := strings.Join(parts, " ")
 		if !newest.IsZero() {
 			got += " of " + newest.Format("15:04:05")
 		}
@@ -274,7 +274,7 @@ func TestDowntime(t *testing.T) {
 	}
 }
 
-func TestAScheduleIsChanged(t *testing.T) {
+func TestScheduleIsChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog(t)
 		l.register(tick("0 0 * * * *"))
@@ -302,7 +302,7 @@ func TestAScheduleIsChanged(t *testing.T) {
 	})
 }
 
-func TestWhatFailsIsTriedAgain(t *testing.T) {
+func TestFailedLaunchIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog(t)
 		l.register(tick("0 * * * *"))
@@ -335,7 +335,7 @@ func TestManyAreDueAtMidnight(t *testing.T) {
 	})
 }
 
-func TestAChildIsAJobOfItsOwn(t *testing.T) {
+func TestChildJobs(t *testing.T) {
 	parent := tick("@daily")
 	parent.Namespace, parent.Version, parent.Status, parent.SpecRevision, parent.CreateRevision = "default", 7, berthv1.Job_running, 9, 8
 	parent.Meta, parent.Source, parent.LastScheduled = map[string]string{"a": "1", "b": "1"}, &berthv1.JobSource{Text: "x"}, timestamppb.Now()

@@ -76,7 +76,7 @@ func scalar(f protoreflect.FieldDescriptor, i int) protoreflect.Value {
 	case protoreflect.Int32Kind:
 		return protoreflect.ValueOfInt32(int32(i + 1))
 	}
-	panic("a kind of field that this test does not know: " + f.Kind().String())
+	panic("unsupported field kind: " + f.Kind().String())
 }
 
 // fieldByField returns one allocation per field of whole, with only that field set.
@@ -127,7 +127,7 @@ func TestTableIsAMap(t *testing.T) {
 		ids := len(table.w.slotByID.groups) + len(table.w.slotByID.collisions)
 		held := int(table.used) - len(table.w.slots.free)
 		if n := len(table.w.jobByName) + len(table.w.nodeByID) + table.byID.len() + held + ids + table.jobNames.Len() + table.nodeIDs.Len(); n > 0 {
-			t.Fatalf("an empty table holds %d things", n)
+			t.Fatalf("an empty table holds %d records", n)
 		}
 	})
 }
@@ -207,7 +207,7 @@ func TestCohortsRefuseTakenIDs(t *testing.T) {
 		t.Errorf("%d placed under taken ids", n)
 	}
 	if n := place("c", "n4", "n5", "n5", "n1"); n != 2 {
-		t.Errorf("%d placed beside taken ids", n)
+		t.Errorf("%d placed next to duplicate IDs", n)
 	}
 	v, w := s.View(), s.live.allocs.w
 	if v.AllocCount() != 4 || len(w.jobByName) != 2 || len(w.nodeByID) != 2 || v.allocs.jobNames.Len() != 2 || v.Alloc(AllocID{15: 0}.String()).GetJob() != "a" {
@@ -224,7 +224,7 @@ func FuzzAllocID(f *testing.F) {
 			t.Errorf("%q became %q", s, id)
 		}
 		if ok && lowerBound(s) != keyOf(id) {
-			t.Errorf("the lowest from %q on is %q", s, lowerBound(s).id())
+			t.Errorf("lowerBound(%q) = %q", s, lowerBound(s).id())
 		}
 	})
 }
@@ -250,7 +250,7 @@ func TestBlocksKeepTheTable(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(restored.View().Hash(), s.View().Hash()) {
-			t.Fatal("the restored state is another")
+			t.Fatal("the restored state differs")
 		}
 		model := map[string]*berthv1.Alloc{}
 		for a := range s.View().Allocs("") {
@@ -291,7 +291,7 @@ func TestSnapshotOfVersion1IsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(old.View().Hash(), s.View().Hash()) {
-		t.Error("another state")
+		t.Error("the state differs")
 	}
 }
 

@@ -39,7 +39,7 @@ func TestChildrenAreFoundNewestFirst(t *testing.T) {
 	}
 	put(s, func(tx *Tx) { tx.DeleteJob("default", "tick.a") })
 	if got := childNames(s.View(), "tick"); !slices.Equal(got, []string{"tick.b", "tick.c"}) || s.View().Dispatched("default", "tick", "t1") != nil {
-		t.Errorf("children after one is gone: %v", got)
+		t.Errorf("children after a deletion: %v", got)
 	}
 	if got := childNames(v, "tick"); len(got) != 3 {
 		t.Errorf("the old view has %v", got)
@@ -86,11 +86,11 @@ func TestScalingEventsAreBounded(t *testing.T) {
 	}
 	put(s, func(tx *Tx) { tx.DeleteJob("default", "web") })
 	if events := slices.Collect(s.View().ScalingEvents("default", "web")); len(events) != 0 {
-		t.Errorf("%d events of a job that is gone", len(events))
+		t.Errorf("%d events of a deleted job", len(events))
 	}
 }
 
-func TestFamiliesAndVariablesAreInSnapshots(t *testing.T) {
+func TestChildrenAndVariablesAreInSnapshots(t *testing.T) {
 	s := New()
 	put(s, func(tx *Tx) {
 		tx.PutJob(&berthv1.Job{Namespace: "default", Name: "tick", Version: 1, Schedule: &berthv1.Schedule{Crons: []string{"@daily"}}})
@@ -109,7 +109,7 @@ func TestFamiliesAndVariablesAreInSnapshots(t *testing.T) {
 	v := restored.View()
 	if !bytes.Equal(v.Hash(), s.View().Hash()) || v.Dispatched("default", "tick", "t") == nil || len(childNames(v, "tick")) != 1 ||
 		len(slices.Collect(v.ScheduledJobs())) != 1 || len(slices.Collect(v.ScalingEvents("default", "tick"))) != 1 {
-		t.Error("the restored state is another")
+		t.Error("the restored state differs")
 	}
 	if got := v.Variable("default", "a/b"); got.GetItems()["k"] != "v" || v.Revised(Topic{TableVariables, JobKey("default", "a/b")}) != 1 {
 		t.Errorf("the variable is %v", got)

@@ -30,11 +30,11 @@ func TestDeploymentsLiveAsLongAsTheirVersions(t *testing.T) {
 	}
 	put(s, func(tx *Tx) { tx.DeleteJobVersion("default", "web", 1) })
 	if got := deploymentsOf(s.View(), "web"); !slices.Equal(got, []string{"b", "a"}) {
-		t.Errorf("after version 1 was forgotten: %v", got)
+		t.Errorf("after version 1 was deleted: %v", got)
 	}
 	put(s, func(tx *Tx) { tx.DeleteJob("default", "web") })
 	if got := deploymentsOf(s.View(), "web"); len(got) != 0 || s.View().Deployment("x") == nil {
-		t.Errorf("after the job was forgotten: %v", got)
+		t.Errorf("after the job was deleted: %v", got)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestWatchingTheDeploymentsOfAJob(t *testing.T) {
 	select {
 	case <-mine.C:
 	default:
-		t.Error("the watch of its job sleeps on")
+		t.Error("the job's watch did not fire")
 	}
 	select {
 	case <-others.C:
@@ -83,7 +83,7 @@ func TestStableVersions(t *testing.T) {
 	})
 	v := s.View()
 	if !v.Job("default", "web").GetStable() || v.JobVersion("default", "web", 2).GetStable() {
-		t.Error("versions 1 and 3 are to be stable")
+		t.Error("want versions 1 and 3 stable")
 	}
 	for below, want := range map[uint64]uint64{1: 0, 2: 1, 3: 1, 4: 3} {
 		if got := v.StableBelow("default", "web", below).GetVersion(); got != want {
@@ -93,7 +93,7 @@ func TestStableVersions(t *testing.T) {
 }
 
 // An allocation's frequently read fields agree across rows, messages and snapshots.
-func TestMarksOfRows(t *testing.T) {
+func TestRowFlags(t *testing.T) {
 	s := New()
 	put(s, func(tx *Tx) {
 		tx.PutAlloc(&berthv1.Alloc{Id: idA, Namespace: "default", Job: "web", NodeId: "n1", Canary: true, Health: berthv1.Alloc_unhealthy})

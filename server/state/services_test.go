@@ -25,7 +25,7 @@ func TestServicesFollowTheirAllocation(t *testing.T) {
 		want  string
 	}{
 		{"as it was", func(*berthv1.Alloc) {}, "default/web ready=true"},
-		{"told to stop", func(a *berthv1.Alloc) { a.Desired = berthv1.Alloc_stop }, "default/web ready=false: it is being stopped"},
+		{"stop ordered", func(a *berthv1.Alloc) { a.Desired = berthv1.Alloc_stop }, "default/web ready=false: it is being stopped"},
 		{"evicted", func(a *berthv1.Alloc) { a.Desired = berthv1.Alloc_evict }, "default/web ready=false: it is being stopped"},
 		{"out of touch", func(a *berthv1.Alloc) { a.Status = berthv1.Alloc_unknown }, "default/web ready=false: its node has lost touch"},
 		{"a canary", func(a *berthv1.Alloc) { a.Canary = true }, "default/web ready=false: it is a canary that waits to be promoted"},
@@ -65,15 +65,15 @@ func TestServicesFollowTheirAllocation(t *testing.T) {
 }
 
 func describe(v *View) string {
-	var words []string
+	var lines []string
 	for i := range v.Services("", "") {
 		w := fmt.Sprintf("%s/%s ready=%v", i.GetNamespace(), i.GetService(), i.GetReady())
 		if i.GetReason() != "" {
 			w += ": " + i.GetReason()
 		}
-		words = append(words, w)
+		lines = append(lines, w)
 	}
-	return strings.Join(words, "\n")
+	return strings.Join(lines, "\n")
 }
 
 // A report lists all of an allocation's services. Omitted ones are removed, and a new address
@@ -95,7 +95,7 @@ func TestServicesAreReplacedAsAWhole(t *testing.T) {
 	select {
 	case <-w.C:
 	default:
-		t.Error("nobody was told that db has lost an instance")
+		t.Error("the watch on db did not fire when it lost an instance")
 	}
 	v := s.View()
 	count := func(n int, what string, items []*berthv1.ServiceInstance) {

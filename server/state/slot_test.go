@@ -16,7 +16,7 @@ import (
 
 // Readers and the writer do not interfere. A view stays unchanged while allocations are placed and
 // removed and their slots are reused.
-func TestViewsStayWhileOthersWrite(t *testing.T) {
+func TestViewsAreStableDuringWrites(t *testing.T) {
 	s := New()
 	views := make(chan *View, 1)
 	var readers sync.WaitGroup

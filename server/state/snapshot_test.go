@@ -51,7 +51,7 @@ func TestSnapshotOfVersion2IsRead(t *testing.T) {
 	}
 	want := sampleState()
 	if !bytes.Equal(old.View().Hash(), want.View().Hash()) {
-		t.Error("another state")
+		t.Error("the state differs")
 	}
 	for row := range want.View().AllocRows() {
 		if got := old.View().AllocRow(row.ID().String()); got.hot != row.hot || got.cold != row.cold {
@@ -69,11 +69,11 @@ func TestDamagedSnapshotsAreRefused(t *testing.T) {
 	file := b.Bytes()
 	for i := 0; i < len(file); i += 11 {
 		if _, err := Read(bytes.NewReader(file[:i])); err == nil {
-			t.Errorf("it was read without what follows byte %d", i)
+			t.Errorf("accepted a snapshot truncated at byte %d", i)
 		}
 		file[i] ^= 1 << (i % 8)
 		if _, err := Read(bytes.NewReader(file)); err == nil {
-			t.Errorf("it was read with byte %d damaged", i)
+			t.Errorf("accepted a snapshot with byte %d damaged", i)
 		}
 		file[i] ^= 1 << (i % 8)
 	}

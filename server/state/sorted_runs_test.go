@@ -65,7 +65,7 @@ func TestRunsAreASet(t *testing.T) {
 
 // Deleted entries are eventually reclaimed and the number of runs stays small, with or without
 // readers.
-func TestRunsStayFew(t *testing.T) {
+func TestRunCountIsBounded(t *testing.T) {
 	for _, read := range []bool{true, false} {
 		var set sortedRuns[slotOf]
 		look := func(i uint32) {
@@ -89,7 +89,7 @@ func TestRunsStayFew(t *testing.T) {
 			total += len(run)
 		}
 		if set.len() != 0 || total > 3*maxBuffered {
-			t.Errorf("%d things in %d entries", set.len(), total)
+			t.Errorf("%d live keys in %d entries", set.len(), total)
 		}
 	}
 }

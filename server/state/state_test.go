@@ -40,7 +40,7 @@ func TestViewsNeverChange(t *testing.T) {
 		ids = append(ids, a.GetId())
 	}
 	if !slices.Equal(ids, []string{idB}) {
-		t.Errorf("the index by node gives %v", ids)
+		t.Errorf("the index by node returns %v", ids)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestRevisedIsNeverTooEarly(t *testing.T) {
 		t.Errorf("a deletion is at %d, want 3", got)
 	}
 	if got := v.Revised(Topic{Table: TableAllocs}); got != 2 {
-		t.Errorf("an old view says %d, beyond itself", got)
+		t.Errorf("an old view reports %d, beyond its own revision", got)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestChanges(t *testing.T) {
 		})
 	}
 	if _, ok := s.Changes(0, 10); ok {
-		t.Error("the history pretends to go back to the start")
+		t.Error("Changes accepted a revision older than the history")
 	}
 	got, ok := s.Changes(1, 1)
 	if !ok || len(got) != 2 || got[0].Revision != 2 || got[1].Key() != "m1" {
@@ -205,7 +205,7 @@ func TestChangesReplayToTheSameState(t *testing.T) {
 	})
 }
 
-func TestReplaceWakesEverybodyAndForgetsHistory(t *testing.T) {
+func TestReplaceWakesWatchersAndResetsHistory(t *testing.T) {
 	s := New()
 	put(s, func(tx *Tx) { tx.PutNode(&berthv1.Node{Id: "n"}) })
 	var b bytes.Buffer
@@ -225,12 +225,12 @@ func TestReplaceWakesEverybodyAndForgetsHistory(t *testing.T) {
 	}
 	for _, after := range []uint64{0, 1} {
 		if _, ok := s.Changes(after, 10); ok {
-			t.Errorf("whoever had seen revision %d of the state before was not told to begin anew", after)
+			t.Errorf("a follower at revision %d of the old state was not forced to resync", after)
 		}
 	}
 	s.Update(2, time.Unix(0, 0), func(tx *Tx) { tx.PutNode(&berthv1.Node{Id: "m"}) })
 	if changes, ok := s.Changes(s.Revision(), 10); !ok || len(changes) != 0 {
-		t.Error("nobody can follow the restored state")
+		t.Error("the restored state cannot be followed")
 	}
 	if s.View().Node("n") == nil {
 		t.Error("the node is gone")

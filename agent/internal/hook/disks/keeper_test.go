@@ -88,7 +88,7 @@ func TestDisksOfTheFirstReleaseAreInherited(t *testing.T) {
 	}
 }
 
-func TestAMistypedImageCanBeReverted(t *testing.T) {
+func TestMistypedImageCanBeReverted(t *testing.T) {
 	for _, point := range []string{"disk taken", "disk replaced"} {
 		f := newFixture(t)
 		f.released()

@@ -17,10 +17,10 @@ const leaseTime, reassignTime = 15 * time.Second, 20 * time.Second
 
 // servers models the servers' side of conductor.proto.
 type servers struct {
-	mu       sync.Mutex
-	records  map[string]*record
-	heard    map[string]time.Time // by instance
-	revision uint64
+	mu          sync.Mutex
+	records     map[string]*record
+	lastContact map[string]time.Time // by instance
+	revision    uint64
 }
 
 // record is a machine's replicated state.
@@ -58,8 +58,8 @@ func (s *servers) get(id string) record {
 
 func (s *servers) sync(ctx context.Context, q *berthv1.SyncMachinesRequest) (*berthv1.SyncMachinesResponse, error) {
 	s.mu.Lock()
-	if s.heard[q.InstanceId] = time.Now(); q.Release {
-		delete(s.heard, q.InstanceId)
+	if s.lastContact[q.InstanceId] = time.Now(); q.Release {
+		delete(s.lastContact, q.InstanceId)
 		s.mu.Unlock()
 		return &berthv1.SyncMachinesResponse{}, nil
 	}
@@ -79,7 +79,7 @@ func (s *servers) changes(q *berthv1.SyncMachinesRequest) *berthv1.SyncMachinesR
 	defer s.mu.Unlock()
 	response := &berthv1.SyncMachinesResponse{Lease: durationpb.New(leaseTime)}
 	for id, r := range s.records {
-		if time.Since(s.heard[r.holder]) > reassignTime {
+		if time.Since(s.lastContact[r.holder]) > reassignTime {
 			r.holder = q.InstanceId
 			r.order.Machine.Epoch++
 			s.touch(r)

@@ -92,7 +92,7 @@ func newWorld(t testing.TB, files string) *world {
 	nothing := func(*berthv1.ReportMachineRequest) {}
 	w := &world{
 		t: t, ctx: ctx, files: files, dir: t.TempDir(), tick: time.Second, hosts: map[string]*hardware{},
-		servers: &servers{records: map[string]*record{}, heard: map[string]time.Time{}}, beforeReport: nothing, afterReport: nothing,
+		servers: &servers{records: map[string]*record{}, lastContact: map[string]time.Time{}}, beforeReport: nothing, afterReport: nothing,
 	}
 	w.client, w.stop = &http.Client{Transport: w}, func() { cancel(); w.wg.Wait() }
 	return w

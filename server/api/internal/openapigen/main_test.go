@@ -26,6 +26,6 @@ func TestUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Error("server/api/openapi.json is not what the schema gives: run go generate ./server/api")
+		t.Error("server/api/openapi.json is out of date: run go generate ./server/api")
 	}
 }

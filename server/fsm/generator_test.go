@@ -33,7 +33,7 @@ func (s *source) entry() *berthv1.LogEntry {
 	case s.serial == 1:
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c1"}}
 	case s.serial%9 == 0:
-		s.family(e)
+		s.childEntry(e)
 	case n < 12:
 		r := s.job()
 		if n < 4 {

@@ -8,7 +8,7 @@ import (
 )
 
 // A job and its placements in one entry are applied atomically.
-func TestAJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
+func TestJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 	f, store := newTestFSM(t)
 	index := uint64(0)
 	apply := func(set func(*berthv1.LogEntry)) Result {
@@ -45,7 +45,7 @@ func TestAJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 		t.Errorf("registered twice: %+v", r)
 	}
 	if view = store.View(); view.Alloc(second) != nil || view.Evaluation("e2") != nil {
-		t.Error("a job was refused, and something of its plan is written")
+		t.Error("a job was refused, but part of its plan was written")
 	}
 	if free := f.grants.nodes["n"].FreeDisk(); free != 6 {
 		t.Errorf("%d MiB are free", free)
@@ -53,7 +53,7 @@ func TestAJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 }
 
 // A decision about a stopped job does not apply if the job has since been resubmitted.
-func TestAJobThatIsSubmittedAgainIsKept(t *testing.T) {
+func TestResubmittedJobIsKept(t *testing.T) {
 	f, store := newTestFSM(t)
 	index := uint64(0)
 	apply := func(set func(*berthv1.LogEntry)) {
@@ -89,7 +89,7 @@ func TestAJobThatIsSubmittedAgainIsKept(t *testing.T) {
 	over(stopped)
 	job := store.View().Job("default", "j")
 	if job == nil || job.GetStatus() == berthv1.Job_dead {
-		t.Fatalf("the new version is gone, or over: %v", job)
+		t.Fatalf("the new version was deleted or is dead: %v", job)
 	}
 	over(job.GetSpecRevision())
 	if store.View().Job("default", "j") != nil {

@@ -13,11 +13,11 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// together is the reason for refusing a placement because of another in its gang.
-const together = "another instance of its gang was refused"
+// gangRefusal is the reason for refusing a placement because of another in its gang.
+const gangRefusal = "another instance of its gang was refused"
 
-// ways builds the entries for each form in which placements can be proposed.
-var ways = map[string]func(s *source, data []byte, allocs []*berthv1.Alloc) []*berthv1.Plan{
+// placementForms builds the entries for each form in which placements can be proposed.
+var placementForms = map[string]func(s *source, data []byte, allocs []*berthv1.Alloc) []*berthv1.Plan{
 	"rows": func(_ *source, data []byte, _ []*berthv1.Alloc) []*berthv1.Plan { return []*berthv1.Plan{{Rows: data}} },
 	"messages": func(_ *source, _ []byte, all []*berthv1.Alloc) []*berthv1.Plan {
 		return []*berthv1.Plan{{Placements: all}}
@@ -37,9 +37,9 @@ var ways = map[string]func(s *source, data []byte, allocs []*berthv1.Alloc) []*b
 	},
 }
 
-// become applies plans to a copy of the state. It returns the refusals with their reasons, the
+// applyPlans applies plans to a copy of the state. It returns the refusals with their reasons, the
 // placements, and the state's hash.
-func become(t *testing.T, snapshot []byte, index uint64, at *berthv1.LogEntry, plans []*berthv1.Plan, ids []string) (refused map[string]string, placed []string, kinds map[problem.Kind]int) {
+func applyPlans(t *testing.T, snapshot []byte, index uint64, at *berthv1.LogEntry, plans []*berthv1.Plan, ids []string) (refused map[string]string, placed []string, kinds map[problem.Kind]int) {
 	f, store := newTestFSM(t)
 	if err := f.Restore(io.NopCloser(bytes.NewReader(snapshot))); err != nil {
 		t.Fatal(err)
@@ -61,24 +61,24 @@ func become(t *testing.T, snapshot []byte, index uint64, at *berthv1.LogEntry, p
 			placed = append(placed, id)
 		}
 	}
-	for _, err := range slices.Concat(f.AuditQuotas(), audited(f)) {
+	for _, err := range slices.Concat(f.AuditQuotas(), auditUsage(f)) {
 		t.Fatal(err)
 	}
 	return refused, placed, kinds
 }
 
-// audited compares each node's tracked usage with a recount from the state.
-func audited(f *FSM) (found []error) {
-	anew := newGrants()
-	anew.rebuild(f.store.View())
+// auditUsage compares each node's tracked usage with a recount from the state.
+func auditUsage(f *FSM) (found []error) {
+	recounted := newGrants()
+	recounted.rebuild(f.store.View())
 	for id, usage := range f.grants.nodes {
 		for cell := range usage.Machine().Cells {
-			if a, b := usage.FreeMilli(cell), anew.nodes[id].FreeMilli(cell); a != b {
-				found = append(found, fmt.Errorf("node %s: %d of cell %d are free, counted anew %d", id, a, cell, b))
+			if a, b := usage.FreeMilli(cell), recounted.nodes[id].FreeMilli(cell); a != b {
+				found = append(found, fmt.Errorf("node %s: %d of cell %d are free, recounted %d", id, a, cell, b))
 			}
 		}
-		if a, b := usage.FreeDisk(), anew.nodes[id].FreeDisk(); a != b {
-			found = append(found, fmt.Errorf("node %s: %d of disk are free, counted anew %d", id, a, b))
+		if a, b := usage.FreeDisk(), recounted.nodes[id].FreeDisk(); a != b {
+			found = append(found, fmt.Errorf("node %s: %d of disk are free, recounted %d", id, a, b))
 		}
 	}
 	return found
@@ -87,7 +87,7 @@ func audited(f *FSM) (found []error) {
 // Every form of proposal refuses the same placements for the same reasons: resources in use, an
 // exceeded quota, a reservation, an ineligible node or a missing job. If one placement of a gang
 // is refused, all are.
-func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
+func TestAllPlacementFormsAreCheckedAlike(t *testing.T) {
 	seen := map[problem.Kind]int{}
 	whole, broken := 0, 0
 	for seed := range uint64(6) {
@@ -113,8 +113,8 @@ func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
 			}
 			snapshot := snapshotOf(t, store)
 			refused, placed := map[string]map[string]string{}, map[string][]string{}
-			for name, plans := range ways {
-				r, p, kinds := become(t, snapshot, i, e, plans(s, data, allocs), ids)
+			for name, plans := range placementForms {
+				r, p, kinds := applyPlans(t, snapshot, i, e, plans(s, data, allocs), ids)
 				refused[name], placed[name] = r, p
 				if name == "rows" {
 					for kind, n := range kinds {
@@ -141,7 +141,7 @@ func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
 				t.Fatalf("seed %d, entry %d: %v of a gang are placed, %v are refused", seed, i, placed["atomic rows"], refused["rows"])
 			}
 			for id, reason := range refused["atomic rows"] {
-				if was := refused["rows"][id]; reason != was && was != "" && !strings.HasSuffix(reason, together) {
+				if was := refused["rows"][id]; reason != was && was != "" && !strings.HasSuffix(reason, gangRefusal) {
 					t.Fatalf("seed %d, entry %d: %s alone: %q, in a gang: %q", seed, i, id, was, reason)
 				}
 			}
@@ -149,6 +149,6 @@ func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
 	}
 	t.Logf("%d whole, %d broken, refused: %v", whole, broken, seen)
 	if whole == 0 || broken == 0 || seen[problem.Conflict] == 0 || seen[problem.Exhausted] == 0 || seen[problem.Exists] == 0 || seen[problem.Invalid] == 0 {
-		t.Errorf("%d whole, %d broken, refused: %v: the test is void", whole, broken, seen)
+		t.Errorf("%d placed gangs, %d refused gangs, reasons: %v: the test is vacuous", whole, broken, seen)
 	}
 }
