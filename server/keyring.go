@@ -72,9 +72,9 @@ func (c *cluster) checkFingerprints(ctx context.Context, want string) error {
 		case err != nil:
 			return fmt.Errorf("server %s did not answer: %w", name, err)
 		case r.GetFingerprint() == "":
-			return fmt.Errorf("server %s has none", name)
+			return fmt.Errorf("server %s has no cluster secret", name)
 		case r.GetFingerprint() != want:
-			return fmt.Errorf("server %s has a different one", name)
+			return fmt.Errorf("server %s has a different cluster secret", name)
 		}
 	}
 	return nil

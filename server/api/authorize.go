@@ -123,7 +123,7 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 	}
 	for _, group := range current.GetGroups() {
 		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
-			return problem.From(err).WithRemedy("the job's current version uses it; stop the job first")
+			return problem.From(err).WithRemedy("the job's current version needs this capability; stop the job first")
 		}
 	}
 	return nil
