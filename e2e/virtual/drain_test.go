@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -53,7 +54,7 @@ func drains(t *testing.T, seed uint64) {
 	db.Groups[0].Stateful = &berthv1.Stateful{}
 	c.register(db)
 	c.waitConverged(map[string]int{"web": 6, "db": 3}, 2*time.Minute)
-	for range 8 {
+	for range suite.Size(4, 8) {
 		victim := c.agents[rng.IntN(len(c.agents))].name
 		c.drain(&berthv1.DrainNodeRequest{NodeId: victim})
 		switch s := c.servers[rng.IntN(len(c.servers))]; rng.IntN(4) {
@@ -156,7 +157,7 @@ func ordinals(t *testing.T, seed uint64) {
 			c.checkOrdinalsUnique("waits")
 		}
 	}
-	for range 25 {
+	for range suite.Size(10, 25) {
 		a := c.agents[rng.IntN(len(c.agents))]
 		switch rng.IntN(6) {
 		case 0, 1:

@@ -12,12 +12,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/drivers/mock"
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // TestLiveMigrationUnderFaults live-migrates tasks, manually and by drains, during leader failures,
 // agent crashes and partitions. No task may run twice or be restarted.
 func TestLiveMigrationUnderFaults(t *testing.T) {
+	suite.Full(t)
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runLiveMigrations(t, uint64(seed)) })

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/rows"
@@ -90,7 +91,7 @@ func auditUsage(f *FSM) (found []error) {
 func TestAllPlacementFormsAreCheckedAlike(t *testing.T) {
 	seen := map[problem.Kind]int{}
 	whole, broken := 0, 0
-	for seed := range uint64(6) {
+	for seed := range uint64(suite.Size(2, 6)) {
 		f, store := newTestFSM(t)
 		s := newSource(seed+900, store)
 		for i := uint64(1); i <= 700; i++ {

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 )
@@ -180,7 +181,7 @@ func TestFencingHoldsBack(t *testing.T) {
 // Under any order of job changes, operator actions, failures and elections, data is lost only by
 // cleaning or by its own job's installation, and no job runs on another job's data.
 func TestRandomHistories(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(suite.Size(3, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inBubble(t, func(f *fixture) {
 				h := &history{fixture: f, c: f.conductor("c1", ""), rng: rand.New(rand.NewPCG(seed, 0)), mayClean: map[string]bool{}}
