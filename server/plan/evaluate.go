@@ -59,7 +59,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 		w.outcomes[g.GetGroup()] = g
 	}
 	retried := l.blocked.Get(j.key.inQueue()) != nil
-	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && now.Sub(j.explained) < explainInterval
+	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && !l.refreshesExplanation(j, now)
 	switch {
 	case len(j.evals) > 0:
 		w.evalID = j.evals[len(j.evals)-1].GetId()

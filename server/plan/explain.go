@@ -18,6 +18,19 @@ const (
 	explanationTTL  = time.Second
 )
 
+// In a long queue, every explanation is old by the time that its job is retried. These limit the
+// refreshes of all jobs, per second and at once, so that the cost per job does not grow with the queue.
+const (
+	refreshRate  = 10
+	refreshBurst = 32
+)
+
+// refreshesExplanation reports whether a retry of a blocked job should explain it again. A zero
+// j.explained requests that.
+func (l *Loop) refreshesExplanation(j *job, now time.Time) bool {
+	return j.explained.IsZero() || now.Sub(j.explained) >= explainInterval && l.refreshes.AllowN(now, 1)
+}
+
 // maxExplained limits the instances for which an explanation searches for victims.
 const maxExplained = 64
 

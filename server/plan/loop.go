@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/time/rate"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -111,6 +112,8 @@ type Loop struct {
 	// occupancy lists the candidates for preemption, and explanations caches recent explanations.
 	occupancy    *occupancy
 	explanations map[string]cachedExplanation
+	// refreshes limits the explanations that are refreshed without a request.
+	refreshes *rate.Limiter
 
 	// pending has the placements that the view does not show yet.
 	pending map[rows.ID]placed
@@ -174,6 +177,7 @@ func New(cfg Config) *Loop {
 	return &Loop{
 		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, explanations: map[string]cachedExplanation{},
 		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), done: make(chan struct{}),
+		refreshes: rate.NewLimiter(refreshRate, refreshBurst),
 	}
 }
 

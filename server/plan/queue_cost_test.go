@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -94,6 +95,51 @@ func TestQueueCostIsLinear(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Draining an old backlog refreshes only a limited number of explanations.
+func TestExplanationRefreshesAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.loop = New(Config{Store: c.store, Proposer: instantLog{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Debounce: time.Nanosecond}})
+		c.loop.load(c.store.View())
+		c.node("n1", 4000, 1<<20)
+		step := func() {
+			for range 3 { // the clock must advance for debounced evaluations
+				time.Sleep(time.Microsecond)
+				c.loop.catchUp(time.Now())
+				for c.loop.round(t.Context(), time.Now()); c.loop.inFlight > 0; {
+					c.loop.finishProposal(<-c.loop.completed)
+				}
+			}
+		}
+		for i := range 6 * refreshBurst {
+			c.register(backlogs["gangs"](i))
+			step()
+		}
+		time.Sleep(explainInterval)
+		start, refreshed := time.Now(), map[*job]bool{}
+		for rounds := 0; c.loop.blocked.Len() > 0; rounds++ {
+			if rounds > 100*refreshBurst {
+				t.Fatal("the backlog was not drained")
+			}
+			for a := range c.store.View().Allocs("") {
+				if !a.Terminal() {
+					c.report(berthv1.Alloc_complete, a.GetId())
+					break
+				}
+			}
+			step()
+			for _, j := range c.loop.jobs {
+				if !j.explained.Before(start) {
+					refreshed[j] = true
+				}
+			}
+		}
+		if len(refreshed) == 0 || len(refreshed) > refreshBurst {
+			t.Errorf("%d explanations were refreshed, want 1 to %d", len(refreshed), refreshBurst)
+		}
+	})
 }
 
 // BenchmarkQueue reports the CPU time per job of queueing and draining a backlog, including the FSM.
