@@ -140,7 +140,7 @@ type dryRun struct {
 // place places asks, all or none if atomic is set. A replacement may use its predecessor's
 // resources. For the remainder, place finds preemption victims.
 func (d *dryRun) place(sets []*askSet, atomic bool) {
-	if _, need := minimalAsks(sets); !sets[0].replaces && d.quota.blocks(d.fleet.Quotas(), d.rank, &need) {
+	if first, need := minimalAsks(sets); !sets[0].replaces && d.quota.blocks(d.fleet.Quotas(), d.rank, &need) && d.fleet.CanEverFit(first) {
 		for _, set := range sets {
 			d.outcomes[set.name()].Explanation = d.quota.explanation()
 		}

@@ -204,6 +204,37 @@ func TestUnschedulableJobsHoldNothing(t *testing.T) {
 	})
 }
 
+func TestHoldsAreNotBlamedForAJobThatNeverFits(t *testing.T) {
+	for _, limit := range []string{"node", "quota"} {
+		withLoop(t, func(c *cluster) {
+			c.node("n1", 4000, 4000)
+			if limit == "quota" {
+				c.node("n2", 4000, 4000)
+				c.quota("default", &berthv1.Quota{CpuMilli: 4000})
+			}
+			c.register(newJob("running", 1, 1000, runsFor(time.Hour)))
+			c.runBatch(time.Second)
+			c.register(newJob("head", 4, 1000, runsFor(time.Hour), asGang))
+			c.runBatch(time.Second)
+			for _, count := range []uint32{2, 5} {
+				job := newJob(fmt.Sprint("gang-", count), count, 1000, runsFor(time.Hour), asGang)
+				planned, err := c.loop.DryRun(c.t.Context(), job)
+				if err != nil {
+					t.Fatal(err)
+				}
+				id := c.register(job)
+				c.runBatch(time.Second)
+				for _, g := range []*berthv1.GroupOutcome{planned[0], c.wantEval(id, berthv1.Evaluation_blocked).GetGroups()[0]} {
+					failed := g.GetExplanation().GetFailed()
+					if len(failed) == 0 || strings.Contains(failed[0].GetDetail(), "held for") != (count == 2) {
+						t.Errorf("%s limit, gang of %d: %v", limit, count, g)
+					}
+				}
+			}
+		})
+	}
+}
+
 func TestHoldFollowsPriorityNodesAndLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)

@@ -241,14 +241,15 @@ func (h quotaHold) explanation() *berthv1.Explanation {
 }
 
 // heldQuota returns the hold that keeps a job's asks from using the free quota, if there is one.
-// Replacements are exempt, because their predecessors release what they take.
+// Replacements are exempt, because their predecessors release what they take. So are asks that can
+// never fit, so that their placement fails with the real cause.
 func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	h := l.quotaHoldIn(j.key.namespace)
 	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming {
 		return quotaHold{}, false
 	}
-	_, need := minimalAsks(sets)
-	blocks := h.blocks(l.fleet.Quotas(), l.rank(j, nil), &need)
+	asks, need := minimalAsks(sets)
+	blocks := h.blocks(l.fleet.Quotas(), l.rank(j, nil), &need) && l.fleet.CanEverFit(asks)
 	h.job.holdsQuota = h.job.holdsQuota || blocks
 	return h, blocks
 }
