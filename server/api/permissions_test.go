@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/audit"
@@ -160,6 +161,9 @@ func (c *securedCluster) admitted(status int) bool {
 // TestPermissionMatrix calls every RPC and route as every kind of caller, on the leader and through
 // the follower. All paths must agree with testdata/permissions.txt.
 func TestPermissionMatrix(t *testing.T) {
+	if testing.Short() {
+		suite.Full(t) // thousands of sequential calls are slow under the race detector
+	}
 	c := newSecuredCluster(t)
 	c.addTenants()
 	c.leader.refuses(problem.New(problem.Invalid, "", "the fixture is read-only"))
