@@ -251,15 +251,15 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 
 // detectReboot detects whether the host has rebooted since the agent last ran.
 func (a *Agent) detectReboot() {
-	now, before := a.node.Load().GetBootId(), a.store.BootID()
-	if now == "" || now == before {
+	current, before := a.node.Load().GetBootId(), a.store.BootID()
+	if current == "" || current == before {
 		return
 	}
 	a.rebooted = before != ""
 	if a.rebooted {
 		a.log.Warn("the host has rebooted since the agent last ran; restarting its allocations")
 	}
-	if err := a.store.SetBootID(now); err != nil {
+	if err := a.store.SetBootID(current); err != nil {
 		a.log.Warn("cannot store the boot ID", "error", err)
 	}
 }

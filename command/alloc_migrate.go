@@ -56,9 +56,9 @@ func (a *app) allocMigrate() *cobra.Command {
 func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, verbose bool) (*berthv1.Alloc, error) {
 	const pollInterval = 10 * time.Second
 	p := a.newProgress()
-	var now *berthv1.Alloc
+	var current *berthv1.Alloc
 	for {
-		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: now.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
+		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
 		if ctx.Err() != nil {
 			a.note("Stopped watching; the migration continues. berth alloc status %s", ui.ShortID(id))
 			return nil, &exitStatus{code: exitInterrupted}
@@ -66,19 +66,19 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 		if err != nil {
 			return nil, err
 		}
-		now = next
-		m := migrationOf(now)
+		current = next
+		m := migrationOf(current)
 		if verbose && m.GetTotalBytes() > 0 && m.GetFinishTime() == nil {
 			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
 		}
 		switch {
-		case now.Ran():
+		case current.Ran():
 			if verbose {
 				a.printf("Done: %s. berth alloc status %s\n", formatMigration(m), ui.ShortID(id))
 			}
-			return now, nil
-		case now.Terminal() || !now.Wanted():
-			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(reason(now)), "no reason given")).
+			return current, nil
+		case current.Terminal() || !current.Wanted():
+			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(reason(current)), "no reason given")).
 				WithRemedy("for details, run: berth alloc status %s", ui.ShortID(id))
 		}
 	}

@@ -138,11 +138,11 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 	}
 	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
-		now, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: d.GetId(), Index: index, Wait: wait}, grpc.Header(&header))
+		current, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: d.GetId(), Index: index, Wait: wait}, grpc.Header(&header))
 		if err != nil {
 			return 0, false, err
 		}
-		d = now
+		d = current
 		if !o.structured() {
 			p.Update(rolloutStages(d))
 			if line := pendingAction(d); line != "" && line != printed && d.Active() {

@@ -31,7 +31,7 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		}
 		if !w.printed[a.GetId()+why] {
 			w.printed[a.GetId()+why] = true
-			w.say("  %-8s disks of %s: %s\n", "waiting", a.Name(), why)
+			w.progressf("  %-8s disks of %s: %s\n", "waiting", a.Name(), why)
 		}
 	}
 	return nil
@@ -53,7 +53,7 @@ func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
 	for _, d := range w.disks.GetDisks() {
 		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
 		if d.GetCopiedTo() == "" && !moved {
-			w.say("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
+			w.progressf("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
 		}
 	}
 }

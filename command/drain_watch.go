@@ -38,7 +38,7 @@ type drainWatch struct {
 // its allocations do not.
 const drainPollInterval = 2 * time.Second
 
-func (w *drainWatch) say(format string, args ...any) {
+func (w *drainWatch) progressf(format string, args ...any) {
 	if !w.quiet {
 		w.printf(format, args...)
 	}
@@ -62,7 +62,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 	if n.GetDrain() == nil {
 		return n, problem.New(problem.Conflict, name, "the node is not draining").WithRemedy("start a drain with: berth node drain %s", name)
 	}
-	w.say("Draining %s, %s: %s\n", name, formatDeadline(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
+	w.progressf("Draining %s, %s: %s\n", name, formatDeadline(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
 	var index uint64
 	for {
 		allocs, next, err := w.allocs(ctx, n, index)
@@ -70,25 +70,25 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		if err == nil {
 			err = w.reportDepartures(ctx, n, allocs)
 		}
-		var now *berthv1.Node
+		var current *berthv1.Node
 		if err == nil {
-			now, err = w.client.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: n.GetId()})
+			current, err = w.client.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: n.GetId()})
 		}
 		if ctx.Err() != nil {
-			w.say("Stopped watching; the drain continues. berth node drain -monitor %s\n", name)
+			w.progressf("Stopped watching; the drain continues. berth node drain -monitor %s\n", name)
 			return nil, &exitStatus{code: exitInterrupted}
 		}
 		if err != nil {
 			return nil, err
 		}
-		n = now
+		n = current
 		switch {
 		case n.GetDrain() == nil:
 			return n, problem.New(problem.Conflict, name, "the drain was cancelled with %s left on the node", ui.Count(len(w.known), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
 			return n, w.done(ctx, n)
 		case w.stranded(allocs):
-			w.say("%s is not drained: it holds the disks of instances that fit on no other node. The drain continues.\n", name)
+			w.progressf("%s is not drained: it holds the disks of instances that fit on no other node. The drain continues.\n", name)
 			return n, &exitStatus{code: exitNotPlaced}
 		}
 		if err := w.reportWaiting(ctx, n); err != nil {
@@ -120,12 +120,12 @@ func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allo
 	if err := w.awaitDisks(ctx, n, allocs); err != nil {
 		return err
 	}
-	now := map[string]*berthv1.Alloc{}
+	current := map[string]*berthv1.Alloc{}
 	for _, a := range allocs {
-		now[a.GetId()] = a
+		current[a.GetId()] = a
 	}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
-		a := now[id]
+		a := current[id]
 		if a != nil && (!a.Terminal() || w.copying(a)) {
 			w.known[id] = a
 			continue
@@ -138,7 +138,7 @@ func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allo
 			return err
 		}
 	}
-	for id, a := range now { // placed just before the drain started
+	for id, a := range current { // placed just before the drain started
 		if !a.Terminal() {
 			w.known[id] = a
 		}
@@ -177,7 +177,7 @@ func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) erro
 	default:
 		w.tally.stopped++
 	}
-	w.say("  %-8s %-30s  %s  %s\n", what, a.Name()+" "+ui.ShortID(a.GetId()), ui.Seconds(time.Since(w.began)), how)
+	w.progressf("  %-8s %-30s  %s  %s\n", what, a.Name()+" "+ui.ShortID(a.GetId()), ui.Seconds(time.Since(w.began)), how)
 	return nil
 }
 
@@ -195,14 +195,14 @@ func (w *drainWatch) successor(ctx context.Context, a *berthv1.Alloc) (*berthv1.
 		if a.Wanted() || left <= 0 {
 			return nil, nil
 		}
-		now, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: a.GetId(), Index: a.GetModifyRevision(), Wait: durationpb.New(left)})
+		current, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: a.GetId(), Index: a.GetModifyRevision(), Wait: durationpb.New(left)})
 		if err != nil {
 			if problem.Is(err, problem.NotFound) {
 				return nil, nil
 			}
 			return nil, err
 		}
-		a = now
+		a = current
 	}
 }
 
@@ -246,7 +246,7 @@ func (w *drainWatch) reportWaiting(ctx context.Context, n *berthv1.Node) error {
 			continue
 		}
 		w.printed[key+why] = true
-		w.say("  %-8s %s of %s: %s\n", "waiting", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
+		w.progressf("  %-8s %s of %s: %s\n", "waiting", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
 		if explanation != nil {
 			w.printExplanation(explanation)
 		}
@@ -375,7 +375,7 @@ func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 	if n := len(w.known); n > 0 {
 		parts = append(parts, fmt.Sprintf("%d remaining", n))
 	}
-	w.say("Drained %s in %s: %s.\n", nodeLabel(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "no allocations"))
+	w.progressf("Drained %s in %s: %s.\n", nodeLabel(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "no allocations"))
 	w.noteRemainingDisks(allocs)
 	if w.tally.unplaced > 0 {
 		return &exitStatus{code: exitNotPlaced}

@@ -98,14 +98,14 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 		logs.cancelLost(s.allocs)
 
 		e := s.status.GetEvaluation()
-		switch now := e.GetStatus() == berthv1.Evaluation_blocked && !awaitsPredecessor(e); {
-		case now && !blocked:
+		switch isBlocked := e.GetStatus() == berthv1.Evaluation_blocked && !awaitsPredecessor(e); {
+		case isBlocked && !blocked:
 			blocked = true
 			a.printWaiting(e.GetGroups())
 			if wait > 0 {
 				deadline.Reset(wait)
 			}
-		case !now && e.GetStatus() != berthv1.Evaluation_pending:
+		case !isBlocked && e.GetStatus() != berthv1.Evaluation_pending:
 			blocked = false
 			deadline.Stop()
 		}

@@ -154,15 +154,15 @@ func restartInstance(ctx context.Context, c *client.Client, id, task string, tim
 		return err
 	}
 	for deadline := time.Now().Add(timeout); ; {
-		now, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
+		current, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
 		switch {
 		case err != nil:
 			return err
-		case now.GetStatus() == berthv1.Alloc_complete && now.Wanted():
+		case current.GetStatus() == berthv1.Alloc_complete && current.Wanted():
 			return nil // a batch instance finished
-		case now.Terminal() || !now.Wanted():
-			return problem.New(problem.Conflict, "", "the instance is no longer running: %s", cmp.Or(ui.OneLine(reason(now)), now.GetStatus().String()))
-		case tasksRestarted(before, now, task):
+		case current.Terminal() || !current.Wanted():
+			return problem.New(problem.Conflict, "", "the instance is no longer running: %s", cmp.Or(ui.OneLine(reason(current)), current.GetStatus().String()))
+		case tasksRestarted(before, current, task):
 			services, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: id})
 			if err != nil || !slices.ContainsFunc(services.GetInstances(), func(i *berthv1.ServiceInstance) bool { return !i.GetReady() && !i.GetCanary() }) {
 				return err

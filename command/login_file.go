@@ -55,7 +55,7 @@ func loadLogin(getenv func(string) string) (login, error) {
 func (a *app) saveLogin(l login) error {
 	path := loginPath(a.Getenv)
 	if info, err := os.Stat(path); path == "" || err == nil && !info.Mode().IsRegular() {
-		return problem.New(problem.Invalid, path, "there is no regular file to save the login in").WithRemedy("set HOME or BERTH_LOGIN_FILE")
+		return problem.New(problem.Invalid, path, "cannot save the login: the path is unset or not a regular file").WithRemedy("set HOME or BERTH_LOGIN_FILE")
 	}
 	if err := l.write(path); err != nil {
 		return fmt.Errorf("saving the login: %w", err)

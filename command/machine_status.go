@@ -47,7 +47,7 @@ func (a *app) machineStatus() *cobra.Command {
 func (a *app) printMachine(m *berthv1.Machine) error {
 	state := machineStateCell(m)
 	a.printf("%s  %s  power %s  %s\n", a.paint(ui.Bold, m.GetName()), a.paint(state.Style, state.Text), m.GetPower(), ui.OneLine(m.GetClass()))
-	for _, row := range machineFacts(m, time.Now()) {
+	for _, row := range machineSummary(m, time.Now()) {
 		if value := strings.Join(strings.Fields(ui.OneLine(row[1])), " "); value != "" {
 			a.printf("%-12s %s\n", row[0], value)
 		}
@@ -69,10 +69,10 @@ func (a *app) printMachine(m *berthv1.Machine) error {
 	return a.table(machineNICs(m))
 }
 
-// machineFacts returns labelled values, of which some are empty.
-func machineFacts(m *berthv1.Machine, now time.Time) [][2]string {
+// machineSummary returns labelled values, of which some are empty.
+func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 	spec, bmc, inventory := m.GetSpec(), m.GetBmcInfo(), m.GetInventory()
-	facts := [][2]string{
+	fields := [][2]string{
 		{"ID", m.GetId()},
 		{"Phase", m.GetPhase().String() + ", since " + ui.Ago(m.GetPhaseTime(), now)},
 		{"Maintenance", m.GetMaintenance()},
@@ -86,21 +86,21 @@ func machineFacts(m *berthv1.Machine, now time.Time) [][2]string {
 		{"Addresses", strings.Join(m.GetInstallation().GetAddresses(), ", ")},
 	}
 	if owner := m.GetOwner(); owner != nil {
-		facts = append(facts, [2]string{"Owner", owner.GetNamespace() + "/" + owner.Instance()}, [2]string{"Allocation", ui.ShortID(m.GetAllocId())})
+		fields = append(fields, [2]string{"Owner", owner.GetNamespace() + "/" + owner.Instance()}, [2]string{"Allocation", ui.ShortID(m.GetAllocId())})
 	}
 	if installed := m.GetInstallation(); installed.GetAdopted() {
-		facts = append(facts, [2]string{"Installed", "unknown system, adopted " + ui.Ago(installed.GetTime(), now)})
+		fields = append(fields, [2]string{"Installed", "unknown system, adopted " + ui.Ago(installed.GetTime(), now)})
 	} else if installed != nil {
 		name, digest, _ := strings.Cut(installed.GetImage(), "@")
-		facts = append(facts, [2]string{"Installed", fmt.Sprintf("%s (%.19s), %s", name, digest, ui.Ago(installed.GetTime(), now))})
+		fields = append(fields, [2]string{"Installed", fmt.Sprintf("%s (%.19s), %s", name, digest, ui.Ago(installed.GetTime(), now))})
 	}
 	if m.GetFenceTime() != nil {
-		facts = append(facts, [2]string{"Fenced", ui.Ago(m.GetFenceTime(), now)})
+		fields = append(fields, [2]string{"Fenced", ui.Ago(m.GetFenceTime(), now)})
 	}
 	if m.GetRestored() {
-		facts = append(facts, [2]string{"Restored", "from a snapshot; confirm the record with berth machine retry " + m.GetName()})
+		fields = append(fields, [2]string{"Restored", "from a snapshot; confirm the record with berth machine retry " + m.GetName()})
 	}
-	return facts
+	return fields
 }
 
 func machineHardware(inventory *berthv1.MachineInventory) string {

@@ -35,7 +35,7 @@ func (a *app) raftList() *cobra.Command {
 		return a.show(&o, r, func() error {
 			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
 			for _, p := range r.GetPeers() {
-				role, lastContact := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
+				role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
 				if !p.GetVoter() {
 					role = ui.Cell{Text: "non-voter"}
 				}
@@ -43,9 +43,9 @@ func (a *app) raftList() *cobra.Command {
 					role = ui.Cell{Text: "leader", Style: ui.Bold}
 				}
 				if !p.GetAlive() {
-					lastContact = ui.Cell{Text: "no", Style: ui.Bad}
+					reachable = ui.Cell{Text: "no", Style: ui.Bad}
 				}
-				t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, lastContact, p.GetBehind())
+				t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, reachable, p.GetBehind())
 			}
 			if err := a.table(t); err != nil {
 				return err

@@ -88,15 +88,15 @@ func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) 
 
 // awaitAlloc waits until cond returns true for the allocation, and returns it.
 func awaitAlloc(ctx context.Context, c *client.Client, id string, cond func(*berthv1.Alloc) bool) (*berthv1.Alloc, error) {
-	var now *berthv1.Alloc
-	for now == nil || !cond(now) {
-		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: now.GetModifyRevision(), Wait: durationpb.New(10 * time.Second)})
+	var current *berthv1.Alloc
+	for current == nil || !cond(current) {
+		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(10 * time.Second)})
 		if err != nil {
 			return nil, err
 		}
-		now = next
+		current = next
 	}
-	return now, nil
+	return current, nil
 }
 
 func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error {

@@ -36,13 +36,13 @@ func (o *Options) readFile(name string) ([]byte, error) {
 	return data, err
 }
 
-func fileFunc(read func(string) ([]byte, error), make func([]byte) (string, error)) function.Function {
+func fileFunc(read func(string) ([]byte, error), encode func([]byte) (string, error)) function.Function {
 	return textFunc(func(name string) (string, error) {
 		data, err := read(name)
 		if err != nil {
 			return "", err
 		}
-		return make(data)
+		return encode(data)
 	})
 }
 

@@ -16,11 +16,11 @@ import (
 // returns the config changes that apply in place, and the reason why the update is impossible, or
 // "". ports reports whether the group has ports. Other fields are not compared.
 func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle string) {
-	old, now := configOf(before), configOf(after)
-	if live := driverRules[after.GetDriver()].live; live != nil && old != nil && now != nil {
-		return live(old, now)
+	old, next := configOf(before), configOf(after)
+	if live := driverRules[after.GetDriver()].live; live != nil && old != nil && next != nil {
+		return live(old, next)
 	}
-	if !Lives(after) || old == nil || now == nil {
+	if !Lives(after) || old == nil || next == nil {
 		d := &differ{}
 		if d.freeForm(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
 			return nil, "its config changed"
@@ -31,14 +31,14 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 		return nil, ""
 	}
 	rules := driverRules[after.GetDriver()]
-	for _, config := range []protoreflect.ProtoMessage{old, now} {
+	for _, config := range []protoreflect.ProtoMessage{old, next} {
 		if rules.expand != nil {
 			rules.expand(config)
 		}
 		fill(schema.Of(config.ProtoReflect().Descriptor()), config.ProtoReflect())
 	}
 	d := &differ{liveByDiff: map[*berthv1.FieldDiff]bool{}}
-	d.message(old.ProtoReflect(), now.ProtoReflect(), "config")
+	d.message(old.ProtoReflect(), next.ProtoReflect(), "config")
 	var fixed []string
 	for _, diff := range d.diffs {
 		live, reported := d.liveByDiff[diff]
@@ -54,7 +54,7 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 		return nil, strings.Join(fixed, ", ") + " cannot change while it runs"
 	}
 	if rules.obstacle != nil {
-		return changes, rules.obstacle(decodedTask{before, old}, decodedTask{after, now}, ports)
+		return changes, rules.obstacle(decodedTask{before, old}, decodedTask{after, next}, ports)
 	}
 	return changes, ""
 }

@@ -55,9 +55,9 @@ func (m *vmChecker) obstacle(next *vmChecker, ports bool) string {
 
 // hotplugObstacle checks the devices that are added or removed.
 func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
-	old, now := map[string]string{}, map[string]string{}
+	old, current := map[string]string{}, map[string]string{}
 	for i, config := range []*berthv1.QemuConfig{m.config, next.config} {
-		all := []map[string]string{old, now}[i]
+		all := []map[string]string{old, current}[i]
 		for _, d := range config.GetDisks() {
 			all["disk "+d.GetName()] = d.GetBus()
 		}
@@ -65,7 +65,7 @@ func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 			all["nic "+n.GetName()] = n.GetModel()
 		}
 	}
-	for _, pair := range [][2]map[string]string{{old, now}, {now, old}} {
+	for _, pair := range [][2]map[string]string{{old, current}, {current, old}} {
 		for _, what := range sortedKeys(pair[0]) {
 			if _, both := pair[1][what]; both {
 				continue

@@ -21,7 +21,7 @@ var (
 	linkName    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,14}$`)
 )
 
-// metalDefaults grants whole machines, and allows for the time that they take to boot and shut down.
+// metalDefaults requests whole machines, and extends the timeouts for their slow boot and shutdown.
 func metalDefaults(g *berthv1.Group, t *berthv1.Task) {
 	g.WholeNode = true
 	if t.GetKillTimeout() == nil {
@@ -32,13 +32,14 @@ func metalDefaults(g *berthv1.Group, t *berthv1.Task) {
 	}
 }
 
-// metalLive applies every change without touching the machine, except one that reinstalls it.
+// metalLive classifies a config change. Only a new image or generation reinstalls the machine; any
+// other change is accepted in place.
 func metalLive(before, after proto.Message) (changes []string, obstacle string) {
-	old, now := before.(*berthv1.MetalConfig), after.(*berthv1.MetalConfig)
+	old, next := before.(*berthv1.MetalConfig), after.(*berthv1.MetalConfig)
 	switch {
-	case !now.SameSystem(old.Payload(), old.GetGeneration()):
+	case !next.SameSystem(old.Payload(), old.GetGeneration()):
 		return nil, "another image or generation reinstalls the machine"
-	case !proto.Equal(old, now):
+	case !proto.Equal(old, next):
 		return []string{"the config applies at the next installation"}, ""
 	}
 	return nil, ""
@@ -73,7 +74,7 @@ func (c *checker) metal(job *berthv1.Job, t *berthv1.Task, at string) {
 // unsupportedSettings rejects the settings that need an agent, or that would move instances off
 // their machines.
 func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task) {
-	const inSystem = "set it up in the installed system, with cloud_init"
+	const useCloudInit = "set it up in the installed system, with cloud_init"
 	canary := func(u *berthv1.UpdateStrategy) bool { return strings.Trim(u.GetCanary(), "0%") != "" }
 	for _, s := range []struct {
 		set          bool
@@ -86,9 +87,9 @@ func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *be
 		{g.GetEphemeral(), "ephemeral", "erase the disks with berth machine clean"},
 		{g.GetStateful().GetStickyDisk() || g.GetStateful().GetRecycle() != nil, "sticky_disk and recycle", "a machine keeps its disks until it is cleaned"},
 		{g.GetNetwork() != nil, "the group's network block", "use the network block in config"},
-		{len(g.GetServices()) > 0, "services", inSystem},
-		{len(t.GetArtifacts())+len(t.GetTemplates()) > 0, "artifacts and templates", inSystem},
-		{len(t.GetEnv()) > 0 || t.GetUser() != "", "env and user", inSystem},
+		{len(g.GetServices()) > 0, "services", useCloudInit},
+		{len(t.GetArtifacts())+len(t.GetTemplates()) > 0, "artifacts and templates", useCloudInit},
+		{len(t.GetEnv()) > 0 || t.GetUser() != "", "env and user", useCloudInit},
 	} {
 		if s.set {
 			m.add(m.path+".driver", s.remedy, "driver metal does not support %s", s.what)

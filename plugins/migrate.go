@@ -47,11 +47,11 @@ func (p *Plugin) Send(ctx context.Context, id string, offer []byte, notify func(
 		for err == nil {
 			var m *berthv1.Migration
 			if m, err = stream.Recv(); err == nil {
-				now := drivers.MoveProgress{Phase: m.GetPhase(), TotalBytes: m.GetTotalBytes(), SentBytes: m.GetSentBytes()}
+				status := drivers.MoveProgress{Phase: m.GetPhase(), TotalBytes: m.GetTotalBytes(), SentBytes: m.GetSentBytes()}
 				if m.GetDowntime() != nil {
-					now.StillSince = time.Now().Add(-m.GetDowntime().AsDuration())
+					status.StillSince = time.Now().Add(-m.GetDowntime().AsDuration())
 				}
-				notify(now)
+				notify(status)
 			}
 		}
 		if errors.Is(err, io.EOF) {
@@ -95,10 +95,10 @@ func (s *server) SendTask(r *berthv1.SendTaskRequest, stream grpc.ServerStreamin
 	if err != nil {
 		return err
 	}
-	return problem.Wire(p.Send(stream.Context(), r.GetId(), r.GetOffer(), func(now drivers.MoveProgress) {
-		m := &berthv1.Migration{Phase: now.Phase, TotalBytes: now.TotalBytes, SentBytes: now.SentBytes}
-		if !now.StillSince.IsZero() {
-			m.Downtime = durationpb.New(time.Since(now.StillSince))
+	return problem.Wire(p.Send(stream.Context(), r.GetId(), r.GetOffer(), func(status drivers.MoveProgress) {
+		m := &berthv1.Migration{Phase: status.Phase, TotalBytes: status.TotalBytes, SentBytes: status.SentBytes}
+		if !status.StillSince.IsZero() {
+			m.Downtime = durationpb.New(time.Since(status.StillSince))
 		}
 		_ = stream.Send(m) // a broken stream cancels the context
 	}))

@@ -58,12 +58,12 @@ type trackedTask struct {
 
 // New returns a plugin without starting it.
 func New(cfg Config) *Plugin {
-	for d, setDefault := range map[*time.Duration]time.Duration{
+	for d, fallback := range map[*time.Duration]time.Duration{
 		&cfg.StartTimeout: 10 * time.Second, &cfg.CallTimeout: 30 * time.Second,
 		&cfg.MinPause: 500 * time.Millisecond, &cfg.MaxPause: time.Minute,
 	} {
 		if *d == 0 {
-			*d = setDefault
+			*d = fallback
 		}
 	}
 	if cfg.Log == nil {

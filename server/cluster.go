@@ -24,7 +24,7 @@ import (
 // leaderPoll is how often the server checks for a leader change.
 const leaderPoll = 50 * time.Millisecond
 
-var errNoLeader = problem.New(problem.Unavailable, "", "there is no leader now").
+var errNoLeader = problem.New(problem.Unavailable, "", "the cluster has no leader").
 	WithRemedy("wait for the election; berth server members lists the servers")
 
 // leaveResponseDelay is how long a server that has left waits for its response to be delivered.

@@ -72,15 +72,15 @@ func (s *sender) progressFunc() backup.Tell {
 	var mu sync.Mutex
 	var last time.Time
 	var step string
-	return func(now string, done, total uint64) {
+	return func(name string, done, total uint64) {
 		mu.Lock()
 		defer mu.Unlock()
-		if now == step && done != total && time.Since(last) < progressInterval {
+		if name == step && done != total && time.Since(last) < progressInterval {
 			return
 		}
-		step, last = now, time.Now()
+		step, last = name, time.Now()
 		_ = s.send(copyFrame(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{
-			Progress: &berthv1.CopyProgress{Step: now, Done: done, Total: total},
+			Progress: &berthv1.CopyProgress{Step: name, Done: done, Total: total},
 		}}))
 	}
 }

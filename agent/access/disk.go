@@ -11,22 +11,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// diskKeeper is implemented by Allocs that manage persistent disks, as the runner does.
-type diskKeeper interface {
+// diskManager is implemented by Allocs that manage persistent disks, as the runner does.
+type diskManager interface {
 	SendDisks(ctx context.Context, order *berthv1.SendDiskOrder, w io.Writer) error
 	Recycle(ctx context.Context, order *berthv1.RecycleOrder) error
 }
 
-var _ diskKeeper = (*runner.Manager)(nil)
+var _ diskManager = (*runner.Manager)(nil)
 
 // serveDisks serves the orders about persistent disks.
 func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out *sender) error {
-	keeper, ok := s.allocs.(diskKeeper)
+	manager, ok := s.allocs.(diskManager)
 	if !ok {
-		keeper = plainDisks{s.allocs}
+		manager = plainDisks{s.allocs}
 	}
 	if order.GetRecycle() != nil {
-		return keeper.Recycle(ctx, order.GetRecycle())
+		return manager.Recycle(ctx, order.GetRecycle())
 	}
 	offset := int64(0)
 	frames := bufio.NewWriterSize(writerFunc(func(b []byte) (int, error) {
@@ -41,13 +41,13 @@ func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out
 		}
 		return written, nil
 	}), chunkSize)
-	if err := keeper.SendDisks(ctx, order.GetSendDisk(), frames); err != nil {
+	if err := manager.SendDisks(ctx, order.GetSendDisk(), frames); err != nil {
 		return err
 	}
 	return frames.Flush()
 }
 
-// plainDisks is the diskKeeper for Allocs without a recycle bin.
+// plainDisks is the diskManager for Allocs without a recycle bin.
 type plainDisks struct{ allocs Allocs }
 
 func (plainDisks) Recycle(context.Context, *berthv1.RecycleOrder) error {

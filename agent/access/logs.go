@@ -67,8 +67,8 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 	}
 	for {
 		// Check before the last read, so that all output up to the exit is included.
-		now, err := s.allocs.Find(info.ID)
-		ended := err != nil || now.Ended
+		current, err := s.allocs.Find(info.ID)
+		ended := err != nil || current.Ended
 		if err := r.drain(); err != nil {
 			return err
 		}

@@ -168,7 +168,7 @@ func checkWorldReadable(real string) error {
 			need = 0o005
 		}
 		if info.Mode().Perm()&need != need {
-			return problem.New(problem.Invalid, "source", "not every user of the host may read it: see the permissions of %s", at)
+			return problem.New(problem.Invalid, "source", "the source is not world-readable: check the permissions of %s", at)
 		}
 		if at == filepath.Dir(at) {
 			return nil

@@ -73,17 +73,17 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		return nil, err
 	}
 	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
-	made, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
+	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
 		Dir: dir, Consistent: b.GetConsistent(), Mark: b.GetId(), Since: b.GetParent(),
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return nil, err
 	}
-	b.Time, b.Parent = timestamppb.New(made.At), made.Since
-	if made.Reason != "" {
-		b.Reason = made.Reason
+	b.Time, b.Parent = timestamppb.New(copied.At), copied.Since
+	if copied.Reason != "" {
+		b.Reason = copied.Reason
 	}
-	for _, f := range made.Files {
+	for _, f := range copied.Files {
 		size, sum, err := checksumFile(ctx, filepath.Join(dir, f.File), func(done, total uint64) { progress("reading "+f.File, done, total) })
 		if err != nil {
 			return nil, err

@@ -88,7 +88,7 @@ func (m *Manager) diff(as *berthv1.Assignments) (*assignmentChange, error) {
 			p.job = m.jobs[key]
 		}
 		if p.job == nil && !as.GetComplete() && !def.Ended() {
-			return nil, problem.New(problem.Conflict, def.GetId(), "version %d of job %q was not sent with its alloc", key.Version, key.Name)
+			return nil, problem.New(problem.Conflict, def.GetId(), "version %d of job %q was not sent with its allocation", key.Version, key.Name)
 		}
 		if _, ok := m.allocs[def.GetId()]; ok {
 			c.updated = append(c.updated, p)

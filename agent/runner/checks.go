@@ -87,12 +87,12 @@ func (a *alloc) syncChecks() {
 	}
 	wanted := a.wantedChecks()
 	for key, w := range a.monitor.checks {
-		now := wanted[key]
-		if now == nil || now.run != w.run || now.target.Address != w.target.Address || !proto.Equal(now.spec, w.spec) {
+		current := wanted[key]
+		if current == nil || current.run != w.run || current.target.Address != w.target.Address || !proto.Equal(current.spec, w.spec) {
 			w.check.Stop()
 			delete(a.monitor.checks, key)
-			if now != nil && now.run == w.run && now.target.Address == w.target.Address && sameProbe(now.spec, w.spec) {
-				now.state = w.state
+			if current != nil && current.run == w.run && current.target.Address == w.target.Address && sameProbe(current.spec, w.spec) {
+				current.state = w.state
 			}
 		}
 	}

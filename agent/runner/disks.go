@@ -17,7 +17,7 @@ func (l Layout) DataDir(alloc string) string {
 	return filepath.Join(l.AllocDir(alloc), "shared", "data")
 }
 
-func (m *Manager) newKeeper() *disks.Keeper {
+func (m *Manager) newDiskManager() *disks.Manager {
 	return disks.New(disks.Config{
 		Dir: m.cfg.Layout.Data, Storage: m.cfg.Layout.Storage, Log: m.log,
 		Owner: func(id string) *disks.Owner {

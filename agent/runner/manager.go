@@ -78,7 +78,7 @@ type Manager struct {
 	log *slog.Logger
 
 	hooks     []hook.Hook
-	disks     *disks.Keeper
+	disks     *disks.Manager
 	checks    *health.Pool
 	cpuOwners cpuOwners
 	ticks     sync.WaitGroup // the allocations' alarms; Run waits for them
@@ -115,7 +115,7 @@ func New(cfg Config) *Manager {
 		allocs:    map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]assignedAlloc{},
 		wake: make(chan struct{}, 1),
 	}
-	m.disks = m.newKeeper()
+	m.disks = m.newDiskManager()
 	m.hooks = m.orderedHooks()
 	return m
 }

@@ -63,11 +63,11 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, control Ta
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	now := &handoverStream{cancel, make(chan struct{})}
-	defer close(now.done)
+	stream := &handoverStream{cancel, make(chan struct{})}
+	defer close(stream.done)
 	a.mu.Lock()
 	before, t := a.handover, a.tasks[a.migratingTask()]
-	a.handover = now
+	a.handover = stream
 	a.mu.Unlock()
 	if before != nil {
 		before.cancel()
@@ -343,9 +343,9 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 				return err
 			}
 		case *berthv1.MoveFrame_Progress:
-			now := body.Progress
-			now.StartTime = t.rec.State.GetMigration().GetStartTime()
-			t.rec.State.Migration = now
+			progress := body.Progress
+			progress.StartTime = t.rec.State.GetMigration().GetStartTime()
+			t.rec.State.Migration = progress
 			t.publish(false)
 		case *berthv1.MoveFrame_HandedOver:
 			t.arrived = &arrival{time.Now(), body.HandedOver.GetDowntime()}

@@ -119,29 +119,29 @@ func (t *task) takeConditions() {
 // applyCondition applies a condition to a task's state. It returns the resulting event, and whether
 // the state changed.
 func applyCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.TaskEvent, changed bool) {
-	before, now := st.GetCondition(), sanitize(c.State)
+	before, after := st.GetCondition(), sanitize(c.State)
 	switch {
-	case now == "running" && c.Ready, now == "":
-		now = ""
-	case now == "running":
-		now = notReady
+	case after == "running" && c.Ready, after == "":
+		after = ""
+	case after == "running":
+		after = notReady
 	}
-	st.Condition = now
+	st.Condition = after
 	guest := guestOf(c)
 	if guest == nil {
 		guest = st.GetGuest() // keep the previous values
 	}
 	stays := c.Stays.Proto()
-	changed = before != now || !proto.Equal(guest, st.GetGuest()) || !proto.Equal(stays, st.GetStays())
+	changed = before != after || !proto.Equal(guest, st.GetGuest()) || !proto.Equal(stays, st.GetStays())
 	st.Guest, st.Stays = guest, stays
 	text := sanitize(c.Event)
 	switch {
-	case before == now && text == "", now == notReady && text == "":
+	case before == after && text == "", after == notReady && text == "":
 		return nil, changed
-	case before == now || now == notReady:
+	case before == after || after == notReady:
 		return &berthv1.TaskEvent{Type: "machine", Message: text}, true
-	case now != "":
-		return &berthv1.TaskEvent{Type: now, Message: text}, true
+	case after != "":
+		return &berthv1.TaskEvent{Type: after, Message: text}, true
 	case before == notReady:
 		return &berthv1.TaskEvent{Type: "ready", Message: text}, true
 	}

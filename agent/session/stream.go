@@ -189,7 +189,7 @@ func (s *session) handleAssignments(as *berthv1.Assignments) error {
 	case !s.chained:
 		return problem.New(problem.Conflict, "assignments", "the server sent a delta before the complete assignments")
 	case as.GetAppliesTo() != held:
-		return problem.New(problem.Conflict, "assignments", "there is a gap: the change applies to revision %d, the agent holds %d", as.GetAppliesTo(), held)
+		return problem.New(problem.Conflict, "assignments", "revision gap: the delta applies to revision %d, but the agent is at %d", as.GetAppliesTo(), held)
 	}
 	s.silenceTimer.Stop() // do not blame the server for a slow disk
 	if err := c.cfg.Assignments.Apply(as); err != nil {
@@ -348,7 +348,7 @@ func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
 			return
 		}
 		if busy {
-			p := problem.New(problem.Exhausted, "", "the node serves %d streams already", maxStreams).WithRemedy("try again later")
+			p := problem.New(problem.Exhausted, "", "the node has reached its limit of %d streams", maxStreams).WithRemedy("try again later")
 			_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: p.Proto()}})
 		} else {
 			s.c.cfg.Streams.Serve(ctx, order, stream)

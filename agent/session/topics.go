@@ -36,15 +36,15 @@ func newTopicSender(discovery Discovery) *topicSender {
 func (t *topicSender) message() *berthv1.AgentMessage {
 	t.timer.Reset(topicsExpiryInterval)
 	wanted := t.discovery.Topics()
-	now := make(map[string]bool, len(wanted))
+	next := make(map[string]bool, len(wanted))
 	same := len(wanted) == len(t.sent)
 	for _, topic := range wanted {
-		now[topic.Key()] = true
+		next[topic.Key()] = true
 		same = same && t.sent[topic.Key()]
 	}
 	if same {
 		return nil
 	}
-	t.sent = now
+	t.sent = next
 	return &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Watch{Watch: &berthv1.Watch{Topics: wanted}}}
 }

@@ -264,11 +264,11 @@ func (s *Store) Forget(ids ...string) error {
 			}
 		}
 		return nil
-	}, forgetJobs)
+	}, pruneJobs)
 }
 
-// forgetJobs deletes unused jobs. It scans all allocations.
-func forgetJobs(tx *bbolt.Tx) error {
+// pruneJobs deletes unused jobs. It scans all allocations.
+func pruneJobs(tx *bbolt.Tx) error {
 	used := map[string]bool{}
 	err := each(tx, bucketAllocs, nil, func(_, v []byte) error {
 		a := &berthv1.Alloc{}

@@ -64,7 +64,7 @@ func (r *run) restart(ctx context.Context, i int, revision uint64) (time.Duratio
 	m := Member{Servers: r.plane.Servers, Nodes: r.plane.Nodes, Dir: r.dirOf(i), Ports: r.ports[i], Join: r.ports[(i+1)%len(r.ports)][gossipPort],
 		Revision: revision, CPUProfile: withSuffix(r.plane.CPUProfile, ".restart"), Log: r.plane.Log}
 	in, end := io.Pipe()
-	said, out := io.Pipe()
+	stdout, out := io.Pipe()
 	ended := make(chan error, 1)
 	began := time.Now()
 	go func() {
@@ -72,10 +72,10 @@ func (r *run) restart(ctx context.Context, i int, revision uint64) (time.Duratio
 		_ = out.Close() // never fails
 		ended <- err
 	}()
-	back := bufio.NewScanner(said).Scan()
+	caughtUp := bufio.NewScanner(stdout).Scan()
 	took := time.Since(began)
 	_ = end.Close() // never fails
-	if err := <-ended; err != nil || !back {
+	if err := <-ended; err != nil || !caughtUp {
 		return 0, errors.Join(errors.New("a restarted server exited before it caught up"), err, ctx.Err())
 	}
 	return took, nil

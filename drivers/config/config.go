@@ -195,7 +195,7 @@ func decodeString(path string, v *structpb.Value, f protoreflect.FieldDescriptor
 		case *structpb.Value_BoolValue:
 			return protoreflect.ValueOfString(strconv.FormatBool(k.BoolValue)), nil
 		}
-		return protoreflect.Value{}, wrongType(path, v, "words")
+		return protoreflect.Value{}, wrongType(path, v, "a string")
 	}
 	if strings.ContainsRune(s.StringValue, 0) {
 		return protoreflect.Value{}, problem.New(problem.Invalid, path, "contains a NUL byte")

@@ -218,8 +218,8 @@ func awaitStart(ctx context.Context, status *os.File, process *os.Process, dir s
 		return err
 	}
 	_ = process.Kill()
-	reply, _ := os.ReadFile(dir.path(shim.LogFile))
-	messages := strings.TrimSpace(string(reply))
+	shimLog, _ := os.ReadFile(dir.path(shim.LogFile))
+	messages := strings.TrimSpace(string(shimLog))
 	if len(messages) > 500 {
 		messages = messages[:500] + "..."
 	}

@@ -95,14 +95,14 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(
 	if err != nil {
 		return err
 	}
-	now := drivers.MoveProgress{TotalBytes: 2 << 20}
+	status := drivers.MoveProgress{TotalBytes: 2 << 20}
 	for _, phase := range []string{"disks", "memory"} {
-		now.Phase = phase
-		notify(now)
+		status.Phase = phase
+		notify(status)
 		if err := sleep(ctx, copyTime); err != nil {
 			return err
 		}
-		now.SentBytes += 1 << 20
+		status.SentBytes += 1 << 20
 	}
 	n := d.host.network
 	n.mu.Lock()
@@ -117,8 +117,8 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(
 		return problem.New(problem.NotFound, "task", "task %q has exited", id)
 	}
 	t.sent, p.received = true, t
-	now.Phase, now.StillSince = "switching", time.Now()
-	notify(now)
+	status.Phase, status.StillSince = "switching", time.Now()
+	notify(status)
 	return nil
 }
 

@@ -126,12 +126,12 @@ func unbind(plan []binding, runAs string) error {
 		errs = append(errs, chownGroups(sysPCI, "/dev/vfio", plan, "0:0"))
 	}
 	for _, b := range plan {
-		now := driverOf(b.Address)
+		current := driverOf(b.Address)
 		// The agent binds granted functions in advance, and may already have restored them.
-		if b.Driver == vfio || now == b.Driver || !exists(filepath.Join(sysPCI, "devices", b.Address)) {
+		if b.Driver == vfio || current == b.Driver || !exists(filepath.Join(sysPCI, "devices", b.Address)) {
 			continue
 		}
-		errs = append(errs, rebind(b.Address, now, b.Driver))
+		errs = append(errs, rebind(b.Address, current, b.Driver))
 	}
 	return errors.Join(errs...)
 }

@@ -84,18 +84,18 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	if err != nil {
 		return nil, err
 	}
-	known, err := d.track(t, r, process)
+	vm, err := d.track(t, r, process)
 	if err != nil {
 		return nil, err
 	}
-	mon, err := known.monitor(ctx)
+	mon, err := vm.monitor(ctx)
 	if err == nil {
-		err = known.checkFeatures(ctx, mon, desc)
+		err = vm.checkFeatures(ctx, mon, desc)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return known.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine)}, desc.Paused)
+	return vm.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine)}, desc.Paused)
 }
 
 // listen makes QEMU accept the VM's disks and memory.
@@ -119,19 +119,19 @@ func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer,
 // resumeIncoming resumes a migrated VM. If its QEMU is gone, the VM is booted from its disks,
 // which are complete and no longer used by the source.
 func (d *Driver) resumeIncoming(ctx context.Context, t *drivers.Task, r *record) (*drivers.Handle, error) {
-	known, err := d.track(t, r, nil)
+	vm, err := d.track(t, r, nil)
 	if err != nil {
 		return nil, err
 	}
 	beginning := ctx
-	if known.config.GetMigration().GetPostCopy() != nil { // QEMU may block on memory that never arrives
+	if vm.config.GetMigration().GetPostCopy() != nil { // QEMU may block on memory that never arrives
 		limited, cancel := context.WithTimeout(ctx, qmpTimeout)
 		defer cancel()
 		beginning = limited
 	}
-	err = known.completeIncoming(beginning)
+	err = vm.completeIncoming(beginning)
 	if err == nil {
-		if r, err = known.dir.record(); err != nil {
+		if r, err = vm.dir.record(); err != nil {
 			return nil, err
 		}
 		return r.handle(), nil

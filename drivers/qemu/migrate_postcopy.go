@@ -26,8 +26,8 @@ func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error 
 	limited, cancel := context.WithTimeout(ctx, r.Config.GetMigration().GetPostCopy().AsDuration())
 	defer cancel()
 	var mon *qmp.Monitor
-	if known, _ := d.task(t.ID); known != nil {
-		mon, err = known.monitor(limited)
+	if vm, _ := d.task(t.ID); vm != nil {
+		mon, err = vm.monitor(limited)
 	} else if dir.alive() {
 		if mon, err = qmp.Dial(limited, string(dir), machine.QMPSocket); err == nil {
 			defer mon.Close()

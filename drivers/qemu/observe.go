@@ -114,8 +114,8 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 	}
 	w, one := t.watchers, &watcher{notify: make(chan struct{}, 1)}
 	w.mu.Lock()
-	now := w.current
-	now.Event, w.pending = w.pending, ""
+	current := w.current
+	current.Event, w.pending = w.pending, ""
 	w.observers[one] = true
 	w.mu.Unlock()
 	defer func() {
@@ -123,7 +123,7 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 		defer w.mu.Unlock()
 		delete(w.observers, one)
 	}()
-	notify(now)
+	notify(current)
 	for {
 		w.mu.Lock()
 		queue := one.queue

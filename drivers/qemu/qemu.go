@@ -144,26 +144,26 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 // find tracks a previously started task. An agent that crashed during a suspend or resume may have
 // left a stale QEMU, and may not have recorded that the VM is suspended.
 func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
-	known, err := d.track(t, r, nil)
+	vm, err := d.track(t, r, nil)
 	if err == nil {
-		err = known.resumeAfterSend(ctx)
+		err = vm.resumeAfterSend(ctx)
 	}
 	if err != nil || r.Phase != phaseSuspended {
 		return err
 	}
-	release, err := known.acquire(ctx)
+	release, err := vm.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	now, err := known.dir.find()
-	if err != nil || now == nil || now.Phase != phaseSuspended || known.checkNotExited() != nil {
+	current, err := vm.dir.find()
+	if err != nil || current == nil || current.Phase != phaseSuspended || vm.checkNotExited() != nil {
 		return err
 	}
-	if _, err := known.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil || !known.dir.alive() {
+	if _, err := vm.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil || !vm.dir.alive() {
 		return err
 	}
-	return known.releaseQEMU(ctx)
+	return vm.releaseQEMU(ctx)
 }
 
 // Remove implements drivers.Driver.
@@ -186,11 +186,11 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 // destroy kills a VM and reverts Start. The files in keep remain.
 func (d *Driver) destroy(ctx context.Context, t *drivers.Task, keep ...string) error {
 	d.mu.Lock()
-	known := d.tasks[t.ID]
+	vm := d.tasks[t.ID]
 	delete(d.tasks, t.ID)
 	d.mu.Unlock()
-	if known != nil {
-		known.stopSupervisor()
+	if vm != nil {
+		vm.stopSupervisor()
 	}
 	host, err := d.cgroups()
 	if err != nil {
@@ -207,8 +207,8 @@ func (d *Driver) destroy(ctx context.Context, t *drivers.Task, keep ...string) e
 	if err := d.releaseResources(ctx, dir, host.Group(t.ID), r); err != nil {
 		return err
 	}
-	if known != nil {
-		known.markRemoved()
+	if vm != nil {
+		vm.markRemoved()
 	}
 	d.releaseLease(t)
 	return dir.clear(keep...)

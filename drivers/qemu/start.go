@@ -71,11 +71,11 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	known, err := d.track(t, r, process)
+	vm, err := d.track(t, r, process)
 	if err != nil {
 		return nil, err
 	}
-	known.reportMissingFeatures(ctx)
+	vm.reportMissingFeatures(ctx)
 	return r.handle(), nil
 }
 

@@ -58,19 +58,19 @@ func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, err
 	if d.closed {
 		return nil, problem.New(problem.Unavailable, "", "the driver is closed")
 	}
-	if known := d.tasks[t.ID]; known != nil {
-		return known, nil
+	if vm := d.tasks[t.ID]; vm != nil {
+		return vm, nil
 	}
-	known := &task{
+	vm := &task{
 		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, latest: t, config: c, group: host.Group(t.ID),
 		watchers: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), exited: make(chan struct{}),
 		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1),
 	}
-	d.tasks[t.ID] = known
-	if r.Phase != phaseSuspended || known.dir.exit() != nil {
-		known.supervise(process)
+	d.tasks[t.ID] = vm
+	if r.Phase != phaseSuspended || vm.dir.exit() != nil {
+		vm.supervise(process)
 	}
-	return known, nil
+	return vm, nil
 }
 
 // Wait implements drivers.Driver.

@@ -22,42 +22,42 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	if err != nil {
 		return nil, err
 	}
-	now := &drivers.Stats{Time: time.Now()}
+	stats := &drivers.Stats{Time: time.Now()}
 	if !t.group.Exists() {
-		return now, nil
+		return stats, nil
 	}
 	s, err := t.group.Stats()
 	if err != nil {
 		return nil, unavailable("reading the VM's resource usage", err)
 	}
-	now.CPUTime, now.MemoryBytes, now.PIDs = s.CPUTime, s.MemoryBytes, s.PIDs
-	return now, nil
+	stats.CPUTime, stats.MemoryBytes, stats.PIDs = s.CPUTime, s.MemoryBytes, s.PIDs
+	return stats, nil
 }
 
 // Update implements drivers.Updater. It applies every change that is possible without a restart.
 func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
-	known, err := d.task(t.ID)
+	vm, err := d.task(t.ID)
 	if err != nil {
 		return err
 	}
-	if err := known.checkNotExited(); err != nil {
+	if err := vm.checkNotExited(); err != nil {
 		return err
 	}
-	release, err := known.acquire(ctx)
+	release, err := vm.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer known.recheck()
+	defer vm.recheck()
 	defer release()
-	known.latest = t
-	r, err := known.dir.record()
+	vm.latest = t
+	r, err := vm.dir.record()
 	if err != nil || r == nil || r.Machine == nil {
 		return err
 	}
 	var mon *qmp.Monitor
 	if r.Phase != phaseSuspended {
-		if mon, err = known.monitor(ctx); err == nil {
-			err = known.resolveHotplug(ctx, mon, r) // the record is accurate from here on
+		if mon, err = vm.monitor(ctx); err == nil {
+			err = vm.resolveHotplug(ctx, mon, r) // the record is accurate from here on
 		}
 		if err != nil {
 			return asProblem(ctx, err)
@@ -69,11 +69,11 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	}
 	// A change that cannot be prepared, such as a missing image, must not cause a restart just
 	// because the limits changed too. In that case apply only the limits.
-	updateErr := known.updateTo(ctx, t, r, mon, next)
+	updateErr := vm.updateTo(ctx, t, r, mon, next)
 	if updateErr == nil || ctx.Err() != nil || problem.Is(updateErr, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
 		return asProblem(ctx, updateErr)
 	}
-	if err := known.updateTo(ctx, t, r, mon, r.Config); err != nil {
+	if err := vm.updateTo(ctx, t, r, mon, r.Config); err != nil {
 		return asProblem(ctx, updateErr)
 	}
 	return problem.New(problem.Conflict, "", "%w", updateErr)
@@ -89,7 +89,7 @@ type updater struct {
 	// config is the running config with the task's live fields applied.
 	config   *berthv1.QemuConfig
 	prepared *prepared
-	// want is the VM that config describes, and steps lead to it.
+	// want is the VM that config describes. steps are the changes that produce it.
 	want  *machine.Machine
 	steps []machine.Step
 	// pending describes the steps that are still pending, and why.
@@ -130,40 +130,40 @@ func (u *updater) plan(ctx context.Context) (err error) {
 
 // prepareMissing prepares the files that a running VM lacks. It does not touch existing disks, which
 // QEMU has open, and keeps a medium whose image is no longer available.
-func (d *Driver) prepareMissing(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, runs *record) (*prepared, error) {
+func (d *Driver) prepareMissing(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, running *record) (*prepared, error) {
 	identity, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
-	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), progress: func(string) {}, vmIdentity: identity}
-	if _, err := stateDir(t.Dirs.State).read(preparedFile, &m.result); err != nil {
+	prep := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), progress: func(string) {}, vmIdentity: identity}
+	if _, err := stateDir(t.Dirs.State).read(preparedFile, &prep.result); err != nil {
 		return nil, err
 	}
-	if err := m.open(); err != nil {
+	if err := prep.open(); err != nil {
 		return nil, err
 	}
-	result, media := m.result.Disks, m.result.Cdroms
-	m.result.Disks, m.result.Cdroms = nil, nil
+	existing, media := prep.result.Disks, prep.result.Cdroms
+	prep.result.Disks, prep.result.Cdroms = nil, nil
 	disks, err := disksOf(c)
 	if err != nil {
 		return nil, err
 	}
 	for i, disk := range disks {
-		at := slices.IndexFunc(result, func(p preparedDisk) bool { return p.Name == disk.GetName() })
-		if at >= 0 && runs.Machine.Part(machine.DiskID(disk.GetName())) != nil {
-			m.result.Disks = append(m.result.Disks, result[at])
-		} else if err := m.disk(ctx, disk, i); err != nil {
+		at := slices.IndexFunc(existing, func(p preparedDisk) bool { return p.Name == disk.GetName() })
+		if at >= 0 && running.Machine.Part(machine.DiskID(disk.GetName())) != nil {
+			prep.result.Disks = append(prep.result.Disks, existing[at])
+		} else if err := prep.disk(ctx, disk, i); err != nil {
 			return nil, err
 		}
 	}
 	same := func(a, b *berthv1.QemuCdrom) bool { return proto.Equal(a, b) }
-	if err := m.cdroms(ctx); err != nil {
-		if !slices.EqualFunc(c.GetCdroms(), runs.Config.GetCdroms(), same) {
+	if err := prep.cdroms(ctx); err != nil {
+		if !slices.EqualFunc(c.GetCdroms(), running.Config.GetCdroms(), same) {
 			return nil, err
 		}
-		m.result.Cdroms = media
+		prep.result.Cdroms = media
 	}
-	return &m.result, nil
+	return &prep.result, nil
 }
 
 // run applies the plan. Memory is reclaimed before the limits shrink, and added after they grow.
@@ -197,18 +197,18 @@ func (u *updater) run(ctx context.Context) error {
 
 // finish records the resulting VM, including devices that the guest has not released.
 func (u *updater) finish() error {
-	left := proto.CloneOf(u.config)
+	actual := proto.CloneOf(u.config)
 	for _, disk := range u.r.Config.GetDisks() {
 		if id := machine.DiskID(disk.GetName()); u.want.Part(id) == nil && u.r.Machine.Part(id) != nil {
-			left.Disks = append(left.Disks, disk)
+			actual.Disks = append(actual.Disks, disk)
 		}
 	}
 	for _, nic := range u.r.Config.GetNics() {
 		if id := machine.NicID(nic.GetName()); u.want.Part(id) == nil && u.r.Machine.Part(id) != nil {
-			left.Nics = append(left.Nics, nic)
+			actual.Nics = append(actual.Nics, nic)
 		}
 	}
-	u.r.Config = left
+	u.r.Config = actual
 	if err := u.t.dir.write(preparedFile, u.prepared); err != nil {
 		return err
 	}

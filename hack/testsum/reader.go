@@ -25,11 +25,11 @@ type counts struct {
 // log.
 type failure struct {
 	Package, Test string
-	Words         []string
+	Messages      []string
 }
 
 func (f failure) lines() string {
-	return fmt.Sprintf("failed: %s %s\n%s", f.Package, f.Test, strings.Join(f.Words, ""))
+	return fmt.Sprintf("failed: %s %s\n%s", f.Package, f.Test, strings.Join(f.Messages, ""))
 }
 
 // skip is a test that did not run, and why.
@@ -143,11 +143,11 @@ func (r *reader) endPackage(e event) {
 		fmt.Fprintf(r.out, "ok    %7.1fs  %s\n", e.Elapsed, e.Package)
 	case "fail":
 		r.counts.FailedPackages++
-		// The package's remaining tests were cut off by a panic or timeout.
+		// The package's remaining tests were aborted by a panic or timeout.
 		for k := range r.output {
 			if k[0] == e.Package && k[1] != "" {
 				r.print(k)
-				r.note(k)
+				r.recordFailure(k)
 				delete(r.output, k)
 			}
 		}
@@ -159,12 +159,12 @@ func (r *reader) endPackage(e event) {
 func (r *reader) fail(key [2]string) {
 	r.counts.Failed++
 	r.print(key)
-	r.note(key)
+	r.recordFailure(key)
 }
 
-// note keeps a failed test's messages for the summary. A test that failed only through a subtest
-// has none.
-func (r *reader) note(key [2]string) {
+// recordFailure keeps a failed test's messages for the summary. A test that failed only through a
+// subtest has none.
+func (r *reader) recordFailure(key [2]string) {
 	const maxLines = 40 // lines of one test
 	var text []string
 	for _, line := range r.output[key] {

@@ -41,7 +41,7 @@ func checkReflect(m protoreflect.Message, depth int) (p *problem.Error) {
 		return nil
 	case *structpb.Value:
 		if v.GetKind() == nil {
-			return problem.New(problem.Invalid, "", "a value without a kind")
+			return problem.New(problem.Invalid, "", "the value has no kind set")
 		}
 		if n, ok := v.GetKind().(*structpb.Value_NumberValue); ok && (math.IsNaN(n.NumberValue) || math.IsInf(n.NumberValue, 0)) {
 			return problem.New(problem.Invalid, "", "%v is not a valid JSON number", n.NumberValue)

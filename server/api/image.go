@@ -166,10 +166,10 @@ func (s imageService) retire(ctx context.Context, name string) error {
 	if len(old) == 0 {
 		return nil
 	}
-	return s.forget(ctx, name, old)
+	return s.deleteDigests(ctx, name, old)
 }
 
-func (s imageService) forget(ctx context.Context, name string, digests []string) error {
+func (s imageService) deleteDigests(ctx context.Context, name string, digests []string) error {
 	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ImageDeleted{ImageDeleted: &berthv1.ImageDeleted{Name: name, Digests: digests}}
 	})
@@ -250,5 +250,5 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 		}
 		resp.Digests = append(resp.Digests, i.GetDigest())
 	}
-	return resp, s.forget(ctx, name, resp.GetDigests())
+	return resp, s.deleteDigests(ctx, name, resp.GetDigests())
 }

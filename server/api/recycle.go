@@ -80,7 +80,7 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	if err != nil {
 		return nil, err
 	}
-	if now, _ := restoreTarget(s.a.store.View(), d, head.GetId()); now.GetId() != head.GetId() {
+	if current, _ := restoreTarget(s.a.store.View(), d, head.GetId()); current.GetId() != head.GetId() {
 		return nil, problem.New(problem.Conflict, "disk_id", "%s was replaced during the restore; no data was lost", head.Name()).
 			WithRemedy("check berth recycle list, and retry")
 	}
@@ -121,7 +121,7 @@ func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc
 		return problem.New(problem.Conflict, "disk_id", "these are the current disks of %s", d.Instance()).
 			WithRemedy("start the instance with berth job run or berth job scale")
 	case g.Leased():
-		return problem.New(problem.Conflict, "disk_id", "%s has its disks on shared storage, and finds them there without a restore", head.Name())
+		return problem.New(problem.Conflict, "disk_id", "%s needs no restore: it reuses its disks on shared storage", head.Name())
 	case single.Name != "" && !slices.ContainsFunc(g.PersistentDisks(), single.SameName):
 		return problem.New(problem.Conflict, "disk_id", "%s has no disk %q in task %q", head.Name(), single.Name, single.Task).
 			WithRemedy("add the disk to the job first")

@@ -40,7 +40,7 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 func nodeForVolume(view *state.View, given string) (*berthv1.Node, error) {
 	if given == "" {
 		if view.NodeCount() != 1 {
-			return nil, problem.New(problem.Invalid, "node", "a volume is stored on one node, and the cluster has %d", view.NodeCount()).
+			return nil, problem.New(problem.Invalid, "node", "a node must be specified, because the cluster has %d nodes", view.NodeCount()).
 				WithRemedy("select one with -node; berth node status lists them")
 		}
 		for node := range view.Nodes("") {

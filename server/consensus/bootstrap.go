@@ -85,7 +85,7 @@ func (c *Consensus) checkBootstrap() error {
 		return storeProblem(c.stores.dir, "", err)
 	}
 	if !has && c.conf.BootstrapExpect == 1 && len(c.conf.Join) > 0 {
-		return problem.New(problem.Invalid, "bootstrap_expect", "1 starts a separate cluster, but servers to join are configured").
+		return problem.New(problem.Invalid, "bootstrap_expect", "a value of 1 bootstraps a new cluster, but servers to join are configured").
 			WithRemedy("omit bootstrap_expect, or set it to 0, on a server that joins others")
 	}
 	return nil

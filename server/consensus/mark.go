@@ -97,9 +97,9 @@ func (m *markedLog) check() error {
 	mark := m.stable.last.Load()
 	switch {
 	case last == 0 && mark > 0:
-		return fmt.Errorf("the log is empty, and this server had entries up to %d at least: %w", mark, errDamaged)
+		return fmt.Errorf("the log is empty, but this server had written at least entry %d: %w", mark, errDamaged)
 	case last < mark:
-		return fmt.Errorf("the log ends at entry %d, and this server had entries up to %d at least: %w", last, mark, errDamaged)
+		return fmt.Errorf("the log ends at entry %d, but this server had written at least entry %d: %w", last, mark, errDamaged)
 	}
 	m.stable.last.Store(last)
 	return nil

@@ -107,7 +107,7 @@ func TestLostEndOfLogIsDetected(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = openStores(dir, silent)
-	if p := problem.From(err); p == nil || p.Field != path || !strings.Contains(p.Reason, "ends at entry 15, and this server had entries up to 20") {
+	if p := problem.From(err); p == nil || p.Field != path || !strings.Contains(p.Reason, "ends at entry 15, but this server had written at least entry 20") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -87,20 +87,20 @@ func sleep(ctx context.Context, d time.Duration) {
 
 // sendChanged sends the topics that have changed, and returns the data that the agent now has.
 func (f *follower) sendChanged(view *state.View, topics []*berthv1.Topic, sent map[string]*berthv1.Known) map[string]*berthv1.Known {
-	now := make(map[string]*berthv1.Known, len(topics))
+	next := make(map[string]*berthv1.Known, len(topics))
 	for _, topic := range topics {
 		key := topic.Key()
 		known := topicData(view, topic)
 		if !f.addSecrets(view, known) {
 			continue
 		}
-		now[key] = known
+		next[key] = known
 		if before := sent[key]; before != nil && proto.Equal(before, known) {
 			continue
 		}
 		f.s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: known}})
 	}
-	return now
+	return next
 }
 
 // stateTopics returns the state topics that the agent's topics depend on.

@@ -107,8 +107,8 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 	known := 0
 	l.oldest = now
 	for node := range view.Nodes("") {
-		h, heard := l.nodes[node.GetId()]
-		if heard {
+		h, ok := l.nodes[node.GetId()]
+		if ok {
 			known++
 		}
 		if h.at.Before(listening) {

@@ -8,14 +8,14 @@ import (
 
 // allocsReported applies agents' status reports. A terminal allocation stays terminal, even after
 // a late or duplicate report.
-func (a *applier) allocsReported(f *berthv1.AllocsReported) error {
-	for _, u := range f.GetUpdates() {
+func (a *applier) allocsReported(cmd *berthv1.AllocsReported) error {
+	for _, u := range cmd.GetUpdates() {
 		a.applyReport(u)
 	}
-	if len(f.GetRows()) == 0 {
+	if len(cmd.GetRows()) == 0 {
 		return nil
 	}
-	if err := rows.ReadReports(f.GetRows(), reportApplier{a}); err != nil {
+	if err := rows.ReadReports(cmd.GetRows(), reportApplier{a}); err != nil {
 		return problem.New(problem.Invalid, "rows", "%w", err)
 	}
 	return nil
@@ -272,19 +272,19 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 
 // collected deletes terminal objects. It keeps those that are still needed, even if the entry
 // lists them.
-func (a *applier) collected(f *berthv1.Collected) {
-	for _, id := range f.GetAllocIds() {
+func (a *applier) collected(cmd *berthv1.Collected) {
+	for _, id := range cmd.GetAllocIds() {
 		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) {
 			a.DeleteAlloc(id)
 		}
 	}
-	for _, id := range f.GetEvaluationIds() {
+	for _, id := range cmd.GetEvaluationIds() {
 		a.DeleteEvaluation(id)
 	}
-	for _, ref := range f.GetJobs() {
+	for _, ref := range cmd.GetJobs() {
 		a.jobCollected(ref)
 	}
-	for _, id := range f.GetNodeIds() {
+	for _, id := range cmd.GetNodeIds() {
 		if node := a.Node(id); node.GetStatus() == berthv1.Node_down {
 			_ = a.nodesRemoved([]string{id}, false) // kept while allocations are on it
 		}

@@ -11,25 +11,25 @@ import (
 
 // scheduleRun launches or skips a scheduled time, or launches a manual run. It ignores a time that
 // is not after the last one, so a leader can safely repeat an entry whose outcome is unknown.
-func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
-	parent := a.Job(f.GetNamespace(), f.GetJob())
+func (a *applier) scheduleRun(cmd *berthv1.ScheduleRun) error {
+	parent := a.Job(cmd.GetNamespace(), cmd.GetJob())
 	if parent == nil {
-		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", f.GetJob(), f.GetNamespace())
+		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", cmd.GetJob(), cmd.GetNamespace())
 	}
-	child := f.GetChild()
+	child := cmd.GetChild()
 	if child != nil && (child.GetName() == "" || child.GetParent() != parent.GetName() || child.GetNamespace() != parent.GetNamespace() || child.GetVersion() != 1) {
 		return problem.New(problem.Invalid, "child", "not a new child of job %q", parent.GetName())
 	}
 	taken := child != nil && a.Job(child.GetNamespace(), child.GetName()) != nil
 	switch {
-	case f.GetTime() != nil:
-		if parent.GetSchedule() == nil || parent.GetSchedule().GetPaused() || parent.GetStopped() || !newer(f.GetTime(), parent.GetLastScheduled()) {
+	case cmd.GetTime() != nil:
+		if parent.GetSchedule() == nil || parent.GetSchedule().GetPaused() || parent.GetStopped() || !newer(cmd.GetTime(), parent.GetLastScheduled()) {
 			return nil
 		}
 		a.PutJob(cloneWith(parent, func(j *berthv1.Job) {
-			j.LastScheduled, j.ModifyRevision = f.GetTime(), a.Revision()
-			if child == nil && f.GetSkipped() != "" {
-				j.LastSkipped = &berthv1.SkippedRun{Time: f.GetTime(), Reason: f.GetSkipped()}
+			j.LastScheduled, j.ModifyRevision = cmd.GetTime(), a.Revision()
+			if child == nil && cmd.GetSkipped() != "" {
+				j.LastSkipped = &berthv1.SkippedRun{Time: cmd.GetTime(), Reason: cmd.GetSkipped()}
 			}
 		}))
 	case taken:
@@ -37,19 +37,19 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 	case child != nil && parent.GetStopped():
 		return problem.New(problem.Conflict, "job", "job %q is stopped", parent.GetName()).WithRemedy("submit it again to run it")
 	}
-	for i, name := range f.GetReplaced() {
-		old := a.Job(f.GetNamespace(), name)
+	for i, name := range cmd.GetReplaced() {
+		old := a.Job(cmd.GetNamespace(), name)
 		if old.GetParent() != parent.GetName() || old.GetStopped() || old.GetStatus() == berthv1.Job_dead {
 			continue
 		}
 		a.stopJob(old, false)
-		if i < len(f.GetReplacedEvaluations()) {
-			a.putEvaluation(f.GetReplacedEvaluations()[i])
+		if i < len(cmd.GetReplacedEvaluations()) {
+			a.putEvaluation(cmd.GetReplacedEvaluations()[i])
 		}
 	}
 	if child != nil && !taken {
 		a.putVersion(child, nil)
-		a.putEvaluation(f.GetEvaluation())
+		a.putEvaluation(cmd.GetEvaluation())
 	}
 	return nil
 }
@@ -57,8 +57,8 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 func newer(a, b *timestamppb.Timestamp) bool { return b == nil || a.AsTime().After(b.AsTime()) }
 
 // checkParent returns an error if a new job cannot be a child of its parent.
-func (a *applier) checkParent(f *berthv1.JobRegistered) error {
-	job := f.GetJob()
+func (a *applier) checkParent(cmd *berthv1.JobRegistered) error {
+	job := cmd.GetJob()
 	parent := a.Job(job.GetNamespace(), job.GetParent())
 	switch {
 	case job.GetParent() == "":
@@ -68,7 +68,7 @@ func (a *applier) checkParent(f *berthv1.JobRegistered) error {
 	case parent.GetStopped():
 		return problem.New(problem.Conflict, "job", "job %q is stopped", job.GetParent()).WithRemedy("submit it again to run it")
 	}
-	if other := a.Dispatched(job.GetNamespace(), job.GetParent(), job.GetDispatchToken()); f.GetUniqueToken() && other != nil {
+	if other := a.Dispatched(job.GetNamespace(), job.GetParent(), job.GetDispatchToken()); cmd.GetUniqueToken() && other != nil {
 		return problem.New(problem.Exists, "token", "job %q was dispatched with this token", other.GetName())
 	}
 	return nil

@@ -54,19 +54,19 @@ func (a *applier) cancelDeployments(namespace, job, reason string) {
 func supersededBy(version uint64) string { return fmt.Sprintf("version %d took over", version) }
 
 // deploymentChanged applies an operator's action.
-func (a *applier) deploymentChanged(f *berthv1.DeploymentChanged) error {
-	d := a.Deployment(f.GetDeploymentId())
+func (a *applier) deploymentChanged(cmd *berthv1.DeploymentChanged) error {
+	d := a.Deployment(cmd.GetDeploymentId())
 	if d == nil {
-		return problem.New(problem.NotFound, "deployment_id", "deployment %q not found", f.GetDeploymentId()).WithRemedy("list the deployments with berth deployment list")
+		return problem.New(problem.NotFound, "deployment_id", "deployment %q not found", cmd.GetDeploymentId()).WithRemedy("list the deployments with berth deployment list")
 	}
 	if !d.Active() {
 		return problem.New(problem.Conflict, "deployment_id", "the deployment of version %d of %s has ended: it is %s", d.GetJobVersion(), d.GetJob(), d.GetStatus()).
 			WithRemedy("use berth job revert %s to return to an older version, or berth job run to start a new deployment", d.GetJob())
 	}
 	var set func(*berthv1.Deployment)
-	switch f.GetAction() {
+	switch cmd.GetAction() {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
-		groups, err := a.promotable(d, f.GetGroups())
+		groups, err := a.promotable(d, cmd.GetGroups())
 		if err != nil {
 			return err
 		}
@@ -145,11 +145,11 @@ func (a *applier) healthyCanaries(d *berthv1.Deployment) map[string]uint32 {
 }
 
 // allocHealthSet sets the health of allocations whose group uses manual health.
-func (a *applier) allocHealthSet(f *berthv1.AllocHealthSet) error {
-	if f.GetHealth() != berthv1.Alloc_healthy && f.GetHealth() != berthv1.Alloc_unhealthy {
+func (a *applier) allocHealthSet(cmd *berthv1.AllocHealthSet) error {
+	if cmd.GetHealth() != berthv1.Alloc_healthy && cmd.GetHealth() != berthv1.Alloc_unhealthy {
 		return problem.New(problem.Invalid, "health", "must be healthy or unhealthy")
 	}
-	for _, id := range f.GetAllocIds() {
+	for _, id := range cmd.GetAllocIds() {
 		row := a.AllocRow(id)
 		if !row.Exists() {
 			return problem.New(problem.NotFound, "alloc_id", "allocation %q not found", id)
@@ -163,8 +163,8 @@ func (a *applier) allocHealthSet(f *berthv1.AllocHealthSet) error {
 				WithRemedy(`write health = "manual" in its update strategy`)
 		}
 	}
-	for _, id := range f.GetAllocIds() {
-		a.updateAlloc(a.Alloc(id), func(n *berthv1.Alloc) { n.Health, n.HealthTime = f.GetHealth(), a.timestamp })
+	for _, id := range cmd.GetAllocIds() {
+		a.updateAlloc(a.Alloc(id), func(n *berthv1.Alloc) { n.Health, n.HealthTime = cmd.GetHealth(), a.timestamp })
 	}
 	return nil
 }

@@ -9,10 +9,10 @@ import (
 // applyDrain applies a change to a node's drain. A draining node is ineligible, and making a node
 // eligible cancels its drain. Completion applies only to the same drain, because an operator may
 // have changed or canceled it in the meantime.
-func applyDrain(n *berthv1.Node, f *berthv1.NodesChanged) {
-	d := f.GetDrain()
+func applyDrain(n *berthv1.Node, cmd *berthv1.NodesChanged) {
+	d := cmd.GetDrain()
 	switch {
-	case f.GetEndDrain(), f.Eligibility != nil && f.GetEligibility() == berthv1.Node_eligible:
+	case cmd.GetEndDrain(), cmd.Eligibility != nil && cmd.GetEligibility() == berthv1.Node_eligible:
 		n.Drain = nil
 	case d == nil:
 	case d.GetDoneTime() == nil:

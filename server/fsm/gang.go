@@ -44,8 +44,8 @@ func (a *applier) applyGang(p *berthv1.Plan) error {
 }
 
 // gangsDropped discards staged gangs that will never be complete.
-func (a *applier) gangsDropped(f *berthv1.GangsDropped) {
-	for _, name := range f.GetGangs() {
+func (a *applier) gangsDropped(cmd *berthv1.GangsDropped) {
+	for _, name := range cmd.GetGangs() {
 		a.DeleteStagedGang(name)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) imageRegistered(f *berthv1.ImageRegistered) error {
-	i := f.GetImage()
+func (a *applier) imageRegistered(cmd *berthv1.ImageRegistered) error {
+	i := cmd.GetImage()
 	if i.GetName() == "" || i.GetDigest() == "" {
 		return problem.New(problem.Invalid, "image", "the image has no name or no digest")
 	}
@@ -21,8 +21,8 @@ func (a *applier) imageRegistered(f *berthv1.ImageRegistered) error {
 	return nil
 }
 
-func (a *applier) imageDeleted(f *berthv1.ImageDeleted) {
-	for _, digest := range f.GetDigests() {
-		a.DeleteImage(f.GetName(), digest)
+func (a *applier) imageDeleted(cmd *berthv1.ImageDeleted) {
+	for _, digest := range cmd.GetDigests() {
+		a.DeleteImage(cmd.GetName(), digest)
 	}
 }

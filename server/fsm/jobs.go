@@ -14,12 +14,12 @@ func timestamp(t time.Time) *timestamppb.Timestamp { return timestamppb.New(t) }
 // DefaultNamespace always exists.
 const DefaultNamespace = "default"
 
-func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
+func (a *applier) clusterCreated(cmd *berthv1.ClusterCreated) error {
 	if a.ClusterID() != "" {
 		return nil // an earlier leader did it
 	}
-	a.SetClusterID(f.GetClusterId())
-	if f.GetFairShare() {
+	a.SetClusterID(cmd.GetClusterId())
+	if cmd.GetFairShare() {
 		a.PutSchedulerConfig(cloneWith(a.SchedulerConfig(), func(c *berthv1.SchedulerConfig) { c.FairShare = true }))
 	}
 	return a.namespaceSet(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
@@ -29,8 +29,8 @@ func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
 // version they refer to. An older server stops rather than ignore those fields.
 const placedVersion = 4
 
-func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
-	job := f.GetJob()
+func (a *applier) jobRegistered(cmd *berthv1.JobRegistered) error {
+	job := cmd.GetJob()
 	if job.GetName() == "" || job.GetNamespace() == "" {
 		return problem.New(problem.Invalid, "job", "the job has no name or no namespace")
 	}
@@ -39,47 +39,47 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 			WithRemedy("create it with berth namespace apply %s", job.GetNamespace())
 	}
 	stored := a.Job(job.GetNamespace(), job.GetName())
-	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
-		return revisionConflict("job "+job.GetName(), f.GetCheckRevision(), stored.GetSpecRevision())
+	if cmd.GetCheck() && stored.GetSpecRevision() != cmd.GetCheckRevision() {
+		return revisionConflict("job "+job.GetName(), cmd.GetCheckRevision(), stored.GetSpecRevision())
 	}
 	if job.GetVersion() != stored.GetVersion()+1 {
 		return problem.New(problem.Conflict, "job "+job.GetName(), "version %d was submitted while %d is stored", job.GetVersion(), stored.GetVersion()).
 			WithRemedy("the job was changed concurrently: try again")
 	}
 	if stored == nil {
-		if err := a.checkParent(f); err != nil {
+		if err := a.checkParent(cmd); err != nil {
 			return err
 		}
 	}
-	if err := a.checkRows(f.GetPlan().GetRows()); err != nil {
+	if err := a.checkRows(cmd.GetPlan().GetRows()); err != nil {
 		return err
 	}
 	a.putVersion(job, stored)
-	a.recordScaling(job, f.GetScaling())
+	a.recordScaling(job, cmd.GetScaling())
 	a.cancelDeployments(job.GetNamespace(), job.GetName(), supersededBy(job.GetVersion()))
-	a.putEvaluation(f.GetEvaluation())
-	return a.applyPlan(f.GetPlan())
+	a.putEvaluation(cmd.GetEvaluation())
+	return a.applyPlan(cmd.GetPlan())
 }
 
-func (a *applier) jobStopped(f *berthv1.JobStopped) error {
-	stored := a.Job(f.GetNamespace(), f.GetJob())
+func (a *applier) jobStopped(cmd *berthv1.JobStopped) error {
+	stored := a.Job(cmd.GetNamespace(), cmd.GetJob())
 	if stored == nil {
-		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", f.GetJob(), f.GetNamespace())
+		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", cmd.GetJob(), cmd.GetNamespace())
 	}
-	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
-		return revisionConflict("job "+f.GetJob(), f.GetCheckRevision(), stored.GetSpecRevision())
+	if cmd.GetCheck() && stored.GetSpecRevision() != cmd.GetCheckRevision() {
+		return revisionConflict("job "+cmd.GetJob(), cmd.GetCheckRevision(), stored.GetSpecRevision())
 	}
 	if err := checkUnprotected(stored); err != nil {
 		return err
 	}
-	if f.GetPurge() && f.GetDiscard() && !stored.GetDiscarded() {
+	if cmd.GetPurge() && cmd.GetDiscard() && !stored.GetDiscarded() {
 		stored = cloneWith(stored, func(j *berthv1.Job) { j.Discarded = true })
 	}
-	if f.GetPurge() && f.GetDiscard() {
+	if cmd.GetPurge() && cmd.GetDiscard() {
 		a.discardMachines(stored)
 	}
-	a.stopJob(stored, f.GetPurge())
-	a.putEvaluation(f.GetEvaluation())
+	a.stopJob(stored, cmd.GetPurge())
+	a.putEvaluation(cmd.GetEvaluation())
 	return nil
 }
 
@@ -141,13 +141,13 @@ func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 	}))
 }
 
-func (a *applier) evaluationsCreated(f *berthv1.EvaluationsCreated) error {
-	for _, eval := range f.GetEvaluations() {
+func (a *applier) evaluationsCreated(cmd *berthv1.EvaluationsCreated) error {
+	for _, eval := range cmd.GetEvaluations() {
 		if a.Job(eval.GetNamespace(), eval.GetJob()) == nil {
 			return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", eval.GetJob(), eval.GetNamespace())
 		}
 	}
-	for _, eval := range f.GetEvaluations() {
+	for _, eval := range cmd.GetEvaluations() {
 		a.putEvaluation(eval)
 	}
 	return nil
@@ -170,26 +170,26 @@ func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
 	return nil
 }
 
-func (a *applier) namespaceDeleted(f *berthv1.NamespaceDeleted) error {
-	if f.GetName() == DefaultNamespace {
+func (a *applier) namespaceDeleted(cmd *berthv1.NamespaceDeleted) error {
+	if cmd.GetName() == DefaultNamespace {
 		return problem.New(problem.Invalid, "namespace", "the namespace %q cannot be deleted", DefaultNamespace)
 	}
-	if a.Namespace(f.GetName()) == nil {
-		return problem.New(problem.NotFound, "namespace", "namespace %q not found", f.GetName())
+	if a.Namespace(cmd.GetName()) == nil {
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetName())
 	}
-	for job := range a.Jobs(f.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it still has jobs, including %q", job.GetName()).
-			WithRemedy("berth job stop -purge -namespace %s %s", f.GetName(), job.GetName())
+	for job := range a.Jobs(cmd.GetName(), "") {
+		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "it still has jobs, including %q", job.GetName()).
+			WithRemedy("berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
 	}
-	for v := range a.Variables(f.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it still has variables, including %q", v.GetName()).
-			WithRemedy("berth var delete -namespace %s %s", f.GetName(), v.GetName())
+	for v := range a.Variables(cmd.GetName(), "") {
+		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "it still has variables, including %q", v.GetName()).
+			WithRemedy("berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
-	for v := range a.Volumes(f.GetName()) {
-		return problem.New(problem.Conflict, "namespace "+f.GetName(), "the namespace still has volume %q", v.GetName()).
-			WithRemedy("berth volume delete -namespace %s %s", f.GetName(), v.GetName())
+	for v := range a.Volumes(cmd.GetName()) {
+		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
+			WithRemedy("berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
-	a.DeleteNamespace(f.GetName())
-	a.grants.quotas.Open(f.GetName(), nil, nil)
+	a.DeleteNamespace(cmd.GetName())
+	a.grants.quotas.Open(cmd.GetName(), nil, nil)
 	return nil
 }

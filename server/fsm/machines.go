@@ -9,19 +9,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Package metal decides every transition of a machine. The FSM checks that the decision was based
-// on the current record, which is what makes a conductor's epoch a fence.
-
-func (a *applier) machineChanged(f *berthv1.MachineChanged) error {
-	policy := f.GetFencing()
+// machineChanged applies a transition that package metal has decided. It rejects a decision that was
+// based on an outdated record, which fences off conductors with an old epoch.
+func (a *applier) machineChanged(cmd *berthv1.MachineChanged) error {
+	policy := cmd.GetFencing()
 	if stored := a.FencingPolicy().GetModifyRevision(); policy != nil && policy.GetModifyRevision() != stored {
 		return revisionConflict("fencing policy", policy.GetModifyRevision(), stored)
 	}
-	if f.GetMachine() != nil {
-		if err := a.checkMachine(f); err != nil {
+	if cmd.GetMachine() != nil {
+		if err := a.checkMachine(cmd); err != nil {
 			return err
 		}
-		if err := a.writeMachine(f); err != nil {
+		if err := a.writeMachine(cmd); err != nil {
 			return err
 		}
 	}
@@ -31,15 +30,15 @@ func (a *applier) machineChanged(f *berthv1.MachineChanged) error {
 	return nil
 }
 
-func (a *applier) checkMachine(f *berthv1.MachineChanged) error {
-	m := f.GetMachine()
+func (a *applier) checkMachine(cmd *berthv1.MachineChanged) error {
+	m := cmd.GetMachine()
 	stored := a.Machine(m.GetId())
 	switch {
 	case m.GetId() == "" || m.GetName() == "" || stored != nil && stored.GetName() != m.GetName():
 		return problem.New(problem.Invalid, "machine", "a machine needs an ID and a name, which cannot change")
 	case stored.GetModifyRevision() != m.GetModifyRevision():
 		return revisionConflict("machine "+m.GetName(), m.GetModifyRevision(), stored.GetModifyRevision())
-	case f.GetDelete():
+	case cmd.GetDelete():
 		return nil
 	}
 	if stored == nil || !proto.Equal(m.GetSpec(), stored.GetSpec()) {
@@ -53,17 +52,17 @@ func (a *applier) checkMachine(f *berthv1.MachineChanged) error {
 }
 
 // writeMachine writes nothing if it returns an error.
-func (a *applier) writeMachine(f *berthv1.MachineChanged) error {
-	m := f.GetMachine() // decoded from the entry, so it is not shared
-	if f.GetNode() != nil {
-		if err := a.nodeRegistered(&berthv1.NodeRegistered{Node: f.GetNode()}); err != nil {
+func (a *applier) writeMachine(cmd *berthv1.MachineChanged) error {
+	m := cmd.GetMachine() // decoded from the entry, so it is not shared
+	if cmd.GetNode() != nil {
+		if err := a.nodeRegistered(&berthv1.NodeRegistered{Node: cmd.GetNode()}); err != nil {
 			return err
 		}
 	}
-	for _, u := range f.GetAllocs() {
+	for _, u := range cmd.GetAllocs() {
 		a.applyReport(u)
 	}
-	if f.GetDelete() {
+	if cmd.GetDelete() {
 		a.deleteMachine(m.GetId())
 		return nil
 	}
@@ -71,10 +70,10 @@ func (a *applier) writeMachine(f *berthv1.MachineChanged) error {
 	if stored == nil {
 		m.CreateRevision = a.Revision()
 	}
-	if f.GetSameInventory() {
+	if cmd.GetSameInventory() {
 		m.Inventory = stored.GetInventory()
 	}
-	if f.GetNewOrder() {
+	if cmd.GetNewOrder() {
 		m.OrderRevision = a.Revision()
 	}
 	m.ModifyRevision = a.Revision()
@@ -95,11 +94,11 @@ func (a *applier) deleteMachine(id string) {
 }
 
 // agentRegistered registers an agent's node, unless its ID belongs to a machine.
-func (a *applier) agentRegistered(f *berthv1.NodeRegistered) error {
-	if m := a.Machine(f.GetNode().GetId()); m != nil {
+func (a *applier) agentRegistered(cmd *berthv1.NodeRegistered) error {
+	if m := a.Machine(cmd.GetNode().GetId()); m != nil {
 		return problem.New(problem.Exists, "node", "node ID %s belongs to machine %s", m.GetId(), m.GetName())
 	}
-	return a.nodeRegistered(f)
+	return a.nodeRegistered(cmd)
 }
 
 // discardMachines marks a job's machines for cleaning. The purged job may be gone before the

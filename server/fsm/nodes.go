@@ -5,8 +5,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
-	node := f.GetNode()
+func (a *applier) nodeRegistered(cmd *berthv1.NodeRegistered) error {
+	node := cmd.GetNode()
 	if node.GetId() == "" || node.GetName() == "" {
 		return problem.New(problem.Invalid, "node", "the node has no ID or no name")
 	}
@@ -34,27 +34,27 @@ func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 	return nil
 }
 
-func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
-	if f.GetRemove() {
-		return a.nodesRemoved(f.GetNodeIds(), true)
+func (a *applier) nodesChanged(cmd *berthv1.NodesChanged) error {
+	if cmd.GetRemove() {
+		return a.nodesRemoved(cmd.GetNodeIds(), true)
 	}
-	for _, id := range f.GetNodeIds() {
+	for _, id := range cmd.GetNodeIds() {
 		stored := a.Node(id)
 		if stored == nil {
 			continue // removed while the entry was in flight
 		}
 		a.PutNode(cloneWith(stored, func(n *berthv1.Node) {
-			if f.Status != nil && n.GetStatus() != f.GetStatus() {
-				n.Status, n.StatusTime = f.GetStatus(), a.timestamp
+			if cmd.Status != nil && n.GetStatus() != cmd.GetStatus() {
+				n.Status, n.StatusTime = cmd.GetStatus(), a.timestamp
 			}
-			if f.Status != nil {
-				n.StatusReason = f.GetReason()
+			if cmd.Status != nil {
+				n.StatusReason = cmd.GetReason()
 			}
-			if f.Eligibility != nil {
-				n.Eligibility = f.GetEligibility()
+			if cmd.Eligibility != nil {
+				n.Eligibility = cmd.GetEligibility()
 			}
-			applyDrain(n, f)
-			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), f.GetAddTaints(), f.GetRemoveTaints())
+			applyDrain(n, cmd)
+			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), cmd.GetAddTaints(), cmd.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()
 		}))
 	}

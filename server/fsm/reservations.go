@@ -35,11 +35,11 @@ func (a *applier) reservationSet(r *berthv1.Reservation) error {
 	return nil
 }
 
-func (a *applier) reservationDeleted(f *berthv1.ReservationDeleted) error {
-	if a.Reservation(f.GetName()) == nil {
-		return problem.New(problem.NotFound, "reservation", "reservation %q not found", f.GetName())
+func (a *applier) reservationDeleted(cmd *berthv1.ReservationDeleted) error {
+	if a.Reservation(cmd.GetName()) == nil {
+		return problem.New(problem.NotFound, "reservation", "reservation %q not found", cmd.GetName())
 	}
-	a.DeleteReservation(f.GetName())
+	a.DeleteReservation(cmd.GetName())
 	return nil
 }
 

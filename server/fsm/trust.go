@@ -9,26 +9,26 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) trustChanged(f *berthv1.TrustChanged) error {
-	switch c := f.GetPutCertificate(); {
+func (a *applier) trustChanged(cmd *berthv1.TrustChanged) error {
+	switch c := cmd.GetPutCertificate(); {
 	case c == nil:
 	case c.GetRevoked(): // unconditional, so that a node cannot outrun it by renewing
 		a.revokeCertificate(c.GetNodeId())
-	case !proto.Equal(a.NodeCertificate(c.GetNodeId()), f.GetPreviousCertificate()):
+	case !proto.Equal(a.NodeCertificate(c.GetNodeId()), cmd.GetPreviousCertificate()):
 		return problem.New(problem.Conflict, "", "the certificate of node %s was changed concurrently", c.GetNodeId()).WithRemedy("try again")
 	default:
 		a.PutNodeCertificate(c)
 	}
-	if f.GetAuthority() != nil {
-		a.PutAuthority(f.GetAuthority())
+	if cmd.GetAuthority() != nil {
+		a.PutAuthority(cmd.GetAuthority())
 	}
-	if f.GetPutToken() != nil {
-		a.PutJoinToken(f.GetPutToken())
+	if cmd.GetPutToken() != nil {
+		a.PutJoinToken(cmd.GetPutToken())
 	}
-	for _, id := range f.GetDeleteTokens() {
+	for _, id := range cmd.GetDeleteTokens() {
 		a.DeleteJoinToken(id)
 	}
-	for _, id := range f.GetDeleteCertificates() {
+	for _, id := range cmd.GetDeleteCertificates() {
 		a.DeleteNodeCertificate(id)
 	}
 	return nil

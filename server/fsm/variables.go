@@ -5,14 +5,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) variableSet(f *berthv1.VariableSet) error {
-	v := f.GetVariable()
+func (a *applier) variableSet(cmd *berthv1.VariableSet) error {
+	v := cmd.GetVariable()
 	if v.GetName() == "" || a.Namespace(v.GetNamespace()) == nil {
 		return problem.New(problem.NotFound, "variable", "the variable has no name, or namespace %q does not exist", v.GetNamespace())
 	}
 	stored := a.Variable(v.GetNamespace(), v.GetName())
-	if f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision() {
-		return revisionConflict("variable "+v.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
+	if cmd.GetCheck() && stored.GetModifyRevision() != cmd.GetCheckRevision() {
+		return revisionConflict("variable "+v.GetName(), cmd.GetCheckRevision(), stored.GetModifyRevision())
 	}
 	if err := checkKey(a.Keyring(), v); err != nil {
 		return err
@@ -27,14 +27,14 @@ func (a *applier) variableSet(f *berthv1.VariableSet) error {
 	return nil
 }
 
-func (a *applier) variableDeleted(f *berthv1.VariableDeleted) error {
-	stored := a.Variable(f.GetNamespace(), f.GetName())
+func (a *applier) variableDeleted(cmd *berthv1.VariableDeleted) error {
+	stored := a.Variable(cmd.GetNamespace(), cmd.GetName())
 	switch {
 	case stored == nil:
-		return problem.New(problem.NotFound, "variable", "variable %q not found in namespace %q", f.GetName(), f.GetNamespace())
-	case f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision():
-		return revisionConflict("variable "+f.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
+		return problem.New(problem.NotFound, "variable", "variable %q not found in namespace %q", cmd.GetName(), cmd.GetNamespace())
+	case cmd.GetCheck() && stored.GetModifyRevision() != cmd.GetCheckRevision():
+		return revisionConflict("variable "+cmd.GetName(), cmd.GetCheckRevision(), stored.GetModifyRevision())
 	}
-	a.DeleteVariable(f.GetNamespace(), f.GetName())
+	a.DeleteVariable(cmd.GetNamespace(), cmd.GetName())
 	return nil
 }

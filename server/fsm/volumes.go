@@ -11,19 +11,19 @@ import (
 // A node's disk decides which volumes exist, and the volume table follows the node's reports.
 // No state here makes an agent delete data, so restoring an old snapshot cannot lose a volume.
 
-func (a *applier) volumeChanged(f *berthv1.VolumeChanged) error {
-	stored := a.Volume(f.GetNamespace(), f.GetName(), f.GetNodeId())
-	switch action := f.GetAction(); {
+func (a *applier) volumeChanged(cmd *berthv1.VolumeChanged) error {
+	stored := a.Volume(cmd.GetNamespace(), cmd.GetName(), cmd.GetNodeId())
+	switch action := cmd.GetAction(); {
 	case action == berthv1.VolumeChanged_create:
-		if err := a.reserveVolume(f, stored); err != nil {
+		if err := a.reserveVolume(cmd, stored); err != nil {
 			return err
 		}
 	case stored == nil:
-		return problem.New(problem.NotFound, "name", "volume %q does not exist in namespace %q", f.GetName(), f.GetNamespace())
+		return problem.New(problem.NotFound, "name", "volume %q does not exist in namespace %q", cmd.GetName(), cmd.GetNamespace())
 	case action == berthv1.VolumeChanged_delete:
 		if claims := a.VolumeClaims(stored); len(claims) > 0 {
-			return problem.New(problem.Conflict, "name", "volume %q is in use by %s", f.GetName(), claims[0].GetAllocName()).
-				WithRemedy("stop the jobs that berth volume status %s lists, and wait for them to exit", f.GetName())
+			return problem.New(problem.Conflict, "name", "volume %q is in use by %s", cmd.GetName(), claims[0].GetAllocName()).
+				WithRemedy("stop the jobs that berth volume status %s lists, and wait for them to exit", cmd.GetName())
 		}
 		a.setVolumeStatus(stored, berthv1.Volume_deleting, "")
 	case action == berthv1.VolumeChanged_detach:
@@ -35,25 +35,25 @@ func (a *applier) volumeChanged(f *berthv1.VolumeChanged) error {
 	case stored.GetStatus() == berthv1.Volume_deleting: // abort
 		a.admitVolume(stored)
 	}
-	a.syncVolumes(a.Node(f.GetNodeId()))
+	a.syncVolumes(a.Node(cmd.GetNodeId()))
 	return nil
 }
 
 // reserveVolume reserves a name. Repeating it resumes an interrupted creation, cancels an
 // interrupted deletion, or selects the last remaining copy after a conflict.
-func (a *applier) reserveVolume(f *berthv1.VolumeChanged, stored *berthv1.Volume) error {
-	node := a.Node(f.GetNodeId())
-	if f.GetName() == "" || node == nil || a.Namespace(f.GetNamespace()) == nil {
-		return problem.New(problem.NotFound, "name", "the node or namespace of volume %q does not exist", f.GetName())
+func (a *applier) reserveVolume(cmd *berthv1.VolumeChanged, stored *berthv1.Volume) error {
+	node := a.Node(cmd.GetNodeId())
+	if cmd.GetName() == "" || node == nil || a.Namespace(cmd.GetNamespace()) == nil {
+		return problem.New(problem.NotFound, "name", "the node or namespace of volume %q does not exist", cmd.GetName())
 	}
-	for v := range a.VolumesNamed(f.GetNamespace(), f.GetName()) {
+	for v := range a.VolumesNamed(cmd.GetNamespace(), cmd.GetName()) {
 		if v != stored || inService(v) {
-			return problem.New(problem.Exists, "name", "volume %q already exists on node %s", f.GetName(), v.GetNodeName()).
-				WithRemedy("choose another name, or inspect it with berth volume status %s", f.GetName())
+			return problem.New(problem.Exists, "name", "volume %q already exists on node %s", cmd.GetName(), v.GetNodeName()).
+				WithRemedy("choose another name, or inspect it with berth volume status %s", cmd.GetName())
 		}
 	}
 	if stored == nil {
-		stored = a.newVolume(f.GetNamespace(), f.GetName(), node)
+		stored = a.newVolume(cmd.GetNamespace(), cmd.GetName(), node)
 	}
 	a.setVolumeStatus(stored, berthv1.Volume_creating, "")
 	return nil

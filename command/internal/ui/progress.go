@@ -39,11 +39,11 @@ func (p *Progress) Live() bool { return p.live }
 
 // Update displays the current state of the stages.
 func (p *Progress) Update(stages []Stage) {
-	now := time.Since(p.began)
+	elapsed := time.Since(p.began)
 	changed := make([]time.Duration, len(stages))
 	var updated []Stage
 	for i, s := range stages {
-		changed[i] = now
+		changed[i] = elapsed
 		if i < len(p.stages) && p.stages[i] == s {
 			changed[i] = p.changed[i]
 			continue
@@ -57,14 +57,14 @@ func (p *Progress) Update(stages []Stage) {
 	}
 	// Without a terminal, print completed stages immediately and others every few seconds.
 	for _, s := range updated {
-		if s.Done < s.Total && now-p.lastPrinted < 3*time.Second {
+		if s.Done < s.Total && elapsed-p.lastPrinted < 3*time.Second {
 			continue
 		}
 		if s.Done == 0 && s.Total > 0 {
 			continue
 		}
-		p.lastPrinted = now
-		fmt.Fprintln(p.out, p.line(s, now))
+		p.lastPrinted = elapsed
+		fmt.Fprintln(p.out, p.line(s, elapsed))
 	}
 }
 

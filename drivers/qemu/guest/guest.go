@@ -111,7 +111,7 @@ func (g *Guest) build(ctx context.Context, dir string) error {
 	}
 	found, err := filepath.Glob(filepath.Join(packages, "boot", "vmlinuz-*"))
 	if err != nil || len(found) != 1 {
-		return fmt.Errorf("the kernel's package has %d kernels", len(found))
+		return fmt.Errorf("expected one kernel in the kernel package, found %d", len(found))
 	}
 	if err := os.Link(found[0], filepath.Join(dir, "vmlinuz")); err != nil {
 		return err

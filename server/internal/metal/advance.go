@@ -135,7 +135,7 @@ func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 		op.Disks = append(op.Disks, &berthv1.MachineDiskAction{Disk: proto.CloneOf(d), Action: action})
 	}
 	if len(disks) == 0 {
-		c.cleaned(op)
+		c.recordCleaning(op)
 		c.m.Operation = nil
 		c.next()
 	}

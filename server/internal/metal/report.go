@@ -61,13 +61,13 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 	if op.Destructive() && (op.GetProgress().GetDisksWritten() || result == berthv1.ReportMachineRequest_succeeded) {
 		c.markWriting(op)
 	}
-	if err := c.observed(op, q); err != nil {
+	if err := c.recordInventory(op, q); err != nil {
 		c.quarantine(stageInventory, err)
 		return nil
 	}
 	switch result {
 	case berthv1.ReportMachineRequest_succeeded:
-		c.succeeded(op, q)
+		c.completeOperation(op, q)
 	case berthv1.ReportMachineRequest_failed:
 		f := q.GetFailure()
 		m.Quarantine = &berthv1.MachineFailure{
@@ -80,7 +80,7 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 	return nil
 }
 
-func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) {
+func (c *change) completeOperation(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) {
 	m := c.m
 	m.Operation, m.LastOperation = nil, op
 	switch op.GetKind() {
@@ -89,7 +89,7 @@ func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachin
 			c.start(berthv1.Machine_adopted, berthv1.MachineOperation_boot, "the inspection is complete")
 		}
 	case berthv1.MachineOperation_clean:
-		c.cleaned(op)
+		c.recordCleaning(op)
 	case berthv1.MachineOperation_deploy:
 		m.Installation = proto.CloneOf(op.GetInstallation())
 		m.Installation.Time, m.Installation.Addresses = c.timestamp(), q.GetAddresses()
@@ -108,15 +108,15 @@ func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachin
 	}
 }
 
-// observed records the inventory of a report.
-func (c *change) observed(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) error {
-	seen, stored := q.GetInventory(), c.m.GetInventory()
+// recordInventory stores the inventory that an inspection or a cleaning reports.
+func (c *change) recordInventory(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) error {
+	reported, stored := q.GetInventory(), c.m.GetInventory()
 	missing := stored == nil && q.GetResult() == berthv1.ReportMachineRequest_succeeded
 	switch {
-	case op.GetKind() == berthv1.MachineOperation_inspect && (seen != nil || missing):
-		return c.inspected(seen)
-	case op.GetKind() == berthv1.MachineOperation_clean && proto.Size(seen) <= maxInventory:
-		for _, d := range seen.GetDisks() { // a disk added since the inspection must not reach the next job unnoticed
+	case op.GetKind() == berthv1.MachineOperation_inspect && (reported != nil || missing):
+		return c.recordInspection(reported)
+	case op.GetKind() == berthv1.MachineOperation_clean && proto.Size(reported) <= maxInventory:
+		for _, d := range reported.GetDisks() { // a disk added since the inspection must not reach the next job unnoticed
 			if !slices.ContainsFunc(stored.GetDisks(), d.Same) {
 				stored.Disks = append(stored.Disks, d)
 			}
@@ -125,7 +125,7 @@ func (c *change) observed(op *berthv1.MachineOperation, q *berthv1.ReportMachine
 	return nil
 }
 
-func (c *change) inspected(inventory *berthv1.MachineInventory) error {
+func (c *change) recordInspection(inventory *berthv1.MachineInventory) error {
 	m := c.m
 	if err := c.setInventory(inventory); err != nil {
 		return err
@@ -168,8 +168,8 @@ func (c *change) setInventory(inventory *berthv1.MachineInventory) error {
 	return nil
 }
 
-// cleaned records erased disks.
-func (c *change) cleaned(op *berthv1.MachineOperation) {
+// recordCleaning marks the erased disks as blank.
+func (c *change) recordCleaning(op *berthv1.MachineOperation) {
 	m, inventory := c.m, c.m.GetInventory()
 	for _, d := range inventory.GetDisks() {
 		d.Blank = d.GetBlank() || writes(op, d)

@@ -55,7 +55,7 @@ func (p *Provider) restoreLayouts(ctx context.Context, host device.Host) {
 		p.op.Lock() // waits for a Partition that has not stored its layout yet
 		layout, _ := os.ReadFile(p.layoutPath(g))
 		p.op.Unlock()
-		if now, _ := p.find(g.UUID); len(layout) > 0 && len(now.Instances) == 0 {
+		if current, _ := p.find(g.UUID); len(layout) > 0 && len(current.Instances) == 0 {
 			_, err = p.Partition(ctx, host, g.UUID, strings.Fields(string(layout)))
 		}
 		p.mu.Lock()

@@ -44,18 +44,18 @@ func (r *record) retire(o *Owner) {
 // Release moves an allocation's persistent data to the bin, after which its directories may be
 // removed. collected is true if the servers garbage-collected the allocation. Otherwise they
 // merely no longer know it, and its data is kept until an operator deletes it.
-func (k *Keeper) Release(o *Owner, collected bool) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.load(o)
-	if r == nil || !k.hasData(r) && (len(r.Shared) == 0 || k.binSource(r.ID) != nil) {
+func (m *Manager) Release(o *Owner, collected bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
+	if r == nil || !m.hasData(r) && (len(r.Shared) == 0 || m.binSource(r.ID) != nil) {
 		return nil
 	}
-	if err := k.seal(r, o.ran()); err != nil {
+	if err := m.seal(r, o.ran()); err != nil {
 		return err
 	}
 	if collected && !r.Discard { // otherwise replaced disks are kept, or deleted, with the directory
-		if err := k.collectReplaced(r); err != nil {
+		if err := m.collectReplaced(r); err != nil {
 			return err
 		}
 	}
@@ -68,52 +68,52 @@ func (k *Keeper) Release(o *Owner, collected bool) error {
 		// Neither a canary nor the target of an unfinished migration has the instance's data.
 		r.Orphaned = !o.Alloc.GetCanary() && (!o.Alloc.GetIncoming() || o.ran())
 	}
-	if err := k.rekeyEntry(r.ID); err != nil {
+	if err := m.rekeyEntry(r.ID); err != nil {
 		return err
 	}
-	return k.put(r, k.dataDir(r.ID))
+	return m.put(r, m.dataDir(r.ID))
 }
 
 // rekeyEntry gives a new id to the entry that an allocation left in the bin before a snapshot
 // restore assigned it again. Its directories on shared storage return to the allocation.
-func (k *Keeper) rekeyEntry(id string) error {
-	e := k.entry(id)
+func (m *Manager) rekeyEntry(id string) error {
+	e := m.entry(id)
 	if e == nil {
 		return nil
 	}
 	e.Shared = nil
-	if err := e.write(k.binDir(id)); err != nil {
+	if err := e.write(m.binDir(id)); err != nil {
 		return err
 	}
-	return persist.Move(k.binDir(id), k.binDir(uuid.NewString()))
+	return persist.Move(m.binDir(id), m.binDir(uuid.NewString()))
 }
 
-// put adds an entry to the bin; k.mu is held. The directory from may be absent if the entry
+// put adds an entry to the bin; m.mu is held. The directory from may be absent if the entry
 // stands for directories on shared storage, which stay in place.
-func (k *Keeper) put(e *record, from string) error {
-	k.changed()
-	if err := e.write(k.binDir(e.ID)); err != nil || !exists(from) {
+func (m *Manager) put(e *record, from string) error {
+	m.changed()
+	if err := e.write(m.binDir(e.ID)); err != nil || !exists(from) {
 		return err
 	}
-	k.cfg.Log.Info("moving disks to the recycle bin", "id", e.ID, "instance", e.proto().Instance(), "reason", e.Reason)
-	return persist.Move(from, k.binData(e.ID))
+	m.cfg.Log.Info("moving disks to the recycle bin", "id", e.ID, "instance", e.proto().Instance(), "reason", e.Reason)
+	return persist.Move(from, m.binData(e.ID))
 }
 
 // entry returns the bin entry with the given id, or nil.
-func (k *Keeper) entry(id string) *record {
-	if id != filepath.Base(id) || id[0] == '.' || !isDir(k.binDir(id)) {
+func (m *Manager) entry(id string) *record {
+	if id != filepath.Base(id) || id[0] == '.' || !isDir(m.binDir(id)) {
 		return nil
 	}
-	if e := readRecord(k.binDir(id)); e != nil {
+	if e := readRecord(m.binDir(id)); e != nil {
 		return e
 	}
 	return &record{ID: id, binState: binState{Reason: "missing record"}}
 }
 
 // entries returns the bin's entries, newest first.
-func (k *Keeper) entries() (all []*record) {
-	for _, id := range subdirs(k.binDir("")) {
-		if e := k.entry(id); e != nil {
+func (m *Manager) entries() (all []*record) {
+	for _, id := range subdirs(m.binDir("")) {
+		if e := m.entry(id); e != nil {
 			all = append(all, e)
 		}
 	}
@@ -122,17 +122,17 @@ func (k *Keeper) entries() (all []*record) {
 }
 
 // binSource returns a bin entry that has data on this node, or nil.
-func (k *Keeper) binSource(id string) *source {
-	if e := k.entry(id); e != nil && !e.Discard && exists(k.binData(id)) {
-		return &source{e, k.binData(id), k.binDir(id)}
+func (m *Manager) binSource(id string) *source {
+	if e := m.entry(id); e != nil && !e.Discard && exists(m.binData(id)) {
+		return &source{e, m.binData(id), m.binDir(id)}
 	}
 	return nil
 }
 
 // binEntriesWithData describes the entries that have data on this node.
-func (k *Keeper) binEntriesWithData() (all []*berthv1.RetainedDisk) {
-	for _, e := range k.entries() {
-		if k.binSource(e.ID) != nil {
+func (m *Manager) binEntriesWithData() (all []*berthv1.RetainedDisk) {
+	for _, e := range m.entries() {
+		if m.binSource(e.ID) != nil {
 			all = append(all, e.proto())
 		}
 	}
@@ -140,37 +140,37 @@ func (k *Keeper) binEntriesWithData() (all []*berthv1.RetainedDisk) {
 }
 
 // purge deletes the entries that have expired or were discarded.
-func (k *Keeper) purge() error {
-	k.purging <- struct{}{}
-	defer func() { <-k.purging }()
-	err := persist.Resume(k.binDir(""))
-	k.mu.Lock()
-	entries := k.entries()
-	k.mu.Unlock()
+func (m *Manager) purge() error {
+	m.purging <- struct{}{}
+	defer func() { <-m.purging }()
+	err := persist.Resume(m.binDir(""))
+	m.mu.Lock()
+	entries := m.entries()
+	m.mu.Unlock()
 	for _, e := range entries {
-		err = errors.Join(err, k.purgeEntry(e))
+		err = errors.Join(err, m.purgeEntry(e))
 	}
 	return err
 }
 
-func (k *Keeper) purgeEntry(e *record) error {
-	if !e.Discard && k.cfg.Owner(e.ID) != nil {
+func (m *Manager) purgeEntry(e *record) error {
+	if !e.Discard && m.cfg.Owner(e.ID) != nil {
 		return nil // a snapshot restore brought its allocation back
 	}
 	cause := e.cause()
 	for _, s := range e.Shared {
-		if kept, err := k.purgeShared(s, cause); kept || err != nil {
+		if kept, err := m.purgeShared(s, cause); kept || err != nil {
 			return err
 		}
 	}
 	if cause.Valid() {
-		return persist.Delete(k.cfg.Log, k.binDir(e.ID), cause)
+		return persist.Delete(m.cfg.Log, m.binDir(e.ID), cause)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if !exists(k.binData(e.ID)) { // an allocation has taken the data, so only the record is left
-		_ = os.Remove(filepath.Join(k.binDir(e.ID), recordFile))
-		_ = os.Remove(k.binDir(e.ID))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !exists(m.binData(e.ID)) { // an allocation has taken the data, so only the record is left
+		_ = os.Remove(filepath.Join(m.binDir(e.ID), recordFile))
+		_ = os.Remove(m.binDir(e.ID))
 	}
 	return nil
 }
@@ -178,8 +178,8 @@ func (k *Keeper) purgeEntry(e *record) error {
 // purgeShared deletes a directory on shared storage if the cause is valid, and reports whether it
 // is still retained. A directory whose lease another allocation has taken belongs to that
 // allocation.
-func (k *Keeper) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err error) {
-	root := k.cfg.Storage[s.Storage]
+func (m *Manager) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err error) {
+	root := m.cfg.Storage[s.Storage]
 	if root == "" { // no longer configured on this node
 		return !cause.Valid(), nil
 	}
@@ -193,5 +193,5 @@ func (k *Keeper) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err e
 	if err := persist.Resume(filepath.Dir(dir)); err != nil {
 		return true, err
 	}
-	return false, lease.RemoveWith(root, dir, holder, func() error { return persist.Delete(k.cfg.Log, dir, cause) })
+	return false, lease.RemoveWith(root, dir, holder, func() error { return persist.Delete(m.cfg.Log, dir, cause) })
 }

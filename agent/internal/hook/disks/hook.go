@@ -17,63 +17,63 @@ import (
 const eventKind = "disk"
 
 // Name implements hook.Hook.
-func (*Keeper) Name() string { return eventKind }
+func (*Manager) Name() string { return eventKind }
 
 // FailureEvent implements hook.EventNamer.
-func (*Keeper) FailureEvent() string { return "waiting for its disk" }
+func (*Manager) FailureEvent() string { return "waiting for its disk" }
 
 // Setup gives the allocation the disks of its instance. Every failure is retried: an instance
 // waits for its data rather than start without it.
-func (k *Keeper) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
+func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	if !t.Job.KeepsDisks(t.Group.GetName()) {
 		return hook.Result{}, nil
 	}
-	return hook.Result{}, hook.Transient(k.setup(ctx, t))
+	return hook.Result{}, hook.Transient(m.setup(ctx, t))
 }
 
 // Recover starts to track allocations that an earlier release started.
-func (k *Keeper) Recover(_ context.Context, t *hook.Task) error { return k.Track(k.cfg.Owner(t.ID)) }
+func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Track(m.cfg.Owner(t.ID)) }
 
 // Teardown leaves the data in place, and schedules a report of it.
-func (k *Keeper) Teardown(_ context.Context, a *hook.Alloc) error {
-	if exists(filepath.Join(k.privateDir(a.ID), recordFile)) {
-		k.changed()
+func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
+	if exists(filepath.Join(m.privateDir(a.ID), recordFile)) {
+		m.changed()
 	}
 	return nil
 }
 
-func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
-	o := k.cfg.Owner(t.ID)
+func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
+	o := m.cfg.Owner(t.ID)
 	o.Job = t.Job // the allocation may be updated concurrently
-	remote, err := k.takeLocal(o, t)
+	remote, err := m.takeLocal(o, t)
 	if err != nil {
 		return err
 	}
 	if remote != nil {
-		if err := k.takeRemote(ctx, t, remote); err != nil {
+		if err := m.takeRemote(ctx, t, remote); err != nil {
 			return err
 		}
 	}
 	if err := t.Fault("disk taken"); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.load(o)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
 	if r.Attached {
 		return nil
 	}
-	if err := k.rekeyEntry(r.ID); err != nil {
+	if err := m.rekeyEntry(r.ID); err != nil {
 		return err
 	}
 	if !t.Group.GetStateful().GetStickyDisk() && !o.Started {
-		if err := k.applyImages(r, t); err != nil {
+		if err := m.applyImages(r, t); err != nil {
 			return err
 		}
 	}
-	k.changed()
+	m.changed()
 	r.Attached = true
-	return k.save(r)
+	return m.save(r)
 }
 
 // remoteDisks describes an allocation's disks that are not on this node.
@@ -88,53 +88,53 @@ type remoteDisks struct {
 
 // takeLocal creates the allocation's persistent directory, unless its disks must be fetched from
 // another node.
-func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.load(o)
+func (m *Manager) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
 	if !r.Attached {
 		r.RanBefore = r.RanBefore || o.Alloc.Ran() && !o.Started
-		if err := k.save(r); err != nil {
+		if err := m.save(r); err != nil {
 			return nil, err
 		}
 	}
 	switch {
-	case t.Group.Leased() || exists(k.dataDir(r.ID)):
-	case len(k.strayDisks(r)) > 0, o.Alloc.GetIncoming() && !r.RanBefore && !o.Started: // a live migration brings the disks
-		err = k.makeData(r.ID)
+	case t.Group.Leased() || exists(m.dataDir(r.ID)):
+	case len(m.strayDisks(r)) > 0, o.Alloc.GetIncoming() && !r.RanBefore && !o.Started: // a live migration brings the disks
+		err = m.makeData(r.ID)
 	case r.StartEmpty:
-		err = k.startEmpty(t, "requested with berth alloc start-empty")
+		err = m.startEmpty(t, "requested with berth alloc start-empty")
 	case o.Started:
-		err = k.startEmpty(t, "the allocation's data directory was removed while it ran")
+		err = m.startEmpty(t, "the allocation's data directory was removed while it ran")
 	default:
-		return k.inherit(o, t)
+		return m.inherit(o, t)
 	}
 	return nil, err
 }
 
 // inherit walks back through the allocation's predecessors on this node, past those that never
 // ran, and takes the first disks it finds.
-func (k *Keeper) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
+func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 	var lineage []string
-	for p := o; p != nil; p = k.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
+	for p := o; p != nil; p = m.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
 		if p != o && !p.ended() {
 			return nil, stillRunning(p.id())
 		}
-		src, err := k.source(p.id())
+		src, err := m.source(p.id())
 		if err == nil && src.current(lineage) {
-			return nil, k.take(src, t)
+			return nil, m.take(src, t)
 		}
 		if err != nil && p != o && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Denied) {
 			return nil, err
 		}
 		lineage = append(lineage, p.id())
-		r := k.load(p)
+		r := m.load(p)
 		required := err == nil || r != nil && r.RanBefore
 		if !required && !p.ran() && p.Alloc.GetPreviousAlloc() != "" {
 			continue
 		}
-		if orphan := berthv1.NewestOrphan(k.binEntriesWithData(), p.Alloc, lineage); orphan != nil {
-			return nil, k.take(k.binSource(orphan.GetId()), t)
+		if orphan := berthv1.NewestOrphan(m.binEntriesWithData(), p.Alloc, lineage); orphan != nil {
+			return nil, m.take(m.binSource(orphan.GetId()), t)
 		}
 		if required && p == o {
 			return &remoteDisks{required: true, disk: o.id()}, nil
@@ -142,13 +142,13 @@ func (k *Keeper) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 		if required || p.ran() {
 			return &remoteDisks{required: required}, nil
 		}
-		return nil, k.makeData(t.ID) // a new instance
+		return nil, m.makeData(t.ID) // a new instance
 	}
 	return &remoteDisks{}, nil
 }
 
-func (k *Keeper) take(src *source, t *hook.Task) error {
-	if err := persist.Move(src.data, k.dataDir(t.ID)); err != nil {
+func (m *Manager) take(src *source, t *hook.Task) error {
+	if err := persist.Move(src.data, m.dataDir(t.ID)); err != nil {
 		return err
 	}
 	t.Event(eventKind, "took over the disks of allocation "+src.ID+" on this node")
@@ -156,13 +156,13 @@ func (k *Keeper) take(src *source, t *hook.Task) error {
 }
 
 // takeRemote copies the disks from the node that has them.
-func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
-	stream, err := k.cfg.Fetch(ctx, t.ID, remote.disk)
+func (m *Manager) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
+	stream, err := m.cfg.Fetch(ctx, t.ID, remote.disk)
 	switch {
 	case problem.Is(err, problem.NotFound) && remote.required:
 		return fmt.Errorf("the instance has run before, but no node reports its disks; see berth recycle list, or run berth alloc start-empty %s", t.ID)
 	case problem.Is(err, problem.NotFound):
-		return k.startEmpty(t, problem.From(err).Reason)
+		return m.startEmpty(t, problem.From(err).Reason)
 	case err != nil:
 		return err
 	}
@@ -171,31 +171,31 @@ func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDis
 	if t.Group.HasPersistentDisks() {
 		limit = 0 // VM disks have sizes of their own, and images and snapshots add to those
 	}
-	part := filepath.Join(k.allocDir(t.ID), "data.part")
+	part := filepath.Join(m.allocDir(t.ID), "data.part")
 	if err := receive(ctx, stream, part, limit, func(message string) { t.Progress(eventKind, message) }); err != nil {
 		return err
 	}
 	if err := t.Fault("disk fetched"); err != nil {
 		return err
 	}
-	return persist.Move(part, k.dataDir(t.ID))
+	return persist.Move(part, m.dataDir(t.ID))
 }
 
-func (k *Keeper) startEmpty(t *hook.Task, why string) error {
+func (m *Manager) startEmpty(t *hook.Task, why string) error {
 	t.Event(eventKind, "starting with empty disks: "+why)
-	k.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", why)
-	return k.makeData(t.ID)
+	m.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", why)
+	return m.makeData(t.ID)
 }
 
 // makeData creates an empty persistent directory, which tasks of any user can write to, unless
 // the allocation has one.
-func (k *Keeper) makeData(id string) error {
-	if exists(k.dataDir(id)) {
+func (m *Manager) makeData(id string) error {
+	if exists(m.dataDir(id)) {
 		return nil
 	}
-	empty := filepath.Join(k.allocDir(id), "data.new")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(k.dataDir(id)), 0o755), os.MkdirAll(empty, 0o700), os.Chmod(empty, 0o777)); err != nil {
+	empty := filepath.Join(m.allocDir(id), "data.new")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(m.dataDir(id)), 0o755), os.MkdirAll(empty, 0o700), os.Chmod(empty, 0o777)); err != nil {
 		return err
 	}
-	return persist.Move(empty, k.dataDir(id))
+	return persist.Move(empty, m.dataDir(id))
 }

@@ -53,10 +53,10 @@ func (m *manifest) update(data string, disks []berthv1.PersistentDisk) error {
 // applyImages moves the disks that the spec has dropped, or given another image, to the bin; the
 // driver then creates new ones. A disk that an earlier update replaced returns when the spec asks
 // for its image again, so reverting a job also reverts its disks.
-func (k *Keeper) applyImages(r *record, t *hook.Task) error {
-	data := k.dataDir(r.ID)
-	m := readManifest(data, r.ID)
-	for _, d := range m.Disks {
+func (m *Manager) applyImages(r *record, t *hook.Task) error {
+	data := m.dataDir(r.ID)
+	contents := readManifest(data, r.ID)
+	for _, d := range contents.Disks {
 		if slices.ContainsFunc(r.Disks, d.Satisfies) {
 			continue
 		}
@@ -64,8 +64,8 @@ func (k *Keeper) applyImages(r *record, t *hook.Task) error {
 		if slices.ContainsFunc(r.Disks, d.SameName) {
 			e.Reason = "replaced by a new image"
 		}
-		e.Single, e.Set = d, m.Set
-		if found, err := k.recycleDisk(e, data); err != nil {
+		e.Single, e.Set = d, contents.Set
+		if found, err := m.recycleDisk(e, data); err != nil {
 			return err
 		} else if found {
 			t.Event(eventKind, fmt.Sprintf("disk %q was %s; it is in the recycle bin as %s", d.Name, e.Reason, e.ID))
@@ -74,16 +74,16 @@ func (k *Keeper) applyImages(r *record, t *hook.Task) error {
 			return err
 		}
 	}
-	if err := m.update(data, r.Disks); err != nil {
+	if err := contents.update(data, r.Disks); err != nil {
 		return err
 	}
-	for _, e := range k.entries() {
+	for _, e := range m.entries() {
 		dir := persist.DiskDir(data, e.Single.Task)
-		wanted := e.Set == m.Set && e.proto().BelongsTo(t.Assigned) && slices.ContainsFunc(r.Disks, e.Single.Satisfies)
-		if !wanted || k.binSource(e.ID) == nil || !isDir(dir) || persist.HasDisk(dir, e.Single.Name) {
+		wanted := e.Set == contents.Set && e.proto().BelongsTo(t.Assigned) && slices.ContainsFunc(r.Disks, e.Single.Satisfies)
+		if !wanted || m.binSource(e.ID) == nil || !isDir(dir) || persist.HasDisk(dir, e.Single.Name) {
 			continue
 		}
-		if err := k.returnDisk(k.binData(e.ID), dir, e.Single.Name); err != nil {
+		if err := m.returnDisk(m.binData(e.ID), dir, e.Single.Name); err != nil {
 			return err
 		}
 		t.Event(eventKind, fmt.Sprintf("disk %q was restored from the recycle bin", e.Single.Name))
@@ -92,7 +92,7 @@ func (k *Keeper) applyImages(r *record, t *hook.Task) error {
 }
 
 // recycleDisk moves the disk e.Single from a persistent directory to the bin, if it exists.
-func (k *Keeper) recycleDisk(e *record, data string) (found bool, err error) {
+func (m *Manager) recycleDisk(e *record, data string) (found bool, err error) {
 	dir := persist.DiskDir(data, e.Single.Task)
 	if !isDir(data) || !isDir(dir) || !persist.HasDisk(dir, e.Single.Name) {
 		return false, nil
@@ -101,22 +101,22 @@ func (k *Keeper) recycleDisk(e *record, data string) (found bool, err error) {
 	if err != nil {
 		return true, err
 	}
-	return true, k.put(e, kept)
+	return true, m.put(e, kept)
 }
 
 // returnDisk moves a single disk from its own directory back among a task's disks.
-func (k *Keeper) returnDisk(from, to, name string) error {
+func (m *Manager) returnDisk(from, to, name string) error {
 	if err := persist.LinkDisk(from, to, name); err != nil {
 		return err
 	}
-	return persist.Delete(k.cfg.Log, from, persist.Requested("a restore, which linked the disk into "+to))
+	return persist.Delete(m.cfg.Log, from, persist.Requested("a restore, which linked the disk into "+to))
 }
 
 // collectReplaced moves the disks that a driver has replaced, as in a restore from a backup, to the bin.
-func (k *Keeper) collectReplaced(r *record) error {
-	dirs := k.strayDisks(r)
+func (m *Manager) collectReplaced(r *record) error {
+	dirs := m.strayDisks(r)
 	for _, d := range r.Disks {
-		if dir := persist.DiskDir(k.dataDir(r.ID), d.Task); isDir(k.dataDir(r.ID)) && isDir(dir) {
+		if dir := persist.DiskDir(m.dataDir(r.ID), d.Task); isDir(m.dataDir(r.ID)) && isDir(dir) {
 			dirs[d.Task] = dir
 		}
 	}
@@ -124,7 +124,7 @@ func (k *Keeper) collectReplaced(r *record) error {
 		for kept, name := range persist.Preserved(dir) {
 			e := r.newBinEntry(reasonRestored)
 			e.Single = berthv1.PersistentDisk{Task: task, Name: name}
-			if err := k.put(e, kept); err != nil {
+			if err := m.put(e, kept); err != nil {
 				return err
 			}
 		}

@@ -12,34 +12,34 @@ import (
 )
 
 // Serve carries out an operator's request. node is the id of this node.
-func (k *Keeper) Serve(ctx context.Context, node string, order *berthv1.RecycleOrder) error {
-	defer k.changed()
+func (m *Manager) Serve(ctx context.Context, node string, order *berthv1.RecycleOrder) error {
+	defer m.changed()
 	switch d := order.GetRestore(); {
 	case d != nil:
-		return k.restore(ctx, order.GetAllocId(), d, d.GetNodeId() == node)
+		return m.restore(ctx, order.GetAllocId(), d, d.GetNodeId() == node)
 	case order.GetStartEmpty():
-		return k.withRecord(order.GetAllocId(), func(r *record) error {
-			if k.hasData(r) {
+		return m.withRecord(order.GetAllocId(), func(r *record) error {
+			if m.hasData(r) {
 				return problem.New(problem.Conflict, "alloc_id", "allocation %s already has its disks", r.ID)
 			}
 			r.StartEmpty = true
-			return k.save(r)
+			return m.save(r)
 		})
 	}
 	for _, id := range order.GetDeleteIds() {
-		if err := k.discard(id); err != nil {
+		if err := m.discard(id); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// withRecord calls f with the record of an allocation and k.mu held.
-func (k *Keeper) withRecord(id string, f func(*record) error) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if o := k.cfg.Owner(id); o != nil {
-		if r := k.load(o); r != nil {
+// withRecord calls f with the record of an allocation and m.mu held.
+func (m *Manager) withRecord(id string, f func(*record) error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if o := m.cfg.Owner(id); o != nil {
+		if r := m.load(o); r != nil {
 			return f(r)
 		}
 	}
@@ -48,36 +48,36 @@ func (k *Keeper) withRecord(id string, f func(*record) error) error {
 
 // discard marks data for deletion. An allocation's data is deleted when the servers collect the
 // allocation. A bin entry takes precedence, so that an allocation with the same id is unaffected.
-func (k *Keeper) discard(id string) error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if e := k.entry(id); e != nil {
+func (m *Manager) discard(id string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if e := m.entry(id); e != nil {
 		e.Discard = true
-		return e.write(k.binDir(id))
+		return e.write(m.binDir(id))
 	}
-	if o := k.cfg.Owner(id); o != nil {
-		if r := k.load(o); r != nil {
+	if o := m.cfg.Owner(id); o != nil {
+		if r := m.load(o); r != nil {
 			r.Discard = true
-			return k.save(r)
+			return m.save(r)
 		}
 	}
 	return nil
 }
 
 // restore stages a retained disk in an allocation's directory, where applyRestore finds it.
-func (k *Keeper) restore(ctx context.Context, alloc string, d *berthv1.RetainedDisk, local bool) error {
+func (m *Manager) restore(ctx context.Context, alloc string, d *berthv1.RetainedDisk, local bool) error {
 	select {
-	case k.restoring <- struct{}{}:
-		defer func() { <-k.restoring }()
+	case m.restoring <- struct{}{}:
+		defer func() { <-m.restoring }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	from := filepath.Join(k.allocDir(alloc), "restore.part")
-	if err := k.withRecord(alloc, func(r *record) error { return k.checkRestore(r, d) }); err != nil {
+	from := filepath.Join(m.allocDir(alloc), "restore.part")
+	if err := m.withRecord(alloc, func(r *record) error { return m.checkRestore(r, d) }); err != nil {
 		return err
 	}
 	if !local {
-		stream, err := k.cfg.Fetch(ctx, alloc, d.GetId())
+		stream, err := m.cfg.Fetch(ctx, alloc, d.GetId())
 		if err != nil {
 			return err
 		}
@@ -86,36 +86,36 @@ func (k *Keeper) restore(ctx context.Context, alloc string, d *berthv1.RetainedD
 			return err
 		}
 	}
-	return k.withRecord(alloc, func(r *record) error {
+	return m.withRecord(alloc, func(r *record) error {
 		if local {
-			src, err := k.source(d.GetId())
+			src, err := m.source(d.GetId())
 			if err != nil {
 				return err
 			}
 			from = src.data
 		}
 		r.RestoreID, r.RestoreDisk, r.CopiedTo = d.GetId(), berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}, ""
-		if err := errors.Join(k.save(r), os.MkdirAll(filepath.Dir(k.dataDir(alloc)), 0o755)); err != nil {
+		if err := errors.Join(m.save(r), os.MkdirAll(filepath.Dir(m.dataDir(alloc)), 0o755)); err != nil {
 			return err
 		}
-		if err := persist.Move(from, k.restoreDir(alloc)); err != nil {
+		if err := persist.Move(from, m.restoreDir(alloc)); err != nil {
 			return err
 		}
-		if o := k.cfg.Owner(alloc); o != nil && o.ended() {
-			return k.seal(r, o.ran())
+		if o := m.cfg.Owner(alloc); o != nil && o.ended() {
+			return m.seal(r, o.ran())
 		}
 		return nil
 	})
 }
 
-func (k *Keeper) checkRestore(r *record, d *berthv1.RetainedDisk) error {
+func (m *Manager) checkRestore(r *record, d *berthv1.RetainedDisk) error {
 	switch {
 	case invalidName(berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}):
 		return problem.New(problem.Invalid, "disk_id", "invalid disk name %q", d.GetDisk())
-	case exists(k.restoreDir(r.ID)):
+	case exists(m.restoreDir(r.ID)):
 		return problem.New(problem.Conflict, "disk_id", "the restore of %s is waiting for allocation %s to stop", r.RestoreID, r.ID).
 			WithRemedy("berth alloc stop %s", r.ID)
-	case d.GetDisk() != "" && !k.hasData(r):
+	case d.GetDisk() != "" && !m.hasData(r):
 		return problem.New(problem.Conflict, "disk_id", "allocation %s does not have its other disks yet", r.ID).
 			WithRemedy("retry once it has started")
 	}
@@ -124,20 +124,20 @@ func (k *Keeper) checkRestore(r *record, d *berthv1.RetainedDisk) error {
 
 // applyRestore swaps in the staged data of an ended allocation, and moves the data that it
 // displaces to the bin.
-func (k *Keeper) applyRestore(r *record) error {
-	staged, data := k.restoreDir(r.ID), k.dataDir(r.ID)
+func (m *Manager) applyRestore(r *record) error {
+	staged, data := m.restoreDir(r.ID), m.dataDir(r.ID)
 	if !exists(staged) {
 		return nil
 	}
 	e := r.newBinEntry(reasonRestored)
 	if e.Single = r.RestoreDisk; e.Single.Name != "" {
-		if _, err := k.recycleDisk(e, data); err != nil {
+		if _, err := m.recycleDisk(e, data); err != nil {
 			return err
 		}
-		return k.returnDisk(staged, persist.DiskDir(data, e.Single.Task), e.Single.Name)
+		return m.returnDisk(staged, persist.DiskDir(data, e.Single.Task), e.Single.Name)
 	}
 	if exists(data) {
-		if err := k.put(e, data); err != nil {
+		if err := m.put(e, data); err != nil {
 			return err
 		}
 	}

@@ -146,9 +146,9 @@ func (r *record) write(dir string) error {
 
 // load returns the record of an allocation, or nil if it has no persistent data. Allocations
 // that an earlier release started have no stored record.
-func (k *Keeper) load(o *Owner) *record {
-	r := readRecord(k.privateDir(o.id()))
-	if o.Job.KeepsDisks(o.Alloc.GetGroup()) || r == nil && o.Job == nil && k.hasData(&record{ID: o.id()}) {
+func (m *Manager) load(o *Owner) *record {
+	r := readRecord(m.privateDir(o.id()))
+	if o.Job.KeepsDisks(o.Alloc.GetGroup()) || r == nil && o.Job == nil && m.hasData(&record{ID: o.id()}) {
 		r = cmp.Or(r, &record{})
 		r.describe(o)
 	}
@@ -158,32 +158,32 @@ func (k *Keeper) load(o *Owner) *record {
 	return r
 }
 
-func (k *Keeper) save(r *record) error { return r.write(k.privateDir(r.ID)) }
+func (m *Manager) save(r *record) error { return r.write(m.privateDir(r.ID)) }
 
 // Track records that an allocation has persistent data. The runner calls it before and after an
 // in-place update, which may make the group persistent or ephemeral.
-func (k *Keeper) Track(o *Owner) error {
+func (m *Manager) Track(o *Owner) error {
 	if !o.Job.KeepsDisks(o.Alloc.GetGroup()) || !o.Started || o.ended() {
 		return nil
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.load(o)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
 	if !r.Attached && o.Job.KeepsLocalDisks(r.Group) {
-		if err := k.makeData(r.ID); err != nil {
+		if err := m.makeData(r.ID); err != nil {
 			return err
 		}
 	}
 	r.Attached = true
-	return k.save(r)
+	return m.save(r)
 }
 
 // Holds reports whether an allocation's directories contain persistent data.
-func (k *Keeper) Holds(o *Owner) bool {
-	r := k.load(o)
-	return r != nil && k.hasData(r)
+func (m *Manager) Holds(o *Owner) bool {
+	r := m.load(o)
+	return r != nil && m.hasData(r)
 }
 
-func (k *Keeper) hasData(r *record) bool {
-	return exists(k.dataDir(r.ID)) || exists(k.restoreDir(r.ID)) || len(k.strayDisks(r)) > 0
+func (m *Manager) hasData(r *record) bool {
+	return exists(m.dataDir(r.ID)) || exists(m.restoreDir(r.ID)) || len(m.strayDisks(r)) > 0
 }

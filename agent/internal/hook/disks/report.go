@@ -24,29 +24,29 @@ const (
 )
 
 // changed schedules a scan.
-func (k *Keeper) changed() {
+func (m *Manager) changed() {
 	select {
-	case k.wake <- struct{}{}:
+	case m.wake <- struct{}{}:
 	default:
 	}
 }
 
 // Run enforces retentions and reports the node's retained disks until ctx is cancelled.
-func (k *Keeper) Run(ctx context.Context) {
+func (m *Manager) Run(ctx context.Context) {
 	var last []*berthv1.RetainedDisk
 	for {
-		if err := k.purge(); err != nil {
-			k.cfg.Log.Warn("cannot clean up the recycle bin; retrying later", "error", err)
+		if err := m.purge(); err != nil {
+			m.cfg.Log.Warn("cannot clean up the recycle bin; retrying later", "error", err)
 		}
-		now := k.retained(last)
-		if !slices.EqualFunc(last, now, func(a, b *berthv1.RetainedDisk) bool { return proto.Equal(a, b) }) {
-			k.cfg.Report(now)
+		current := m.retained(last)
+		if !slices.EqualFunc(last, current, func(a, b *berthv1.RetainedDisk) bool { return proto.Equal(a, b) }) {
+			m.cfg.Report(current)
 		}
-		last = now
+		last = current
 		select {
 		case <-ctx.Done():
 		case <-time.After(scanPeriod):
-		case <-k.wake:
+		case <-m.wake:
 		}
 		select {
 		case <-ctx.Done():
@@ -57,16 +57,16 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // retained lists the bin, followed by the data of ended allocations. It reuses the sizes in last.
-func (k *Keeper) retained(last []*berthv1.RetainedDisk) (all []*berthv1.RetainedDisk) {
+func (m *Manager) retained(last []*berthv1.RetainedDisk) (all []*berthv1.RetainedDisk) {
 	var ended, binned []*source
-	for _, id := range subdirs(k.allocDir("")) {
-		if r := k.scanAlloc(id); r != nil {
-			ended = append(ended, &source{record: r, data: k.allocDir(id)})
+	for _, id := range subdirs(m.allocDir("")) {
+		if r := m.scanAlloc(id); r != nil {
+			ended = append(ended, &source{record: r, data: m.allocDir(id)})
 		}
 	}
-	for _, e := range k.entries() {
-		if !e.Discard && (exists(k.binData(e.ID)) || len(e.Shared) > 0) {
-			binned = append(binned, &source{record: e, data: k.binData(e.ID)})
+	for _, e := range m.entries() {
+		if !e.Discard && (exists(m.binData(e.ID)) || len(e.Shared) > 0) {
+			binned = append(binned, &source{record: e, data: m.binData(e.ID)})
 		}
 	}
 	size := 0
@@ -86,21 +86,21 @@ func (k *Keeper) retained(last []*berthv1.RetainedDisk) (all []*berthv1.Retained
 }
 
 // scanAlloc recycles an allocation's replaced disks, and returns its record if its data is unused.
-func (k *Keeper) scanAlloc(id string) *record {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	o := k.cfg.Owner(id)
+func (m *Manager) scanAlloc(id string) *record {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := m.cfg.Owner(id)
 	if o == nil {
 		return nil
 	}
-	r := k.load(o)
+	r := m.load(o)
 	if r == nil {
 		return nil
 	}
-	if err := k.collectReplaced(r); err != nil {
-		k.cfg.Log.Warn("cannot move a replaced disk to the recycle bin", "alloc", id, "error", err)
+	if err := m.collectReplaced(r); err != nil {
+		m.cfg.Log.Warn("cannot move a replaced disk to the recycle bin", "alloc", id, "error", err)
 	}
-	if !o.ended() || r.Discard || !k.hasData(r) {
+	if !o.ended() || r.Discard || !m.hasData(r) {
 		return nil
 	}
 	r.retire(o)

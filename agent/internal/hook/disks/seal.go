@@ -14,9 +14,9 @@ import (
 
 // strayDisks returns, by task, the disk directories outside the persistent directory. A VM that
 // was started before its group became persistent keeps using those until its allocation ends.
-func (k *Keeper) strayDisks(r *record) map[string]string {
+func (m *Manager) strayDisks(r *record) map[string]string {
 	found := map[string]string{}
-	tasks := filepath.Join(k.allocDir(r.ID), "tasks")
+	tasks := filepath.Join(m.allocDir(r.ID), "tasks")
 	for _, task := range subdirs(tasks) {
 		dir := persist.TaskDiskDir(filepath.Join(tasks, task))
 		if !isDir(dir) {
@@ -33,55 +33,55 @@ func (k *Keeper) strayDisks(r *record) map[string]string {
 }
 
 // seal makes the persistent directory of an ended allocation self-contained, so that it can be
-// handed on. It is idempotent; k.mu is held.
-func (k *Keeper) seal(r *record, ran bool) error {
-	data := k.dataDir(r.ID)
-	for task, dir := range k.strayDisks(r) {
-		if err := k.adoptStray(r, task, dir); err != nil {
+// handed on. It is idempotent; m.mu is held.
+func (m *Manager) seal(r *record, ran bool) error {
+	data := m.dataDir(r.ID)
+	for task, dir := range m.strayDisks(r) {
+		if err := m.adoptStray(r, task, dir); err != nil {
 			return err
 		}
 	}
 	if ran {
-		if err := k.writeIdentities(r); err != nil {
+		if err := m.writeIdentities(r); err != nil {
 			return err
 		}
 	}
-	if err := k.applyRestore(r); err != nil {
+	if err := m.applyRestore(r); err != nil {
 		return err
 	}
-	m := readManifest(data, r.ID)
-	if len(r.Disks) == 0 || !isDir(data) || !ran && r.RestoreID == "" && len(m.Disks) > 0 {
+	contents := readManifest(data, r.ID)
+	if len(r.Disks) == 0 || !isDir(data) || !ran && r.RestoreID == "" && len(contents.Disks) > 0 {
 		return nil
 	}
 	// In-place updates may have added disks. Those that were unplugged stay listed.
-	unplugged := slices.DeleteFunc(slices.Clone(m.Disks), func(d berthv1.PersistentDisk) bool { return slices.ContainsFunc(r.Disks, d.SameName) })
-	return m.update(data, slices.Concat(r.Disks, unplugged))
+	unplugged := slices.DeleteFunc(slices.Clone(contents.Disks), func(d berthv1.PersistentDisk) bool { return slices.ContainsFunc(r.Disks, d.SameName) })
+	return contents.update(data, slices.Concat(r.Disks, unplugged))
 }
 
 // adoptStray moves a task's disks into the persistent directory. If that has disks for the task
 // too, the VM was using those, and the stray ones go to the bin.
-func (k *Keeper) adoptStray(r *record, task, dir string) error {
-	if err := k.makeData(r.ID); err != nil {
+func (m *Manager) adoptStray(r *record, task, dir string) error {
+	if err := m.makeData(r.ID); err != nil {
 		return err
 	}
-	if to := persist.DiskDir(k.dataDir(r.ID), task); isDir(k.dataDir(r.ID)) && !exists(to) {
+	if to := persist.DiskDir(m.dataDir(r.ID), task); isDir(m.dataDir(r.ID)) && !exists(to) {
 		return persist.Move(dir, to)
 	}
 	e := r.newBinEntry("replaced when the group became sticky")
 	e.Expires = time.Time{}
-	if err := errors.Join(e.write(k.binDir(e.ID)), os.Mkdir(k.binData(e.ID), 0o755)); err != nil {
+	if err := errors.Join(e.write(m.binDir(e.ID)), os.Mkdir(m.binData(e.ID), 0o755)); err != nil {
 		return err
 	}
-	return persist.Move(dir, persist.DiskDir(k.binData(e.ID), task))
+	return persist.Move(dir, persist.DiskDir(m.binData(e.ID), task))
 }
 
 // writeIdentities records the identity of VMs that an earlier release created without doing so.
 // VMs on shared storage have always had theirs there.
-func (k *Keeper) writeIdentities(r *record) error {
+func (m *Manager) writeIdentities(r *record) error {
 	for _, d := range r.Disks {
-		dir := persist.DiskDir(k.dataDir(r.ID), d.Task)
+		dir := persist.DiskDir(m.dataDir(r.ID), d.Task)
 		shared := slices.ContainsFunc(r.Disks, func(o berthv1.PersistentDisk) bool { return o.Task == d.Task && o.Storage != "" })
-		if shared || !isDir(k.dataDir(r.ID)) || !isDir(dir) || exists(filepath.Join(dir, persist.IdentityFile)) {
+		if shared || !isDir(m.dataDir(r.ID)) || !isDir(dir) || exists(filepath.Join(dir, persist.IdentityFile)) {
 			continue
 		}
 		if err := writeJSON(dir, persist.IdentityFile, map[string]string{"id": r.ID + "/" + d.Task}); err != nil {

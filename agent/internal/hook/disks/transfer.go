@@ -34,21 +34,21 @@ func stillRunning(id string) error {
 	return problem.New(problem.Conflict, "", "allocation %s has not stopped yet", id)
 }
 
-// source finds data by id; k.mu is held. It returns Conflict if the allocation is still running,
+// source finds data by id; m.mu is held. It returns Conflict if the allocation is still running,
 // Denied if it must have had data but has none, and otherwise NotFound.
-func (k *Keeper) source(id string) (*source, error) {
-	o := k.cfg.Owner(id)
+func (m *Manager) source(id string) (*source, error) {
+	o := m.cfg.Owner(id)
 	var r *record
 	if o != nil {
-		r = k.load(o)
+		r = m.load(o)
 	}
-	if r != nil && k.hasData(r) && !r.Discard {
+	if r != nil && m.hasData(r) && !r.Discard {
 		if !o.ended() {
 			return nil, stillRunning(id)
 		}
-		return &source{r, k.dataDir(id), k.privateDir(id)}, k.seal(r, o.ran() && !r.RanBefore || o.Started)
+		return &source{r, m.dataDir(id), m.privateDir(id)}, m.seal(r, o.ran() && !r.RanBefore || o.Started)
 	}
-	switch src := k.binSource(id); {
+	switch src := m.binSource(id); {
 	case src != nil:
 		return src, nil
 	case o != nil && !o.ended():
@@ -61,10 +61,10 @@ func (k *Keeper) source(id string) (*source, error) {
 
 // Send writes the data with the given id to w as a tar. lineage is the receiving allocation,
 // followed by its predecessors; Send returns Denied if any other allocation has a newer copy.
-func (k *Keeper) Send(ctx context.Context, id string, lineage []string, w io.Writer) error {
-	k.mu.Lock()
-	src, err := k.source(id)
-	k.mu.Unlock()
+func (m *Manager) Send(ctx context.Context, id string, lineage []string, w io.Writer) error {
+	m.mu.Lock()
+	src, err := m.source(id)
+	m.mu.Unlock()
 	if err != nil {
 		return err
 	}
@@ -78,15 +78,15 @@ func (k *Keeper) Send(ctx context.Context, id string, lineage []string, w io.Wri
 	if err := disk.Pack(ctx, w, src.data); err != nil {
 		return problem.New(problem.Unavailable, "", "%w", err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if after, err := os.Lstat(src.data); err != nil || !os.SameFile(before, after) {
 		return problem.New(problem.Unavailable, "", "the disks of %s were moved or deleted during the copy", id)
 	}
-	if src, err = k.source(id); err != nil || len(lineage) == 0 {
+	if src, err = m.source(id); err != nil || len(lineage) == 0 {
 		return err
 	}
-	k.changed()
+	m.changed()
 	src.CopiedTo = lineage[0]
 	return src.write(src.home)
 }

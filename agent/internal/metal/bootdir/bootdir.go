@@ -76,7 +76,7 @@ func Build(ctx context.Context, o Options) (*Result, error) {
 		return nil, problem.New(problem.Invalid, "-arch", "unsupported architecture %q", o.Arch).WithRemedy("use amd64 or arm64")
 	}
 	if o.Root == "" && o.Kernel != "" {
-		return nil, problem.New(problem.Invalid, "-kernel", "selects a kernel below -root").WithRemedy("add -root /")
+		return nil, problem.New(problem.Invalid, "-kernel", "the flag requires -root").WithRemedy("add -root /")
 	}
 	program, err := readStatic(cmp.Or(o.Binary, "/proc/self/exe"), o.Arch)
 	if err != nil {

@@ -48,7 +48,7 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 	case *berthv1.MachineCommand_Console:
 		err = attach(held, conn.console, q.Console.GetRecorded(), send, in)
 	default:
-		err = problem.New(problem.Unsupported, "", "the conductor does not know this command").WithRemedy("upgrade the conductor")
+		err = problem.New(problem.Unsupported, "", "the conductor does not support this command").WithRemedy("upgrade the conductor")
 	}
 	if err != nil && held.Err() != nil {
 		return lost

@@ -52,7 +52,7 @@ func (e *endpoint) expect(m *machine, mac string, b *boot) {
 	e.machines[m] = &expectation{mac, b}
 }
 
-func (e *endpoint) forget(m *machine) {
+func (e *endpoint) unregister(m *machine) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.drop(m)

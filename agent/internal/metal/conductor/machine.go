@@ -101,7 +101,7 @@ func (m *machine) run() {
 	var conn *connection
 	defer func() {
 		op.close()
-		m.c.endpoint.forget(m)
+		m.c.endpoint.unregister(m)
 		conn.close()
 	}()
 	for term := m.c.lease.wait(m.held); term != nil; term = m.c.lease.wait(m.held) {

@@ -47,7 +47,7 @@ func (o *operation) plan() []step {
 	case berthv1.MachineOperation_deploy:
 		return o.deploySteps(stopRamdisk)
 	}
-	return []step{refuse(problem.New(problem.Unsupported, "", "the conductor does not know operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
+	return []step{refuse(problem.New(problem.Unsupported, "", "the conductor does not support operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
 }
 
 // shutDownSteps let a running system unmount its disks before the power is cut.

@@ -58,7 +58,7 @@ type layout struct {
 
 func (l layout) read(off, n int64) ([]byte, error) {
 	if off < 0 || off > l.imageSize-n {
-		return nil, badTable("it lies outside the image")
+		return nil, badTable("it extends outside the image")
 	}
 	p := make([]byte, n)
 	_, err := l.r.ReadAt(p, off)
@@ -78,7 +78,7 @@ func (l layout) plan(config []byte) ([]write, error) {
 	}
 	if len(mbr) < 512 || string(mbr[510:]) != "\x55\xaa" {
 		if len(config) > 0 {
-			return nil, badTable("there is none, and the config drive needs a partition")
+			return nil, badTable("the image has none, but the config drive needs a partition")
 		}
 		return nil, nil
 	}
@@ -105,7 +105,7 @@ func (l layout) plan(config []byte) ([]write, error) {
 func (l layout) place(length, used, end int64) (int64, error) {
 	start := (end - length) / mib * mib
 	if start < max(used, l.imageSize) {
-		return 0, problem.New(problem.Invalid, "", "no space for the config drive behind the image's partitions").WithRemedy("use a larger disk")
+		return 0, problem.New(problem.Invalid, "", "no space for the config drive after the image's partitions").WithRemedy("use a larger disk")
 	}
 	return start, nil
 }

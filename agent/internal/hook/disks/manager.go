@@ -45,7 +45,7 @@ func (o *Owner) id() string  { return o.Alloc.GetId() }
 func (o *Owner) ended() bool { return !o.Ended.IsZero() }
 func (o *Owner) ran() bool   { return o.Started || o.Alloc.Ran() }
 
-// Config holds the dependencies of a Keeper.
+// Config holds the dependencies of a Manager.
 type Config struct {
 	// Dir is the agent's data directory.
 	Dir string
@@ -62,8 +62,8 @@ type Config struct {
 	Report func([]*berthv1.RetainedDisk)
 }
 
-// Keeper manages the persistent data on one node. It implements hook.Hook.
-type Keeper struct {
+// Manager manages the persistent data on one node. It implements hook.Hook.
+type Manager struct {
 	cfg  Config
 	wake chan struct{}
 	// mu serializes changes to records and renames. It is not held during copies, deletions or
@@ -73,17 +73,17 @@ type Keeper struct {
 	purging, restoring chan struct{}
 }
 
-// New returns a Keeper. It starts nothing.
-func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1), purging: make(chan struct{}, 1), restoring: make(chan struct{}, 1)}
+// New returns a Manager. It starts nothing.
+func New(cfg Config) *Manager {
+	return &Manager{cfg: cfg, wake: make(chan struct{}, 1), purging: make(chan struct{}, 1), restoring: make(chan struct{}, 1)}
 }
 
-func (k *Keeper) allocDir(id string) string   { return filepath.Join(k.cfg.Dir, "allocs", id) }
-func (k *Keeper) dataDir(id string) string    { return filepath.Join(k.allocDir(id), "shared", "data") }
-func (k *Keeper) restoreDir(id string) string { return filepath.Join(k.allocDir(id), "data.restore") }
-func (k *Keeper) privateDir(id string) string { return filepath.Join(k.cfg.Dir, "private", id) }
-func (k *Keeper) binDir(id string) string     { return filepath.Join(k.cfg.Dir, "recycle", id) }
-func (k *Keeper) binData(id string) string    { return filepath.Join(k.binDir(id), "data") }
+func (m *Manager) allocDir(id string) string   { return filepath.Join(m.cfg.Dir, "allocs", id) }
+func (m *Manager) dataDir(id string) string    { return filepath.Join(m.allocDir(id), "shared", "data") }
+func (m *Manager) restoreDir(id string) string { return filepath.Join(m.allocDir(id), "data.restore") }
+func (m *Manager) privateDir(id string) string { return filepath.Join(m.cfg.Dir, "private", id) }
+func (m *Manager) binDir(id string) string     { return filepath.Join(m.cfg.Dir, "recycle", id) }
+func (m *Manager) binData(id string) string    { return filepath.Join(m.binDir(id), "data") }
 
 // exists reports whether path may exist. An I/O error must not be mistaken for absence.
 func exists(path string) bool {

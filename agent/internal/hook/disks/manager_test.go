@@ -21,14 +21,14 @@ import (
 const day = 24 * time.Hour
 
 type fixture struct {
-	*Keeper
+	*Manager
 	t      *testing.T
 	owners map[string]*Owner
 }
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, owners: map[string]*Owner{}}
-	f.Keeper = New(Config{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Owner: func(id string) *Owner { return f.owners[id] }})
+	f.Manager = New(Config{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Owner: func(id string) *Owner { return f.owners[id] }})
 	return f
 }
 
