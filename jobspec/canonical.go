@@ -40,7 +40,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	}
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())
 	for i, g := range job.GetGroups() {
-		if everyNode(job.GetType()) {
+		if runsOnEveryNode(job.GetType()) {
 			// One instance runs on every node and is never rescheduled.
 			g.Count, g.Reschedule = nil, nil
 		} else {
@@ -104,8 +104,8 @@ func fillScalar(msg protoreflect.Message, f *schema.Field) {
 		return
 	}
 	if !f.List {
-		if kept, ok := f.Aliases[msg.Get(f.Desc).String()]; ok {
-			msg.Set(f.Desc, protoreflect.ValueOfString(kept))
+		if canonical, ok := f.Aliases[msg.Get(f.Desc).String()]; ok {
+			msg.Set(f.Desc, protoreflect.ValueOfString(canonical))
 		}
 		return
 	}
@@ -113,8 +113,8 @@ func fillScalar(msg protoreflect.Message, f *schema.Field) {
 	n := 0
 	for i := range list.Len() {
 		s := list.Get(i).String()
-		if kept, ok := f.Aliases[s]; ok {
-			s = kept
+		if canonical, ok := f.Aliases[s]; ok {
+			s = canonical
 		}
 		if !seen[s] {
 			seen[s] = true

@@ -157,7 +157,7 @@ func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 		at := join(path, m.Name)
 		d.positions[at] = m.Pos
 		if m.Block {
-			d.nested(s, m, at, blocks)
+			d.addBlock(s, m, at, blocks)
 			continue
 		}
 		if _, ok := s.Fields[m.Name]; ok {
@@ -169,8 +169,8 @@ func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 	return s
 }
 
-// nested adds a block to a Struct without a schema. blocks counts the unlabelled blocks by name.
-func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks map[string]int) {
+// addBlock adds a block to a Struct without a schema. blocks counts the unlabelled blocks by name.
+func (d *decoder) addBlock(s *structpb.Struct, m *tree.Member, path string, blocks map[string]int) {
 	body := structpb.NewStructValue(d.object(m.Value, path))
 	name := m.Name
 	for _, label := range m.Labels {
@@ -184,17 +184,17 @@ func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks
 		}
 		s, name, blocks = inner, label.Text, map[string]int{}
 	}
-	before := s.Fields[name]
+	existing := s.Fields[name]
 	switch {
-	case before == nil:
+	case existing == nil:
 		s.Fields[name] = body
 	case len(m.Labels) > 0:
 		d.fail(m.Pos, path, "", "duplicate %s %q", m.Name, name)
 		return
 	case blocks[name] == 1:
-		s.Fields[name] = structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{before, body}})
+		s.Fields[name] = structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{existing, body}})
 	case blocks[name] > 1:
-		before.GetListValue().Values = append(before.GetListValue().Values, body)
+		existing.GetListValue().Values = append(existing.GetListValue().Values, body)
 	default:
 		d.fail(m.Pos, path, "", "%s is set twice", m.Name)
 		return

@@ -23,15 +23,15 @@ func Diff(before, after *berthv1.Job) []*berthv1.FieldDiff {
 	if after == nil {
 		after = &berthv1.Job{}
 	}
-	d := &differ{whole: before.GetName() == "" || after.GetName() == ""}
+	d := &differ{omitDefaults: before.GetName() == "" || after.GetName() == ""}
 	d.message(before.ProtoReflect(), after.ProtoReflect(), "")
 	return d.diffs
 }
 
 type differ struct {
 	diffs []*berthv1.FieldDiff
-	// whole is set inside a block that was added or removed, where default values are omitted.
-	whole bool
+	// omitDefaults is set inside a block that was added or removed.
+	omitDefaults bool
 	// live is set while the current field can change in a running task. liveByDiff records it for
 	// each diff, except those inside an added or removed block.
 	live       bool
@@ -50,7 +50,7 @@ func (d *differ) add(path, before, after string, had, has bool) {
 	}
 	diff := &berthv1.FieldDiff{Kind: kind, Path: path, Old: before, New: after}
 	d.diffs = append(d.diffs, diff)
-	if d.liveByDiff != nil && !d.whole {
+	if d.liveByDiff != nil && !d.omitDefaults {
 		d.liveByDiff[diff] = d.live
 	}
 }
@@ -66,7 +66,7 @@ func (d *differ) message(a, b protoreflect.Message, path string) {
 		va, vb, at := a.Get(f.Desc), b.Get(f.Desc), join(path, string(f.Desc.Name()))
 		switch {
 		case f.Kind == schema.Scalar:
-			if d.whole && f.Default.IsValid() && (f.Default.Equal(va) || f.Default.Equal(vb)) {
+			if d.omitDefaults && f.Default.IsValid() && (f.Default.Equal(va) || f.Default.Equal(vb)) {
 				continue
 			}
 			d.add(at, scalarText(f, va, had), scalarText(f, vb, has), had, has)
@@ -77,10 +77,10 @@ func (d *differ) message(a, b protoreflect.Message, path string) {
 			sb, _ := vb.Message().Interface().(*structpb.Struct)
 			d.freeForm(sa, sb, at)
 		case f.List && f.Message().Label != nil:
-			d.labelled(f.Message(), va.List(), vb.List(), at)
+			d.labelledBlocks(f.Message(), va.List(), vb.List(), at)
 		case f.List:
-			d.unlabelled(va.List(), vb.List(), at)
-		case had != has && !d.whole:
+			d.unlabelledBlocks(va.List(), vb.List(), at)
+		case had != has && !d.omitDefaults:
 			d.element(messageOrNil(va, had), messageOrNil(vb, has), at)
 		default:
 			d.message(va.Message(), vb.Message(), at)
@@ -131,8 +131,8 @@ func (d *differ) entries(a, b protoreflect.Map, path string) {
 	}
 }
 
-// labelled compares lists of labelled blocks, matching them by label.
-func (d *differ) labelled(m *schema.Message, a, b protoreflect.List, path string) {
+// labelledBlocks compares lists of labelled blocks, matching them by label.
+func (d *differ) labelledBlocks(m *schema.Message, a, b protoreflect.List, path string) {
 	live := d.live
 	old := map[string]protoreflect.Message{}
 	for i, key := range elementKeys(m, a) {
@@ -154,9 +154,9 @@ func (d *differ) labelled(m *schema.Message, a, b protoreflect.List, path string
 	}
 }
 
-// unlabelled compares lists of unlabelled blocks. Equal blocks are matched first, and the rest in
-// order.
-func (d *differ) unlabelled(a, b protoreflect.List, path string) {
+// unlabelledBlocks compares lists of unlabelled blocks. Equal blocks are matched first, and the
+// rest in order.
+func (d *differ) unlabelledBlocks(a, b protoreflect.List, path string) {
 	used := make([]bool, b.Len())
 	var rest []int
 	for i := range a.Len() {
@@ -194,14 +194,14 @@ func findEqual(m protoreflect.Message, list protoreflect.List, used []bool) int 
 // element compares two list elements, either of which may be nil. It reports the element itself
 // before its fields.
 func (d *differ) element(a, b protoreflect.Message, path string) {
-	defer func(before bool) { d.whole = before }(d.whole)
+	defer func(before bool) { d.omitDefaults = before }(d.omitDefaults)
 	switch {
 	case a == nil:
 		d.add(path, "", "", false, true)
-		a, d.whole = b.Type().Zero(), true
+		a, d.omitDefaults = b.Type().Zero(), true
 	case b == nil:
 		d.add(path, "", "", true, false)
-		b, d.whole = a.Type().Zero(), true
+		b, d.omitDefaults = a.Type().Zero(), true
 	}
 	d.message(a, b, path)
 }

@@ -193,10 +193,10 @@ func (f *findings) err(file string, src []byte) error {
 	return e
 }
 
-// suggest returns the known word closest to word, or "" if none is close.
-func suggest(word string, known []string) string {
+// suggest returns the candidate closest to word, or "" if none is close.
+func suggest(word string, candidates []string) string {
 	best, bestDistance := "", max(len(word)/3, 1)+1
-	for _, k := range known {
+	for _, k := range candidates {
 		if d := distance(strings.ToLower(word), strings.ToLower(k)); d < bestDistance {
 			best, bestDistance = k, d
 		}
@@ -204,7 +204,7 @@ func suggest(word string, known []string) string {
 	if best != "" {
 		return best
 	}
-	for _, k := range known { // match part of a name, such as pool for node_pool
+	for _, k := range candidates { // match part of a name, such as pool for node_pool
 		if word != "" && (strings.HasSuffix(k, "_"+word) || strings.HasPrefix(k, word+"_")) {
 			return k
 		}
@@ -213,8 +213,8 @@ func suggest(word string, known []string) string {
 }
 
 // didYouMean returns a hint for a misspelled word, or "".
-func didYouMean(word string, known []string) string {
-	if s := suggest(word, known); s != "" {
+func didYouMean(word string, candidates []string) string {
+	if s := suggest(word, candidates); s != "" {
 		return fmt.Sprintf("did you mean %q?", s)
 	}
 	return ""

@@ -107,7 +107,7 @@ func (r *hclReader) render(text, name string, vars cty.Value) (string, error) {
 	for v := range ctx.Variables {
 		bound = append(bound, v)
 	}
-	e = rw.part(e, bound)
+	e = rw.rewritePart(e, bound)
 	if rw.failed {
 		x := found.list[0]
 		return "", fmt.Errorf("%s:%d:%d: %s", name, x.pos.Line, x.pos.Col, x.summary)

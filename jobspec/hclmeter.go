@@ -16,13 +16,13 @@ const maxConcatenated = 256 << 20
 // boundHCL rejects source that could exhaust the stack of the recursive parser or evaluator.
 func boundHCL(src []byte, file string, found *findings) bool {
 	tokens, _ := hclsyntax.LexConfig(src, file, hcl.InitialPos) // the parser reports these errors again
-	depth, operators, run, concatenated := 0, 0, 0, 0
+	depth, operators, literalBytes, concatenated := 0, 0, 0, 0
 	for _, t := range tokens {
 		if t.Type == hclsyntax.TokenQuotedLit || t.Type == hclsyntax.TokenStringLit {
-			run += len(t.Bytes)
-			concatenated += run
+			literalBytes += len(t.Bytes)
+			concatenated += literalBytes
 		} else {
-			run = 0
+			literalBytes = 0
 		}
 		switch t.Type {
 		case hclsyntax.TokenOBrace, hclsyntax.TokenOParen, hclsyntax.TokenOBrack, hclsyntax.TokenOQuote, hclsyntax.TokenOHeredoc:
@@ -127,19 +127,19 @@ type metered struct {
 // Value evaluates the expression and charges for the result.
 func (e *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
 	if e.meter.remaining < 0 {
-		return cty.DynamicVal, e.exhausted()
+		return cty.DynamicVal, e.exhaustedError()
 	}
 	v, diags := e.Expression.Value(ctx)
 	if !diags.HasErrors() && e.operand && v.Type() == cty.String && v.IsKnown() && !v.IsNull() && largeNumber.MatchString(v.AsString()) {
 		e.meter.large, e.meter.remaining = true, -1
 	}
 	if !diags.HasErrors() && !e.meter.charge(v) {
-		return cty.DynamicVal, e.exhausted()
+		return cty.DynamicVal, e.exhaustedError()
 	}
 	return v, diags
 }
 
-func (e *metered) exhausted() hcl.Diagnostics {
+func (e *metered) exhaustedError() hcl.Diagnostics {
 	r := e.Range()
 	return hcl.Diagnostics{{Severity: hcl.DiagError, Summary: "Too many values", Subject: &r}}
 }

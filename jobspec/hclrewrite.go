@@ -45,7 +45,7 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 	switch x := e.(type) {
 	case nil:
 		return nil
-	case *metered: // evaluated before
+	case *metered: // already rewritten by an earlier evaluation
 		return x
 	case *hclsyntax.LiteralValueExpr:
 		if x.Val.Type() == cty.Number && !r.meter.charge(x.Val) {
@@ -54,9 +54,9 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 		}
 		return x
 	case *hclsyntax.ScopeTraversalExpr:
-		r.name(x.Traversal, bound)
+		r.checkName(x.Traversal, bound)
 	case *hclsyntax.TemplateWrapExpr:
-		if text, ok := r.runtime(x.Wrapped, bound); ok {
+		if text, ok := r.runtimeLiteral(x.Wrapped, bound); ok {
 			return text
 		}
 		x.Wrapped = r.rewrite(x.Wrapped, bound)
@@ -100,14 +100,14 @@ func (r *rewriter) rewriteChildren(e hclsyntax.Expression, bound []string) {
 	case *hclsyntax.SplatExpr:
 		x.Source, x.Each = re(x.Source), re(x.Each)
 	case *hclsyntax.BinaryOpExpr:
-		x.LHS, x.RHS = r.operand(x.LHS, bound), r.operand(x.RHS, bound)
+		x.LHS, x.RHS = r.rewriteOperand(x.LHS, bound), r.rewriteOperand(x.RHS, bound)
 	case *hclsyntax.UnaryOpExpr:
-		x.Val = r.operand(x.Val, bound)
+		x.Val = r.rewriteOperand(x.Val, bound)
 	case *hclsyntax.ParenthesesExpr:
 		x.Expression = re(x.Expression)
 	case *hclsyntax.TemplateExpr:
 		for i := range x.Parts {
-			x.Parts[i] = r.part(x.Parts[i], bound)
+			x.Parts[i] = r.rewritePart(x.Parts[i], bound)
 		}
 	case *hclsyntax.TemplateJoinExpr:
 		x.Tuple = re(x.Tuple)
@@ -117,8 +117,8 @@ func (r *rewriter) rewriteChildren(e hclsyntax.Expression, bound []string) {
 	}
 }
 
-// operand rewrites an operand of an operator.
-func (r *rewriter) operand(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
+// rewriteOperand rewrites an operand of an operator.
+func (r *rewriter) rewriteOperand(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
 	e = r.rewrite(e, bound)
 	if m, ok := e.(*metered); ok {
 		m.operand = true
@@ -127,16 +127,16 @@ func (r *rewriter) operand(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 	return &metered{Expression: e, meter: r.meter, operand: true}
 }
 
-// part rewrites a part of a template.
-func (r *rewriter) part(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
-	if text, ok := r.runtime(e, bound); ok {
+// rewritePart rewrites a part of a template.
+func (r *rewriter) rewritePart(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
+	if text, ok := r.runtimeLiteral(e, bound); ok {
 		return text
 	}
 	return r.rewrite(e, bound)
 }
 
-// runtime returns ${name} as a literal if the agent resolves the name.
-func (r *rewriter) runtime(e hclsyntax.Expression, bound []string) (hclsyntax.Expression, bool) {
+// runtimeLiteral returns ${name} as a literal if the agent resolves the name.
+func (r *rewriter) runtimeLiteral(e hclsyntax.Expression, bound []string) (hclsyntax.Expression, bool) {
 	x, ok := e.(*hclsyntax.ScopeTraversalExpr)
 	if !ok || !isRuntime(x.Traversal.RootName()) || contains(bound, x.Traversal.RootName()) {
 		return nil, false
@@ -173,8 +173,8 @@ func traversalText(t hcl.Traversal) (string, bool) {
 	return b.String(), true
 }
 
-// name reports a reference to an unknown name.
-func (r *rewriter) name(t hcl.Traversal, bound []string) {
+// checkName reports a reference to an unknown name.
+func (r *rewriter) checkName(t hcl.Traversal, bound []string) {
 	root := t.RootName()
 	if contains(bound, root) {
 		return
@@ -183,7 +183,7 @@ func (r *rewriter) name(t hcl.Traversal, bound []string) {
 		r.failed = true
 		r.found.add(posOf(rng), "", hint, format, args...)
 	}
-	known := map[string]map[string]bool{"var": r.scope.variables, "local": r.scope.locals}[root]
+	declared := map[string]map[string]bool{"var": r.scope.variables, "local": r.scope.locals}[root]
 	switch {
 	case isRuntime(root):
 		text, _ := traversalText(t)
@@ -203,11 +203,11 @@ func (r *rewriter) name(t hcl.Traversal, bound []string) {
 		fail(t.SourceRange(), fmt.Sprintf("write %s.NAME", root), "%s is not a value", root)
 	default:
 		attr, ok := t[1].(hcl.TraverseAttr)
-		if !ok || known[attr.Name] {
+		if !ok || declared[attr.Name] {
 			return
 		}
 		what := map[string]string{"var": "variable", "local": "local"}[root]
-		hint := didYouMean(attr.Name, sortedKeys(known))
+		hint := didYouMean(attr.Name, sortedKeys(declared))
 		if hint == "" && root == "var" {
 			hint = fmt.Sprintf("declare it: variable %q {}", attr.Name)
 		}

@@ -132,7 +132,7 @@ func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 			v.set = true
 		}
 	}
-	known := []string{"type", "default", "description", "validation"}
+	allowed := []string{"type", "default", "description", "validation"}
 	for _, a := range sortedAttributes(b.Body) {
 		switch a.Name {
 		case "type":
@@ -149,12 +149,12 @@ func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 				r.found.add(posOf(a.Expr.Range()), "", "", "description must be a string")
 			}
 		default:
-			r.found.add(posOf(a.NameRange), "", didYouMean(a.Name, known), "unknown attribute %q in variable %q", a.Name, b.Labels[0])
+			r.found.add(posOf(a.NameRange), "", didYouMean(a.Name, allowed), "unknown attribute %q in variable %q", a.Name, b.Labels[0])
 		}
 	}
 	for _, inner := range b.Body.Blocks {
 		if inner.Type != "validation" {
-			r.found.add(posOf(inner.TypeRange), "", didYouMean(inner.Type, known), "unknown block %q in variable %q", inner.Type, b.Labels[0])
+			r.found.add(posOf(inner.TypeRange), "", didYouMean(inner.Type, allowed), "unknown block %q in variable %q", inner.Type, b.Labels[0])
 		}
 	}
 	return v
@@ -322,19 +322,19 @@ func (r *hclReader) validations(v *variable) {
 			r.found.add(posOf(b.TypeRange), "", "", "validation needs a condition")
 			continue
 		}
-		ok, evaluated := r.eval(condition.Expr, r.ctx)
+		result, evaluated := r.eval(condition.Expr, r.ctx)
 		if !evaluated {
 			continue
 		}
-		if ok, err := convert.Convert(ok, cty.Bool); err != nil || ok.IsNull() {
+		if passed, err := convert.Convert(result, cty.Bool); err != nil || passed.IsNull() {
 			r.found.add(posOf(condition.Expr.Range()), "", "", "condition must be true or false")
-		} else if ok.False() {
-			r.found.add(posOf(v.block.LabelRanges[0]), "", "", "variable %q: %s", v.block.Labels[0], r.message(b))
+		} else if passed.False() {
+			r.found.add(posOf(v.block.LabelRanges[0]), "", "", "variable %q: %s", v.block.Labels[0], r.validationMessage(b))
 		}
 	}
 }
 
-func (r *hclReader) message(b *hclsyntax.Block) string {
+func (r *hclReader) validationMessage(b *hclsyntax.Block) string {
 	if a := b.Body.Attributes["error_message"]; a != nil {
 		if v, ok := r.eval(a.Expr, r.ctx); ok && v.Type() == cty.String && !v.IsNull() {
 			return v.AsString()

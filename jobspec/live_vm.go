@@ -66,15 +66,15 @@ func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 		}
 	}
 	for _, pair := range [][2]map[string]string{{old, current}, {current, old}} {
-		for _, what := range sortedKeys(pair[0]) {
-			if _, both := pair[1][what]; both {
+		for _, device := range sortedKeys(pair[0]) {
+			if _, both := pair[1][device]; both {
 				continue
 			}
 			if kind := m.config.GetMachine(); kind == "pc" || kind == "microvm" {
-				return fmt.Sprintf("%s cannot be hot-plugged on machine type %s", what, kind)
+				return fmt.Sprintf("%s cannot be hot-plugged on machine type %s", device, kind)
 			}
-			if how := pair[0][what]; how == "sata" || how == "e1000" {
-				return fmt.Sprintf("%s cannot be hot-plugged, because it is %s", what, how)
+			if model := pair[0][device]; model == "sata" || model == "e1000" {
+				return fmt.Sprintf("%s cannot be hot-plugged, because it is %s", device, model)
 			}
 		}
 	}

@@ -47,7 +47,7 @@ func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 type hclWriter struct{ bytes.Buffer }
 
 func (w *hclWriter) member(m *tree.Member) {
-	if !m.Block || !m.Value.Body && !identifiers(m.Value) {
+	if !m.Block || !m.Value.Body && !hasIdentifierKeys(m.Value) {
 		fmt.Fprintf(w, "%s = ", m.Name)
 		w.value(m.Value, true)
 		w.WriteByte('\n')
@@ -56,7 +56,7 @@ func (w *hclWriter) member(m *tree.Member) {
 	w.WriteString(m.Name)
 	for _, label := range m.Labels {
 		w.WriteByte(' ')
-		w.quoted(label.Text)
+		w.writeQuoted(label.Text)
 	}
 	w.WriteString(" {\n")
 	for _, inner := range m.Value.Members {
@@ -65,8 +65,8 @@ func (w *hclWriter) member(m *tree.Member) {
 	w.WriteString("}\n")
 }
 
-// identifiers reports whether all keys of n are valid attribute names.
-func identifiers(n *tree.Node) bool {
+// hasIdentifierKeys reports whether all keys of n are valid attribute names.
+func hasIdentifierKeys(n *tree.Node) bool {
 	for _, m := range n.Members {
 		// The library accepts a leading byte order mark, which would be lost.
 		if !hclsyntax.ValidIdentifier(m.Name) || strings.HasPrefix(m.Name, "\ufeff") {
@@ -76,10 +76,10 @@ func identifiers(n *tree.Node) bool {
 	return true
 }
 
-func (w *hclWriter) value(n *tree.Node, open bool) {
+func (w *hclWriter) value(n *tree.Node, multiline bool) {
 	switch n.Kind {
 	case tree.String:
-		w.quoted(n.Text)
+		w.writeQuoted(n.Text)
 	case tree.List:
 		w.WriteByte('[')
 		for i, item := range n.Items {
@@ -90,7 +90,7 @@ func (w *hclWriter) value(n *tree.Node, open bool) {
 		}
 		w.WriteByte(']')
 	case tree.Object:
-		w.object(n, open)
+		w.object(n, multiline)
 	case tree.Null:
 		w.WriteString("null")
 	default:
@@ -98,11 +98,11 @@ func (w *hclWriter) value(n *tree.Node, open bool) {
 	}
 }
 
-// object prints an object, with one member per line if open is set.
-func (w *hclWriter) object(n *tree.Node, open bool) {
-	open = open && len(n.Members) > 0
+// object prints an object, with one member per line if multiline is set.
+func (w *hclWriter) object(n *tree.Node, multiline bool) {
+	multiline = multiline && len(n.Members) > 0
 	separator, end := ", ", " }"
-	if open {
+	if multiline {
 		separator, end = "\n", "\n}"
 	}
 	w.WriteByte('{')
@@ -110,25 +110,25 @@ func (w *hclWriter) object(n *tree.Node, open bool) {
 		switch {
 		case i > 0:
 			w.WriteString(separator)
-		case open:
+		case multiline:
 			w.WriteByte('\n')
 		default:
 			w.WriteByte(' ')
 		}
 		w.Write(hclwrite.TokensForValue(cty.StringVal(m.Name)).Bytes())
 		w.WriteString(" = ")
-		w.value(m.Value, open)
+		w.value(m.Value, multiline)
 	}
 	w.WriteString(end)
 }
 
-// escaped matches an escaped runtime reference, which needs no escape in HCL.
-var escaped = regexp.MustCompile(`\$\$\{((?:node|meta|attr|env|BERTH_\w+)(?:\.[A-Za-z_][\w-]*)*)\}`)
+// escapedReference matches an escaped runtime reference, which needs no escape in HCL.
+var escapedReference = regexp.MustCompile(`\$\$\{((?:node|meta|attr|env|BERTH_\w+)(?:\.[A-Za-z_][\w-]*)*)\}`)
 
-func (w *hclWriter) quoted(s string) {
+func (w *hclWriter) writeQuoted(s string) {
 	text := hclwrite.TokensForValue(cty.StringVal(s)).Bytes()
 	if !strings.Contains(s, "$$") {
-		text = escaped.ReplaceAll(text, []byte("$${$1}"))
+		text = escapedReference.ReplaceAll(text, []byte("$${$1}"))
 	}
 	w.Write(text)
 }

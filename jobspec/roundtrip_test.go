@@ -195,7 +195,7 @@ func (g generator) job() *berthv1.Job {
 		job.MaxRunTime.Seconds = min(max(job.MaxRunTime.Seconds, 1), 1e8)
 	}
 	for _, group := range job.Groups {
-		if everyNode(job.Type) {
+		if runsOnEveryNode(job.Type) {
 			group.Count, group.Gang, group.Reschedule = nil, false, nil
 		}
 		g.tolerations(group.Tolerations)
@@ -295,7 +295,7 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 	}
 	if s := group.Scaling; s != nil {
 		s.Min, s.Max = 0, 1000000
-		if everyNode(job.Type) {
+		if runsOnEveryNode(job.Type) {
 			group.Scaling = nil
 		}
 	}
@@ -331,9 +331,9 @@ func (g generator) files(task *berthv1.Task) {
 
 func (g generator) placement(job *berthv1.Job) {
 	job.Reservation, job.Scheduler = "", ""
-	job.Gang = job.Gang && !everyNode(job.Type)
+	job.Gang = job.Gang && !runsOnEveryNode(job.Type)
 	g.tolerations(job.Tolerations)
-	if everyNode(job.Type) {
+	if runsOnEveryNode(job.Type) {
 		job.ArchWeights = nil
 	}
 	for i, w := range job.ArchWeights {

@@ -32,8 +32,8 @@ var signals = []string{
 	"SIGVTALRM", "SIGWINCH", "SIGXCPU", "SIGXFSZ",
 }
 
-// everyNode reports whether jobs of type t run on every eligible node.
-func everyNode(t berthv1.Job_Type) bool {
+// runsOnEveryNode reports whether jobs of type t run on every eligible node.
+func runsOnEveryNode(t berthv1.Job_Type) bool {
 	return t == berthv1.Job_system || t == berthv1.Job_sysbatch
 }
 
@@ -81,16 +81,16 @@ func (c *checker) job(job *berthv1.Job) {
 
 func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.name(g.GetName(), "group", path+".name")
-	if everyNode(job.GetType()) {
-		instead := fmt.Sprintf("a %s job runs once on every node that fits", job.GetType())
+	if runsOnEveryNode(job.GetType()) {
+		hint := fmt.Sprintf("a %s job runs once on every node that fits", job.GetType())
 		if g.Count != nil {
-			c.add(path+".count", instead+"; remove count", "a %s job cannot have a count", job.GetType())
+			c.add(path+".count", hint+"; remove count", "a %s job cannot have a count", job.GetType())
 		}
 		if g.GetGang() {
-			c.add(path+".gang", instead, "a %s job cannot be a gang", job.GetType())
+			c.add(path+".gang", hint, "a %s job cannot be a gang", job.GetType())
 		}
 		if g.GetReschedule() != nil {
-			c.add(path+".reschedule", instead+"; use a restart block instead", "a %s job cannot be rescheduled", job.GetType())
+			c.add(path+".reschedule", hint+"; use a restart block instead", "a %s job cannot be rescheduled", job.GetType())
 		}
 	}
 	c.keys(g.GetMeta(), path+".meta")
@@ -170,8 +170,8 @@ func (c *checker) interval(d *durationpb.Duration, what, path string) {
 }
 
 // delays checks that the initial delay does not exceed the maximum.
-func (c *checker) delays(delay, longest *durationpb.Duration, what, path string) {
-	if longest != nil && delay.AsDuration() > longest.AsDuration() {
+func (c *checker) delays(delay, maxDelay *durationpb.Duration, what, path string) {
+	if maxDelay != nil && delay.AsDuration() > maxDelay.AsDuration() {
 		c.add(path+".max_delay", "", "the max_delay of %s is shorter than its delay", what)
 	}
 }

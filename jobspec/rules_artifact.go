@@ -18,13 +18,13 @@ var checksumLengths = map[string]int{"md5": 32, "sha1": 40, "sha256": 64, "sha51
 func (c *checker) artifact(a *berthv1.Artifact, path string) {
 	c.insideTaskDir(a.GetDestination(), "destination", path+".destination")
 	switch s := a.GetSource(); {
-	case s == "" || interpolated(s):
+	case s == "" || isInterpolated(s):
 	case !artifactSourcePattern.MatchString(s):
 		c.add(path+".source", "use http://, https://, file:/// or git::https://", "unsupported artifact source %q", clip(s))
 	default:
 		c.artifactOptions(a, path)
 	}
-	if a.GetChecksum() == "" || strings.HasPrefix(a.GetChecksum(), "file:") || interpolated(a.GetChecksum()) {
+	if a.GetChecksum() == "" || strings.HasPrefix(a.GetChecksum(), "file:") || isInterpolated(a.GetChecksum()) {
 		return
 	}
 	kind, sum, ok := strings.Cut(a.GetChecksum(), ":")

@@ -12,11 +12,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (c *checker) constraints(list []*berthv1.Constraint, path string, distinct bool) {
+func (c *checker) constraints(list []*berthv1.Constraint, path string, allowInstanceOperators bool) {
 	for i, x := range list {
 		at := join(path, fmt.Sprintf("constraints[%d]", i))
 		op := x.GetOperator()
-		if isInstanceOperator(op) && !distinct {
+		if isInstanceOperator(op) && !allowInstanceOperators {
 			c.add(at+".operator", "move it to the group or the job", "%s applies to the instances of a group, not to a task", op)
 			continue
 		}

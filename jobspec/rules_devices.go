@@ -32,18 +32,18 @@ func (c *checker) deviceAttachment(d *berthv1.DeviceAsk, path string) {
 	}
 }
 
-func deviceWarnings(g *berthv1.Group, in string, warn func(string, ...any)) {
+func deviceWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	for _, t := range g.GetTasks() {
 		for _, d := range t.GetResources().GetDevices() {
 			if d.GetKind() == "gpu" && d.GetProfile() != "" {
-				warn(`%s: whole GPUs have no profile; request MIG instances with device "mig"`, in)
+				warn(`%s: whole GPUs have no profile; request MIG instances with device "mig"`, where)
 			}
 			switch {
 			case d.GetMac() == "" && d.GetAddress() == "":
 			case t.UsesVFIO():
-				warn("%s: a VM's VF takes its MAC address from the nic block and its IP address from the guest", in)
+				warn("%s: a VM's VF takes its MAC address from the nic block and its IP address from the guest", where)
 			case g.GetCount() > 1:
-				warn("%s: all %d instances get the same VF mac or address", in, g.GetCount())
+				warn("%s: all %d instances get the same VF mac or address", where, g.GetCount())
 			}
 		}
 	}

@@ -39,13 +39,13 @@ func (c *checker) capabilities(names []string, at string) {
 	if len(names) == 0 {
 		return
 	}
-	known := []string{"all"}
+	valid := []string{"all"}
 	for _, k := range capability.ListKnown() {
-		known = append(known, k.String())
+		valid = append(valid, k.String())
 	}
 	for _, name := range names {
-		if short := strings.TrimPrefix(strings.ToLower(name), "cap_"); !slices.Contains(known, short) && !interpolated(name) {
-			c.add(at, didYouMean(short, known), "unknown capability %q", clip(name))
+		if short := strings.TrimPrefix(strings.ToLower(name), "cap_"); !slices.Contains(valid, short) && !isInterpolated(name) {
+			c.add(at, didYouMean(short, valid), "unknown capability %q", clip(name))
 		}
 	}
 }
@@ -53,7 +53,7 @@ func (c *checker) capabilities(names []string, at string) {
 // commandWarnings reports a command line written as the program's name.
 func commandWarnings(t *berthv1.Task) []string {
 	command := t.GetConfig().GetFields()["command"].GetStringValue()
-	if words := strings.Fields(command); len(words) > 1 && !interpolated(words[0]) {
+	if fields := strings.Fields(command); len(fields) > 1 && !isInterpolated(fields[0]) {
 		return []string{fmt.Sprintf("command %q is run as one program name, without a shell; put its arguments in args", clip(command))}
 	}
 	return nil

@@ -189,7 +189,8 @@ func (m metalTask) links(n *berthv1.MetalNetwork) {
 	}
 }
 
-// isLiteral reports whether text is set and has no reference, which is checked once it is expanded.
+// isLiteral reports whether text is set and has no ${...} reference. Text with a reference is
+// checked after expansion.
 func isLiteral(text string) bool { return text != "" && !strings.Contains(text, "${") }
 
 func (m metalTask) addressing(field string, ip *berthv1.MetalAddressing) {

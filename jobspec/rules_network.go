@@ -123,16 +123,16 @@ func (c *checker) ports(n *berthv1.Network, path string) {
 	}
 }
 
-func networkWarnings(g *berthv1.Group, in string, warn func(string, ...any)) {
+func networkWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	for _, p := range g.GetNetwork().GetPorts() {
 		if p.GetTo() != 0 && p.GetTo() != p.GetStatic() && !g.MapsPorts() {
 			warn(`%s: port %q: to = %d has no effect in network mode "host"; set mode = "bridge", or listen on $BERTH_PORT_%s`,
-				in, p.GetName(), p.GetTo(), envName(p.GetName()))
+				where, p.GetName(), p.GetTo(), envName(p.GetName()))
 		}
 	}
 	for _, t := range g.GetTasks() {
 		if g.GetNetwork().GetHostname() != "" && t.GetConfig().GetFields()["uts_mode"].GetStringValue() == "host" {
-			warn(`%s, task %q: hostname has no effect with uts_mode = "host"`, in, t.GetName())
+			warn(`%s, task %q: hostname has no effect with uts_mode = "host"`, where, t.GetName())
 		}
 	}
 }

@@ -17,19 +17,19 @@ var archAliases = schema.Of((&berthv1.Job{}).ProtoReflect().Descriptor()).Lookup
 
 // archOf returns the canonical name of an architecture.
 func archOf(arch string) string {
-	if kept, ok := archAliases[arch]; ok {
-		return kept
+	if canonical, ok := archAliases[arch]; ok {
+		return canonical
 	}
 	return arch
 }
 
 // arch reports whether arch is a known architecture, and adds a problem if not.
 func (c *checker) arch(arch, what, path string) bool {
-	known := arch == "" || slices.Contains(architectures, archOf(arch))
-	if !known {
+	valid := arch == "" || slices.Contains(architectures, archOf(arch))
+	if !valid {
 		c.add(path, didYouMean(arch, architectures), "unknown architecture %q in %s", clip(arch), what)
 	}
-	return known
+	return valid
 }
 
 // placement checks the job-level placement settings.
@@ -38,7 +38,7 @@ func (c *checker) placement(job *berthv1.Job) {
 	c.name(job.GetScheduler(), "scheduler", "scheduler")
 	c.tolerations(job.GetTolerations(), "")
 	c.archWeights(job)
-	if everyNode(job.GetType()) && job.GetGang() {
+	if runsOnEveryNode(job.GetType()) && job.GetGang() {
 		c.add("gang", fmt.Sprintf("a %s job runs once on every node that fits", job.GetType()), "a %s job cannot be a gang", job.GetType())
 	}
 }
@@ -48,14 +48,14 @@ func (c *checker) archWeights(job *berthv1.Job) {
 	if len(weights) == 0 {
 		return
 	}
-	if everyNode(job.GetType()) {
+	if runsOnEveryNode(job.GetType()) {
 		c.add("arch_weights", fmt.Sprintf("a %s job runs once on every node that fits", job.GetType()), "a %s job cannot have arch_weight", job.GetType())
 	}
 	allowed := make([]string, 0, len(job.GetArch()))
 	for _, a := range job.GetArch() {
 		allowed = append(allowed, archOf(a))
 	}
-	spelled := map[string]string{}
+	spellings := map[string]string{}
 	keys := elementKeysOf(job, "arch_weights")
 	for i, w := range weights {
 		at, arch := "arch_weights["+keys[i]+"].arch", archOf(w.GetArch())
@@ -66,10 +66,10 @@ func (c *checker) archWeights(job *berthv1.Job) {
 			c.add(at, fmt.Sprintf("arch is %s; add %q to it, or remove the weight", strings.Join(allowed, ", "), arch),
 				"arch_weight %q is not listed in arch", clip(w.GetArch()))
 		}
-		if other := spelled[arch]; other != "" && other != w.GetArch() { // an exact duplicate is already reported
+		if other := spellings[arch]; other != "" && other != w.GetArch() { // an exact duplicate is already reported
 			c.add(at, "remove one of them", "%q and %q are the same architecture", other, w.GetArch())
 		}
-		spelled[arch] = w.GetArch()
+		spellings[arch] = w.GetArch()
 	}
 	for i, s := range job.GetSpreads() {
 		c.spreadOverArch(s, fmt.Sprintf("spreads[%d]", i))
@@ -126,7 +126,7 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 	if len(align) == 0 {
 		align = []string{"cpu", "memory"}
 	}
-	divided := func(resource, what string, count uint64) {
+	checkDivisible := func(resource, what string, count uint64) {
 		if slices.Contains(align, resource) && count%n != 0 {
 			c.add(at, fmt.Sprintf("request a multiple of %d, or change cells", n), "%d %s cannot be divided evenly over %d cells", count, what, n)
 		}
@@ -142,12 +142,12 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 			devices[d.GetKind()] += uint64(max(d.GetCount(), 1))
 		}
 	}
-	divided("cpu", "cores", cores)
+	checkDivisible("cpu", "cores", cores)
 	for _, size := range sortedKeys(pages) {
-		divided("hugepages", size, pages[size])
+		checkDivisible("hugepages", size, pages[size])
 	}
-	divided("gpu", `"gpu" devices`, devices["gpu"])
-	divided("nic", `"vf" devices`, devices["vf"])
+	checkDivisible("gpu", `"gpu" devices`, devices["gpu"])
+	checkDivisible("nic", `"vf" devices`, devices["vf"])
 }
 
 // locality checks a device's near and within fields.

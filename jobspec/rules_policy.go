@@ -60,7 +60,7 @@ func (c *checker) groupPolicies(job *berthv1.Job, g *berthv1.Group, path string)
 	}
 	if s := g.GetScaling(); s != nil {
 		switch {
-		case everyNode(job.GetType()):
+		case runsOnEveryNode(job.GetType()):
 			c.add(path+".scaling", "", "a %s job runs once on every node that fits and cannot be scaled", job.GetType())
 		case s.GetMin() > s.GetMax():
 			c.add(path+".scaling.min", "", "scaling min %d is greater than max %d", s.GetMin(), s.GetMax())
@@ -115,7 +115,7 @@ func (c *checker) canaries(job *berthv1.Job, g *berthv1.Group, path string) {
 	const remedy = `write update { canary = "0" } in the group`
 	switch canary := u.GetCanary(); {
 	case canary == "" || canary == "0" || canary == "0%":
-	case everyNode(job.GetType()):
+	case runsOnEveryNode(job.GetType()):
 		c.add(at, remedy, "a %s job cannot have canaries, because it runs one instance per node", job.GetType())
 	case g.GetStateful() != nil:
 		c.add(at, remedy, "a stateful group cannot have canaries, because each index has at most one instance")
@@ -191,8 +191,8 @@ func (c *checker) files(job *berthv1.Job, t *berthv1.Task, path string) {
 
 // insideTaskDir checks that a path stays inside the task directory.
 func (c *checker) insideTaskDir(p, what, path string) {
-	clean := strings.Split(p, "/")
-	if strings.HasPrefix(p, "/") || slices.Contains(clean, "..") || strings.Contains(p, "\x00") {
+	segments := strings.Split(p, "/")
+	if strings.HasPrefix(p, "/") || slices.Contains(segments, "..") || strings.Contains(p, "\x00") {
 		c.add(path, `use a relative path, such as "conf/app.conf"`, "%s %q is outside the task directory", what, clip(p))
 	}
 }

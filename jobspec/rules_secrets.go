@@ -59,17 +59,17 @@ func (c *checker) identity(t *berthv1.Task, at string) {
 	}
 }
 
-func secretWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
+func secretWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
 	for _, x := range t.GetTemplates() {
 		d := x.GetDestination()
 		if _, name := x.Target(); strings.Contains(name, "${") {
-			warn("%s: template destination %q is not interpolated, except for a leading ${BERTH_SECRETS_DIR}, ${BERTH_TASK_DIR} or ${BERTH_ALLOC_DIR}", in, clip(d))
+			warn("%s: template destination %q is not interpolated, except for a leading ${BERTH_SECRETS_DIR}, ${BERTH_TASK_DIR} or ${BERTH_ALLOC_DIR}", where, clip(d))
 		} else if intended := intendedDestination(d); intended != "" && !path.IsAbs(d) {
 			d = clip(path.Clean(d))
-			warn("%s: template destination %q is /local/%s, on disk; for /%s, write %q", in, d, d, d, clip(intended))
+			warn("%s: template destination %q is /local/%s, on disk; for /%s, write %q", where, d, d, d, clip(intended))
 		}
 	}
 	if t.GetIdentity() != nil && driverRules[t.GetDriver()].noTaskDirs {
-		warn("%s: identity has no effect: a %s task cannot read its secrets directory", in, t.GetDriver())
+		warn("%s: identity has no effect: a %s task cannot read its secrets directory", where, t.GetDriver())
 	}
 }

@@ -39,14 +39,14 @@ func (c *checker) port(g *berthv1.Group, name, path string) {
 	if name == "" {
 		return
 	}
-	var known []string
+	var names []string
 	for _, p := range g.GetNetwork().GetPorts() {
 		if p.GetName() == name {
 			return
 		}
-		known = append(known, p.GetName())
+		names = append(names, p.GetName())
 	}
-	remedy := didYouMean(name, known)
+	remedy := didYouMean(name, names)
 	if remedy == "" {
 		remedy = fmt.Sprintf("add port %q {} to the group's network", clip(name))
 	}
@@ -74,7 +74,7 @@ func (c *checker) check(g *berthv1.Group, s *berthv1.Service, k *berthv1.Check, 
 		}
 	}
 	if t := k.GetTask(); t != "" {
-		c.taskOf(g, t, path+".task")
+		c.taskName(g, t, path+".task")
 	}
 	if p := k.GetPath(); p != "" && !strings.HasPrefix(p, "/") {
 		c.add(path+".path", "", "path %q must start with /", clip(p))
@@ -115,13 +115,13 @@ func (c *checker) script(g *berthv1.Group, k *berthv1.Check, path string) {
 	}
 }
 
-func (c *checker) taskOf(g *berthv1.Group, name, path string) {
-	var known []string
+func (c *checker) taskName(g *berthv1.Group, name, path string) {
+	var names []string
 	for _, t := range g.GetTasks() {
 		if t.GetName() == name {
 			return
 		}
-		known = append(known, t.GetName())
+		names = append(names, t.GetName())
 	}
-	c.add(path, didYouMean(name, known), "group %q has no task %q", g.GetName(), clip(name))
+	c.add(path, didYouMean(name, names), "group %q has no task %q", g.GetName(), clip(name))
 }

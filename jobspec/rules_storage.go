@@ -24,12 +24,12 @@ func (m *vmChecker) storage(job *berthv1.Job) {
 	keys := elementKeysOf(x, "disks")
 	for i, d := range x.GetDisks() {
 		at := "disks[" + keys[i] + "]"
-		switch on := x.StorageOf(d); {
-		case on == "":
-		case !storageName.MatchString(on):
-			m.reject(at+".storage", "use the name from the agents' configuration", "invalid storage name %q", clip(on))
-		case on != shared:
-			m.reject(at+".storage", `use one of them, or "local"`, "a VM's disks can use only one shared storage, not both %s and %s", shared, on)
+		switch storage := x.StorageOf(d); {
+		case storage == "":
+		case !storageName.MatchString(storage):
+			m.reject(at+".storage", "use the name from the agents' configuration", "invalid storage name %q", clip(storage))
+		case storage != shared:
+			m.reject(at+".storage", `use one of them, or "local"`, "a VM's disks can use only one shared storage, not both %s and %s", shared, storage)
 		case d.GetClone() == "linked":
 			m.reject(at+".clone", "remove clone", "disk %q is on shared storage and cannot be a linked clone", d.GetName())
 		}

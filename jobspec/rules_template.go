@@ -39,7 +39,7 @@ func (c *checker) templateText(t *berthv1.Template, path string) {
 // commitPattern matches full commit IDs, which pin the content like a checksum.
 var commitPattern = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
-// pinned reports whether an artifact's content is fixed by a checksum or commit ID.
-func pinned(a *berthv1.Artifact) bool {
+// isPinned reports whether an artifact's content is fixed by a checksum or commit ID.
+func isPinned(a *berthv1.Artifact) bool {
 	return a.GetChecksum() != "" || strings.HasPrefix(a.GetSource(), "git::") && commitPattern.MatchString(a.GetOptions()["ref"])
 }

@@ -37,7 +37,7 @@ func TestPinned(t *testing.T) {
 		{&berthv1.Artifact{Source: "git::https://a/b", Options: commit}, true},
 		{&berthv1.Artifact{Source: "git::https://a/b", Options: map[string]string{"ref": "main"}}, false},
 	} {
-		if got := pinned(tc.a); got != tc.want {
+		if got := isPinned(tc.a); got != tc.want {
 			t.Errorf("%v: %v", tc.a, got)
 		}
 	}

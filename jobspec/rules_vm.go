@@ -58,14 +58,14 @@ func (m *vmChecker) reject(field, remedy, format string, args ...any) {
 	m.add(m.path+".config."+field, remedy, format, args...)
 }
 
-// interpolated reports whether s is resolved only on the node.
-func interpolated(s string) bool { return strings.Contains(s, "${") }
+// isInterpolated reports whether s is resolved only on the node.
+func isInterpolated(s string) bool { return strings.Contains(s, "${") }
 
 // bootSource checks the VM's boot source.
 func (m *vmChecker) bootSource() {
 	x := m.config
-	some := x.GetImage() != "" || x.GetKernel() != "" || len(x.GetDisks()) > 0 || len(x.GetCdroms()) > 0
-	if !some {
+	bootable := x.GetImage() != "" || x.GetKernel() != "" || len(x.GetDisks()) > 0 || len(x.GetCdroms()) > 0
+	if !bootable {
 		m.reject("image", "set image, or add a disk, a cdrom or a kernel", "the VM has nothing to boot from")
 	}
 	if x.GetKernel() == "" {
@@ -88,7 +88,7 @@ func (m *vmChecker) bootSource() {
 }
 
 func (m *vmChecker) checksum(s, field string) {
-	if s != "" && !interpolated(s) && !checksum.MatchString(s) {
+	if s != "" && !isInterpolated(s) && !checksum.MatchString(s) {
 		m.reject(field, `write "sha256:" or "sha512:" and the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
 	}
 }
@@ -182,7 +182,7 @@ func (m *vmChecker) nics() {
 	for i, n := range m.config.GetNics() {
 		at := "nics[" + keys[i] + "]"
 		m.deviceName(n.GetName(), "nic", at)
-		if mac, err := net.ParseMAC(n.GetMac()); n.GetMac() != "" && !interpolated(n.GetMac()) && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
+		if mac, err := net.ParseMAC(n.GetMac()); n.GetMac() != "" && !isInterpolated(n.GetMac()) && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
 			m.reject(at+".mac", `write it like "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
 		}
 		bridged := n.GetMode() == "bridge"

@@ -49,7 +49,7 @@ func (c *checker) volumeMounts(t *berthv1.Task, labels []string, at string) {
 	}
 }
 
-func volumeWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(string, ...any)) {
+func volumeWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {
 	update := g.GetUpdate()
 	if update == nil {
 		update = job.GetUpdate()
@@ -59,16 +59,16 @@ func volumeWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(str
 			return slices.ContainsFunc(t.GetVolumeMounts(), func(m *berthv1.VolumeMount) bool { return m.GetVolume() == v.GetName() })
 		})
 		if !mounted {
-			warn("%s: volume %q is claimed, but no task has a volume_mount for it", in, v.GetName())
+			warn("%s: volume %q is claimed, but no task has a volume_mount for it", where, v.GetName())
 		}
 		if v.GetType() == berthv1.VolumeHost || v.Grant("").GetAccess() != berthv1.AccessSingleWriter {
 			continue
 		}
-		if countIn(g) > 1 {
-			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, in, v.GetName(), countIn(g))
+		if groupCount(g) > 1 {
+			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, where, v.GetName(), groupCount(g))
 		}
 		if strings.Trim(update.GetCanary(), "0%") != "" {
-			warn("%s: volume %q has a single writer, so a canary cannot start while the old instance runs", in, v.GetName())
+			warn("%s: volume %q has a single writer, so a canary cannot start while the old instance runs", where, v.GetName())
 		}
 	}
 }

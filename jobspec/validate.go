@@ -90,13 +90,13 @@ func (c *checker) scalar(f *schema.Field, v protoreflect.Value, path string) {
 		if !c.text(s, f.Name, path) {
 			return
 		}
-		if bad := f.Check(v); bad != "" {
-			c.add(path, didYouMean(s, f.Values()), "%s %s", f.Name, bad)
+		if reason := f.Check(v); reason != "" {
+			c.add(path, didYouMean(s, f.Values()), "%s %s", f.Name, reason)
 		}
 		return
 	}
-	if bad := f.Check(v); bad != "" {
-		c.add(path, "", "%s %s", f.Name, bad)
+	if reason := f.Check(v); reason != "" {
+		c.add(path, "", "%s %s", f.Name, reason)
 	}
 }
 
@@ -136,11 +136,11 @@ func (c *checker) entries(f *schema.Field, entries protoreflect.Map, path string
 		c.add(path, "", "%s has more than %d entries", f.Name, MaxEntries)
 		return
 	}
-	keys := make(map[string]string, entries.Len())
+	values := make(map[string]string, entries.Len())
 	for k, v := range entries.Range {
-		keys[k.String()] = v.String()
+		values[k.String()] = v.String()
 	}
-	for _, k := range sortedKeys(keys) {
+	for _, k := range sortedKeys(values) {
 		at := path + "[" + k + "]"
 		switch {
 		case k == "":
@@ -148,7 +148,7 @@ func (c *checker) entries(f *schema.Field, entries protoreflect.Map, path string
 		case len(k) > 256:
 			c.add(path, "", "%s has a key longer than 256 bytes", f.Name)
 		case c.text(k, "a key of "+f.Name, at):
-			c.text(keys[k], k+" in "+f.Name, at)
+			c.text(values[k], k+" in "+f.Name, at)
 		}
 	}
 }

@@ -11,13 +11,13 @@ import (
 func Warnings(job *berthv1.Job) []string {
 	var w []string
 	warn := func(format string, args ...any) { w = append(w, fmt.Sprintf(format, args...)) }
-	if everyNode(job.GetType()) && len(job.GetSpreads()) > 0 {
+	if runsOnEveryNode(job.GetType()) && len(job.GetSpreads()) > 0 {
 		warn("spread has no effect: a %s job runs on every node that fits", job.GetType())
 	}
-	if everyNode(job.GetType()) && job.GetStrategy() != "" {
+	if runsOnEveryNode(job.GetType()) && job.GetStrategy() != "" {
 		warn("strategy has no effect: a %s job runs on every node that fits", job.GetType())
 	}
-	if instances := countOf(job); job.GetGang() && instances < 2 {
+	if instances := jobInstanceCount(job); job.GetGang() && instances < 2 {
 		warn("gang has no effect with one instance")
 	}
 	metaCollisions(job.GetMeta(), "meta", warn)
@@ -34,15 +34,15 @@ func Warnings(job *berthv1.Job) []string {
 }
 
 func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {
-	every := everyNode(job.GetType())
-	if every && len(g.GetSpreads()) > 0 {
+	onEveryNode := runsOnEveryNode(job.GetType())
+	if onEveryNode && len(g.GetSpreads()) > 0 {
 		warn("%s: spread has no effect: a %s job runs on every node that fits", where, job.GetType())
 	}
-	count := countIn(g)
+	count := groupCount(g)
 	if g.GetGang() && count < 2 && !job.GetGang() {
 		warn("%s: gang has no effect with one instance", where)
 	}
-	distinct := every
+	distinct := onEveryNode
 	for _, c := range append(append([]*berthv1.Constraint{}, job.GetConstraints()...), g.GetConstraints()...) {
 		distinct = distinct || c.GetOperator() == "distinct_hosts"
 	}
@@ -52,7 +52,7 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(s
 			warn("%s: port %q is static (%d), so each of the %d instances needs its own node", where, p.GetName(), p.GetStatic(), count)
 		}
 	}
-	if p := g.GetTopology(); len(p.GetAlign()) > 0 && (p.GetPolicy() == "" || p.GetPolicy() == "none") && !isDefault(p.GetAlign()) {
+	if p := g.GetTopology(); len(p.GetAlign()) > 0 && (p.GetPolicy() == "" || p.GetPolicy() == "none") && !isDefaultAlign(p.GetAlign()) {
 		warn(`%s: align has no effect with the topology policy "none"`, where)
 	}
 	policyWarnings(g, where, warn)
@@ -65,23 +65,23 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(s
 	}
 }
 
-// countOf returns the number of instances in all groups of a job.
-func countOf(job *berthv1.Job) (n uint64) {
+// jobInstanceCount returns the number of instances in all groups of a job.
+func jobInstanceCount(job *berthv1.Job) (n uint64) {
 	for _, g := range job.GetGroups() {
-		n += uint64(countIn(g))
+		n += uint64(groupCount(g))
 	}
 	return n
 }
 
-func countIn(g *berthv1.Group) uint32 {
+func groupCount(g *berthv1.Group) uint32 {
 	if g.Count == nil {
 		return 1
 	}
 	return g.GetCount()
 }
 
-// isDefault reports whether align has its default value.
-func isDefault(align []string) bool {
+// isDefaultAlign reports whether align has its default value.
+func isDefaultAlign(align []string) bool {
 	return len(align) == 2 && align[0] == "cpu" && align[1] == "memory"
 }
 

@@ -47,7 +47,7 @@ func vmsIn(g *berthv1.Group) (names []string) {
 // fileWarnings covers a task's artifacts and templates.
 func fileWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
 	for _, a := range t.GetArtifacts() {
-		if !pinned(a) {
+		if !isPinned(a) {
 			warn("%s: artifact %s has no checksum, so its content is not verified", where, clip(a.GetSource()))
 		}
 	}

@@ -71,7 +71,7 @@ func (p *Plugin) Probe(ctx context.Context) (info *berthv1.DriverInfo, err error
 		info, err = l.service.ProbeDriver(ctx, &berthv1.ProbeDriverRequest{})
 		return err
 	})
-	own := p.Info()
+	identity := p.Info()
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, err
@@ -79,8 +79,8 @@ func (p *Plugin) Probe(ctx context.Context) (info *berthv1.DriverInfo, err error
 		info = &berthv1.DriverInfo{Message: err.Error()}
 	}
 	// The driver's identity is fixed at the handshake.
-	info.Name, info.Version, info.Plugin, info.Capabilities = own.Name, own.Version, true, nil
-	for _, c := range own.Capabilities {
+	info.Name, info.Version, info.Plugin, info.Capabilities = identity.Name, identity.Version, true, nil
+	for _, c := range identity.Capabilities {
 		info.Capabilities = append(info.Capabilities, string(c))
 	}
 	return info, nil

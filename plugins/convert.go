@@ -99,8 +99,8 @@ func sizeToWire(s drivers.TerminalSize) *berthv1.TerminalSize {
 }
 
 func sizeFromWire(s *berthv1.TerminalSize) drivers.TerminalSize {
-	const most = 1<<16 - 1
-	return drivers.TerminalSize{Columns: uint16(min(s.GetColumns(), most)), Rows: uint16(min(s.GetRows(), most))}
+	const limit = 1<<16 - 1
+	return drivers.TerminalSize{Columns: uint16(min(s.GetColumns(), limit)), Rows: uint16(min(s.GetRows(), limit))}
 }
 
 // timeFromWire converts a timestamp; nil becomes the zero time.

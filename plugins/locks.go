@@ -19,7 +19,7 @@ func (t *taskLocks) do(ctx context.Context, id string, operation func() error) e
 	done := make(chan struct{})
 	for {
 		t.mu.Lock()
-		before, busy := t.busy[id]
+		previous, busy := t.busy[id]
 		if !busy {
 			t.busy[id] = done
 			t.mu.Unlock()
@@ -27,7 +27,7 @@ func (t *taskLocks) do(ctx context.Context, id string, operation func() error) e
 		}
 		t.mu.Unlock()
 		select {
-		case <-before:
+		case <-previous:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -133,17 +133,17 @@ func (p *Plugin) markDown(err error) {
 func (p *Plugin) recoverTasks(ctx context.Context, l *link) error {
 	p.mu.Lock()
 	tasks := make([]trackedTask, 0, len(p.tasks))
-	for _, k := range p.tasks {
-		tasks = append(tasks, k)
+	for _, tracked := range p.tasks {
+		tasks = append(tasks, tracked)
 	}
 	p.mu.Unlock()
 	var causes []*problem.Error
-	for _, k := range tasks {
+	for _, tracked := range tasks {
 		limited, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
-		err := l.recover(limited, k.task, k.handle)
+		err := l.recover(limited, tracked.task, tracked.handle)
 		cancel()
 		if err != nil {
-			causes = append(causes, problem.From(fmt.Errorf("task %s: %w", k.task.ID, err)))
+			causes = append(causes, problem.From(fmt.Errorf("task %s: %w", tracked.task.ID, err)))
 		}
 	}
 	return problem.Join(problem.Unavailable, "some tasks were not recovered", causes)

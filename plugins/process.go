@@ -259,8 +259,8 @@ type lineLog struct {
 func (w *lineLog) Write(b []byte) (int, error) {
 	w.rest += string(b)
 	for {
-		line, rest, whole := strings.Cut(w.rest, "\n")
-		if !whole && len(line) < 8<<10 {
+		line, rest, complete := strings.Cut(w.rest, "\n")
+		if !complete && len(line) < 8<<10 {
 			return len(b), nil
 		}
 		if w.rest = rest; strings.TrimSpace(line) != "" {

@@ -7,7 +7,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// The range of plugin protocol versions that this build speaks. The handshake selects the newest
+// The range of plugin protocol versions that this build supports. The handshake selects the newest
 // one that the agent and the plugin have in common.
 const (
 	minProtocol = 1

@@ -217,9 +217,9 @@ func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1
 type frameWriter func([]byte) error
 
 func (w frameWriter) Write(p []byte) (int, error) {
-	const most = 64 << 10
-	for sent := 0; sent < len(p); sent += min(most, len(p)-sent) {
-		if err := w(p[sent:min(sent+most, len(p))]); err != nil {
+	const maxFrame = 64 << 10
+	for sent := 0; sent < len(p); sent += min(maxFrame, len(p)-sent) {
+		if err := w(p[sent:min(sent+maxFrame, len(p))]); err != nil {
 			return sent, err
 		}
 	}
@@ -233,7 +233,7 @@ func recoverPanic(err *error) {
 	}
 }
 
-func recoverUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (answer any, err error) {
+func recoverUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	defer recoverPanic(&err)
 	return next(ctx, req)
 }

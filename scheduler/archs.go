@@ -23,8 +23,8 @@ func (g *Group) compileArchs(weights []*berthv1.ArchWeight) {
 	s := spread{attribute: "node.arch", weight: archSpreadWeight}
 	for _, w := range weights {
 		s.addTarget(w.GetArch(), float64(w.GetWeight())/float64(max(sum, 1)))
-		g.checks.weighted = append(g.checks.weighted, w.GetArch())
+		g.checks.weightedArchs = append(g.checks.weightedArchs, w.GetArch())
 	}
-	slices.Sort(g.checks.weighted)
+	slices.Sort(g.checks.weightedArchs)
 	g.spreads = append(g.spreads, s)
 }

@@ -58,7 +58,7 @@ func useOfMachine(m *topology.Machine) Use {
 	}
 	for i := range m.Devices {
 		if m.Devices[i].Healthy {
-			u.device(m.Devices[i].Kind, topology.WholeDevice)
+			u.addDevice(m.Devices[i].Kind, topology.WholeDevice)
 		}
 	}
 	return u
@@ -67,14 +67,14 @@ func useOfMachine(m *topology.Machine) Use {
 // Free returns the resources that are free on a node, in the units of quotas. An instance fits
 // only if they cover its LeastUse. Allocs is 0.
 func (f *Fleet) Free(nodeID string) Use {
-	slot, known := f.slots[nodeID]
-	if !known {
+	slot, ok := f.slots[nodeID]
+	if !ok {
 		return Use{}
 	}
 	u := f.nodes[slot].usage
 	free := Use{CPUMilli: u.Sum().Milli, MemoryMiB: u.Sum().Memory + u.SumHugeMiB(), DiskMiB: u.FreeDisk()}
 	for i := range u.Machine().Devices {
-		free.device(u.Machine().Devices[i].Kind, uint64(u.FreeDevice(i)))
+		free.addDevice(u.Machine().Devices[i].Kind, uint64(u.FreeDevice(i)))
 	}
 	return free
 }

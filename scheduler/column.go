@@ -62,8 +62,8 @@ func (c *column) numberOf(node *berthv1.Node) int32 {
 	if !has {
 		return 0
 	}
-	n, known := c.number[value]
-	if !known {
+	n, ok := c.number[value]
+	if !ok {
 		n = int32(len(c.values))
 		c.values, c.nodes, c.number[value] = append(c.values, value), append(c.nodes, 0), n
 	}
@@ -80,7 +80,7 @@ type checkResults struct {
 	byValue []checkResult // by value number
 }
 
-type checkResult struct{ known, met bool }
+type checkResult struct{ evaluated, met bool }
 
 func (c *checkResults) refresh(f *Fleet) {
 	c.column.refresh(f)
@@ -90,7 +90,7 @@ func (c *checkResults) refresh(f *Fleet) {
 // passes reports whether a node passes the check.
 func (c *checkResults) passes(slot int32) bool {
 	value := c.column.ofSlot[slot]
-	if !c.byValue[value].known {
+	if !c.byValue[value].evaluated {
 		c.evaluate(value)
 	}
 	return c.byValue[value].met
@@ -100,7 +100,7 @@ func (c *checkResults) passes(slot int32) bool {
 func (c *checkResults) passMask(word int32) (met uint64) {
 	values := c.column.ofSlot[word*64:]
 	for i, value := range values[:min(len(values), 64)] {
-		if !c.byValue[value].known {
+		if !c.byValue[value].evaluated {
 			c.evaluate(value)
 		}
 		met |= uint64(boolToUint(c.byValue[value].met)) << (i & 63)

@@ -80,28 +80,28 @@ func newPartitionKey(checks string, names []string, untargeted []bool) partition
 }
 
 // domainsOf returns the current domains of a view.
-func (f *Fleet) domainsOf(by *partitionKey, v *staticView) *domains {
-	d := f.domains[by.key]
+func (f *Fleet) domainsOf(partition *partitionKey, v *staticView) *domains {
+	d := f.domains[partition.key]
 	if d == nil {
 		if len(f.domains) >= maxViews {
 			clear(f.domains)
 		}
-		d = &domains{names: by.names, untargeted: by.untargeted, byNode: make([]bool, len(by.names))}
-		f.domains[by.key] = d
+		d = &domains{names: partition.names, untargeted: partition.untargeted, byNode: make([]bool, len(partition.names))}
+		f.domains[partition.key] = d
 	}
 	if d.seen == f.changes {
 		return d
 	}
 	d.columns = d.columns[:0]
-	rebuilt := d.seen == 0
+	rebuild := d.seen == 0
 	for i, name := range d.names {
 		c := f.column(name)
 		d.columns = append(d.columns, c)
 		if byNode := d.untargeted[i] && c.distinct(f); byNode != d.byNode[i] {
-			d.byNode[i], rebuilt = byNode, true
+			d.byNode[i], rebuild = byNode, true
 		}
 	}
-	if rebuilt {
+	if rebuild {
 		d.clear()
 	}
 	f.catchUp(&d.seen, func(slot int32) { d.assign(slot, v) })
@@ -132,8 +132,8 @@ func (d *domains) assign(slot int32, v *staticView) {
 		b = binary.LittleEndian.AppendUint32(b, uint32(d.valueOf(i, slot)))
 	}
 	d.scratch = b
-	n, known := d.number[string(b)]
-	if !known {
+	n, ok := d.number[string(b)]
+	if !ok {
 		n = d.add(slot, score)
 		d.number[string(b)] = n
 	}

@@ -73,11 +73,11 @@ func (f *Fleet) scoresOf(k *cachedGroup, v *staticView, own *instances, wanted i
 	}
 	k.scores = s
 	s.g, s.changes, s.total, s.hasValueScores = g, f.changes, total, valueScores != nil
-	by := &g.domains[0]
+	partition := &g.domains[0]
 	if s.hasValueScores {
-		by = &g.domains[1]
+		partition = &g.domains[1]
 	}
-	s.d = f.domainsOf(by, v)
+	s.d = f.domainsOf(partition, v)
 	s.track(own)
 	s.fill(f, valueScores)
 	return s
@@ -151,7 +151,7 @@ func (s *domainScores) addSpreadScores(f *Fleet, i int) {
 	}
 	for _, t := range spread.targets {
 		rest -= t.share
-		if value, known := d.columns[i].number[t.value]; known {
+		if value, ok := d.columns[i].number[t.value]; ok {
 			s.shares = append(s.shares, spreadTarget{value, toFixedPoint(float64(weight * float64(t.share*total)))})
 			if d.has(i, value) {
 				others--
@@ -196,7 +196,7 @@ func (s *domainScores) countNodes() {
 	if !s.countsOwn || s.own.empty() {
 		return
 	}
-	for slot, n := range s.own.on.All() {
+	for slot, n := range s.own.byNode.All() {
 		if domain := s.d.ofSlot[slot]; domain != noDomain {
 			s.growLevels(n)
 			s.nodeCounts[int(domain)*s.levels]--
@@ -210,19 +210,19 @@ func (s *domainScores) growLevels(n int32) {
 	if int(n) < s.levels {
 		return
 	}
-	old, more := s.levels, max(int(n)+1, 2*s.levels)
+	old, levels := s.levels, max(int(n)+1, 2*s.levels)
 	domains := len(s.base)
-	s.nodeCounts = resize(s.nodeCounts, domains*more)
+	s.nodeCounts = resize(s.nodeCounts, domains*levels)
 	for domain := domains - 1; domain >= 0; domain-- {
-		for level := more - 1; level >= 0; level-- {
+		for level := levels - 1; level >= 0; level-- {
 			count := int32(0)
 			if level < old {
 				count = s.nodeCounts[domain*old+level]
 			}
-			s.nodeCounts[domain*more+level] = count
+			s.nodeCounts[domain*levels+level] = count
 		}
 	}
-	s.levels = more
+	s.levels = levels
 }
 
 // ownPenalty returns how much n own instances lower a node's score.
@@ -242,8 +242,8 @@ func (s *domainScores) nodeScore(slot int32) int64 {
 	return base - s.ownPenalty(s.own.at(slot))
 }
 
-// instancesChanged updates the scores after a node's number of own instances has changed from was to now.
-func (s *domainScores) instancesChanged(slot, was, now int32) {
+// instancesChanged updates the scores when a node's number of own instances changes.
+func (s *domainScores) instancesChanged(slot, before, after int32) {
 	for i, weight := range s.weights {
 		if weight != 0 {
 			for _, n := range s.d.domainsWith(i, s.d.columns[i].ofSlot[slot]) {
@@ -251,7 +251,7 @@ func (s *domainScores) instancesChanged(slot, was, now int32) {
 					continue
 				}
 				s.updateTiers(n, -1)
-				s.base[n] -= weight * int64(now-was)
+				s.base[n] -= weight * int64(after-before)
 				s.updateTiers(n, 1)
 			}
 		}
@@ -260,13 +260,13 @@ func (s *domainScores) instancesChanged(slot, was, now int32) {
 	if !s.countsOwn || domain == noDomain {
 		return
 	}
-	s.growLevels(now)
+	s.growLevels(after)
 	at := int(domain) * s.levels
-	if s.nodeCounts[at+int(was)]--; s.nodeCounts[at+int(was)] == 0 {
-		s.updateTier(domain, was, -1)
+	if s.nodeCounts[at+int(before)]--; s.nodeCounts[at+int(before)] == 0 {
+		s.updateTier(domain, before, -1)
 	}
-	if s.nodeCounts[at+int(now)]++; s.nodeCounts[at+int(now)] == 1 {
-		s.updateTier(domain, now, 1)
+	if s.nodeCounts[at+int(after)]++; s.nodeCounts[at+int(after)] == 1 {
+		s.updateTier(domain, after, 1)
 	}
 }
 

@@ -111,7 +111,7 @@ func scoreByDefinition(f *Fleet, g *Group, v *staticView, slot int32, wanted int
 	score := v.score(slot) + g.selfScore(own.at(slot))
 	total := wanted
 	if own != nil {
-		for _, n := range own.on.All() {
+		for _, n := range own.byNode.All() {
 			total += int(n)
 		}
 	}
@@ -146,7 +146,7 @@ func scoreByDefinition(f *Fleet, g *Group, v *staticView, slot int32, wanted int
 		if own == nil {
 			continue
 		}
-		for k, n := range own.on.All() {
+		for k, n := range own.byNode.All() {
 			if other, also := constraint.NodeAttribute(f.nodes[k].node, s.attribute); also == has && other == value {
 				score -= toFixedPoint(s.weight) * int64(n)
 			}

@@ -58,8 +58,8 @@ func misfitOf(err error) *Misfit {
 
 // CheckNode returns a *Misfit if the group may not use a node regardless of its free capacity.
 func (f *Fleet) CheckNode(g *Group, nodeID string) error {
-	slot, known := f.slots[nodeID]
-	if !known {
+	slot, ok := f.slots[nodeID]
+	if !ok {
 		return misfit(NodeGone, "node_id", "node %q not found", nodeID)
 	}
 	n := f.nodes[slot].node
@@ -97,7 +97,7 @@ func (f *Fleet) checkInstanceConstraints(g *Group, slot int32) (m *Misfit) {
 			if f.groups[key].empty() {
 				continue
 			}
-			for other, instances := range f.groups[key].on.All() {
+			for other, instances := range f.groups[key].byNode.All() {
 				if v, has := constraint.NodeAttribute(f.nodes[other].node, l.attribute); has && v == value {
 					count += instances
 				}

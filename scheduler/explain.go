@@ -85,14 +85,14 @@ func (r *nodeFinder) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfal
 
 // NameHolders adds to the shortfalls of an explanation's nearest nodes which allocations hold the
 // missing resources.
-func NameHolders(f *Fleet, e *berthv1.Explanation, on func(nodeID string) []Holder) {
+func NameHolders(f *Fleet, e *berthv1.Explanation, holdersOn func(nodeID string) []Holder) {
 	for _, miss := range e.GetNearest() {
-		slot, known := f.slots[miss.GetNodeId()]
-		if !known {
+		slot, ok := f.slots[miss.GetNodeId()]
+		if !ok {
 			continue
 		}
 		var holders []explain.Holder
-		for _, h := range on(miss.GetNodeId()) {
+		for _, h := range holdersOn(miss.GetNodeId()) {
 			holders = append(holders, explain.Holder{Alloc: h.Alloc, Priority: h.Priority, Stopping: h.Ending})
 		}
 		for _, s := range miss.GetShortfalls() {

@@ -23,8 +23,8 @@ func (f *Fleet) Feasible(g *Group) []string {
 // Allows reports whether an existing instance may stay on a node. It ignores the static checks
 // that apply only to new placements, such as status, eligibility and others' reservations.
 func (f *Fleet) Allows(g *Group, nodeID string) bool {
-	slot, known := f.slots[nodeID]
-	if !known {
+	slot, ok := f.slots[nodeID]
+	if !ok {
 		return false
 	}
 	allowed := true

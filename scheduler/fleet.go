@@ -50,7 +50,7 @@ type Fleet struct {
 
 	usageLog index.Log
 	gpuLog   index.Log       // changes to nodes with free GPU capacity before or after
-	gpusLeft slotset.Bitmap  // nodes with free GPU capacity as of gpuLog
+	freeGPUs slotset.Bitmap  // nodes with free GPU capacity as of gpuLog
 	indexes  [3]*index.Index // by ranking; built on first use
 
 	demand  *gpu.Demand            // nil if no GPUs are wanted
@@ -97,7 +97,7 @@ func (f *Fleet) SetStrategy(s berthv1.SchedulerConfig_Strategy) { f.strategy = s
 
 // SetAdvice does nothing.
 //
-// Deprecated: the fleet no longer asks for huge pages.
+// Deprecated: the fleet no longer requests huge pages for its own memory.
 func (f *Fleet) SetAdvice(func(slice any)) {}
 
 // Len returns the number of nodes.
@@ -107,14 +107,14 @@ func (f *Fleet) Len() int { return len(f.slots) }
 // and the caller must restore its grants with Regrant. A node with an invalid inventory is added
 // without capacity, and the error describes the problem.
 func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
-	slot, known := f.slots[n.GetId()]
-	if !known {
+	slot, exists := f.slots[n.GetId()]
+	if !exists {
 		slot = f.newSlot()
 		f.slots[n.GetId()] = slot
 	}
 	old := &f.nodes[slot]
 	defer f.logStaticChange(slot)
-	if known && sameHardware(old.node, n) {
+	if exists && sameHardware(old.node, n) {
 		old.node = n
 		return false, nil
 	}
@@ -122,7 +122,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 	if err != nil {
 		machine, _ = topology.NewMachine(topology.Machine{})
 	}
-	if known {
+	if exists {
 		f.unindex(slot)
 		f.dropHolds(slot)
 	}
@@ -157,13 +157,13 @@ func (f *Fleet) newSlot() int32 {
 
 // RemoveNode removes a node and its allocations.
 func (f *Fleet) RemoveNode(id string) {
-	slot, known := f.slots[id]
-	if !known {
+	slot, ok := f.slots[id]
+	if !ok {
 		return
 	}
 	delete(f.slots, id)
 	for key, all := range f.groups {
-		if all.on.Drop(slot); all.empty() && !all.placementGroup {
+		if all.byNode.Drop(slot); all.empty() && !all.placementGroup {
 			delete(f.groups, key)
 			all.key = noGroup
 		}
@@ -191,8 +191,8 @@ func (f *Fleet) logStaticChange(slot int32) {
 
 // Regrant recomputes a node's usage from its allocations after its hardware has changed.
 func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
-	slot, known := f.slots[nodeID]
-	if !known {
+	slot, ok := f.slots[nodeID]
+	if !ok {
 		return
 	}
 	n := &f.nodes[slot]
@@ -211,12 +211,12 @@ func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 // ChangeAlloc applies a change to an allocation. before is nil if it was created, and after if it
 // was deleted. Allocations on unknown nodes are ignored.
 func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
-	either := after
-	if either == nil {
-		either = before
+	alloc := after
+	if alloc == nil {
+		alloc = before
 	}
-	slot, known := f.slots[either.GetNodeId()]
-	if !known {
+	slot, ok := f.slots[alloc.GetNodeId()]
+	if !ok {
 		return
 	}
 	held, holds := before != nil && before.HoldsGrant(), after != nil && after.HoldsGrant()
@@ -235,10 +235,10 @@ func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 			f.updateHolds(slot, before.GetId(), nil)
 		}
 	}
-	switch was, is := before != nil && counts(before), after != nil && counts(after); {
-	case was && !is:
+	switch counted, stillCounts := before != nil && countsAsInstance(before), after != nil && countsAsInstance(after); {
+	case counted && !stillCounts:
 		f.count(groupOf(before), slot, -1)
-	case is && !was:
+	case stillCounts && !counted:
 		f.count(groupOf(after), slot, 1)
 	}
 }
@@ -253,7 +253,7 @@ type Instance struct {
 // Slot returns a node's index in the fleet, or -1 if it is unknown. It is valid until the node is
 // removed.
 func (f *Fleet) Slot(nodeID string) int32 {
-	if slot, known := f.slots[nodeID]; known {
+	if slot, ok := f.slots[nodeID]; ok {
 		return slot
 	}
 	return -1
@@ -263,28 +263,28 @@ func (f *Fleet) Slot(nodeID string) int32 {
 // it parses once.
 func (f *Fleet) AddAllocs(key GroupKey, a *berthv1.Assignment, all []Instance) {
 	grant := &f.scratch.grant
-	readable, quota := GrantInto(grant, a) == nil, f.quotas.Counts(key.Namespace)
+	valid, quota := GrantInto(grant, a) == nil, f.quotas.Counts(key.Namespace)
 	var group *instances
-	for _, one := range all {
-		n := &f.nodes[one.Slot]
-		if one.Holds && readable {
+	for _, instance := range all {
+		n := &f.nodes[instance.Slot]
+		if instance.Holds && valid {
 			n.usage.Force(grant)
-			f.usageChanged(one.Slot)
+			f.usageChanged(instance.Slot)
 		}
-		if one.Holds && quota {
+		if instance.Holds && quota {
 			f.quotas.Hold(key.Namespace, n.node.GetId(), a)
 		}
-		if one.Counts {
+		if instance.Counts {
 			if group == nil {
 				group = f.instancesOf(key)
 			}
-			group.add(f, one.Slot, 1)
+			group.add(f, instance.Slot, 1)
 		}
 	}
 }
 
-// counts reports whether an allocation counts as an instance for spreads and limits.
-func counts(a *berthv1.Alloc) bool { return a.Wanted() && !a.Terminal() }
+// countsAsInstance reports whether an allocation counts as an instance for spreads and limits.
+func countsAsInstance(a *berthv1.Alloc) bool { return a.Wanted() && !a.Terminal() }
 
 func groupOf(a *berthv1.Alloc) GroupKey {
 	return GroupKey{a.GetNamespace(), a.GetJob(), a.GetGroup()}

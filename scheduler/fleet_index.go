@@ -10,15 +10,15 @@ import (
 // usageChanged records a change to a node's usage for the indexes.
 func (f *Fleet) usageChanged(slot int32) { f.log(index.Change{Slot: slot}) }
 
-func (f *Fleet) log(m index.Change) {
+func (f *Fleet) log(change index.Change) {
 	limit := max(maxChangeLog, len(f.nodes))
-	f.usageLog.Add(m, limit)
-	if f.gpus.Has(m.Slot) {
-		left := freeMilliGPUs(f.nodes[m.Slot].usage) > 0
-		if left || m.Static || f.gpusLeft.Has(m.Slot) { // otherwise it still fits no GPU request
-			f.gpuLog.Add(m, limit)
+	f.usageLog.Add(change, limit)
+	if f.gpus.Has(change.Slot) {
+		hasFree := freeMilliGPUs(f.nodes[change.Slot].usage) > 0
+		if hasFree || change.Static || f.freeGPUs.Has(change.Slot) { // otherwise it still fits no GPU request
+			f.gpuLog.Add(change, limit)
 		}
-		f.gpusLeft.Set(m.Slot, left)
+		f.freeGPUs.Set(change.Slot, hasFree)
 	}
 }
 

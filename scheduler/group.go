@@ -27,7 +27,7 @@ type Group struct {
 	// Gang is set if all instances of an ask are placed or none.
 	Gang bool
 
-	// job and spec are the source.
+	// job and spec are what the group was compiled from.
 	job  *berthv1.Job
 	spec *berthv1.Group
 
@@ -128,7 +128,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		}
 	}
 	for i, a := range slices.Concat(job.GetAffinities(), group.GetAffinities()) {
-		if _, affinities := limitOperators[a.GetOperator()]; affinities {
+		if _, betweenInstances := limitOperators[a.GetOperator()]; betweenInstances {
 			among := sameJob
 			if i >= len(job.GetAffinities()) {
 				among = sameGroup
@@ -182,8 +182,8 @@ func (g *Group) compileSpreads(spreads []*berthv1.Spread) {
 
 // addTarget adds to a value's target.
 func (s *spread) addTarget(value string, share float64) {
-	i, known := slices.BinarySearchFunc(s.targets, value, func(t target, value string) int { return strings.Compare(t.value, value) })
-	if !known {
+	i, found := slices.BinarySearchFunc(s.targets, value, func(t target, value string) int { return strings.Compare(t.value, value) })
+	if !found {
 		s.targets = slices.Insert(s.targets, i, target{value: value})
 	}
 	s.targets[i].share += share

@@ -21,8 +21,8 @@ type groupCache struct {
 
 const maxCachedGroups = 4096
 
-// cached returns a group's cache entry, which is valid until the next call.
-func (f *Fleet) cached(g *Group) *cachedGroup {
+// cacheEntry returns a group's cache entry, which is valid until the next call.
+func (f *Fleet) cacheEntry(g *Group) *cachedGroup {
 	t := &f.groupCache
 	if t.evictions >= len(t.table) && len(t.table) < maxCachedGroups {
 		t.table, t.evictions = make([]cachedGroup, max(16, 2*len(t.table))), 0

@@ -49,13 +49,13 @@ type blocker struct {
 const maxHoldTests = 32
 
 // HoldCapacity plans where a pending job will fit, and holds that capacity: for all asks of a
-// gang, and otherwise for one instance of the first ask. on returns a node's allocations.
+// gang, and otherwise for one instance of the first ask. holdersOn returns a node's allocations.
 //
 // The plan waits for the allocations with the earliest deadlines, and then for the fewest. It
 // never waits for Endless allocations, or for those that another hold waits for. HoldCapacity
 // returns nil if no plan exists or the namespace's quota is short. It visits every allocation.
-func (f *Fleet) HoldCapacity(asks []*Ask, on func(nodeID string) []Holder, now time.Time) *Hold {
-	h := f.planHold(minimalAsks(asks), on, now)
+func (f *Fleet) HoldCapacity(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
+	h := f.planHold(minimalAsks(asks), holdersOn, now)
 	h.install()
 	return h
 }
@@ -96,14 +96,14 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 
 // RenewHold returns h if it still leads to a placement and no plan starts sooner. Otherwise it
 // releases h and returns the new hold, which may be nil.
-func (f *Fleet) RenewHold(h *Hold, on func(nodeID string) []Holder, now time.Time) *Hold {
+func (f *Fleet) RenewHold(h *Hold, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	if h == nil {
 		return nil
 	}
 	var next *Hold
 	keep := false
 	h.Suspend(func() {
-		next = f.planHold(h.asks, on, now)
+		next = f.planHold(h.asks, holdersOn, now)
 		keep = h.Valid() && !next.soonerThan(h) && h.suffices()
 	})
 	if keep {
@@ -118,7 +118,7 @@ func (f *Fleet) RenewHold(h *Hold, on func(nodeID string) []Holder, now time.Tim
 }
 
 // planHold searches like preemption, with an allocation's expected exit as its priority.
-func (f *Fleet) planHold(asks []*Ask, on func(nodeID string) []Holder, now time.Time) *Hold {
+func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	if len(asks) == 0 {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (f *Fleet) planHold(asks []*Ask, on func(nodeID string) []Holder, now time.
 	var buffer []Holder
 	t := NewTrial(f, func(nodeID string) []Holder {
 		buffer = buffer[:0]
-		for _, h := range on(nodeID) {
+		for _, h := range holdersOn(nodeID) {
 			h.Priority, h.Fixed, h.Bounded, h.Gang, h.GangSize = exitRank(h.Deadline, now), h.Endless, false, "", 1
 			buffer = append(buffer, h)
 		}
@@ -372,8 +372,8 @@ func (f *Fleet) dropHolds(slot int32) {
 	delete(f.holds, slot)
 }
 
-// awaited reports whether a hold that is not suspended waits for the allocation.
-func (f *Fleet) awaited(a *berthv1.Alloc) bool {
+// isAwaited reports whether a hold that is not suspended waits for the allocation.
+func (f *Fleet) isAwaited(a *berthv1.Alloc) bool {
 	return len(f.holds) > 0 && slices.ContainsFunc(f.holds[f.Slot(a.GetNodeId())], func(n *nodeHold) bool {
 		return n.hold.suspended == 0 && n.blockers[a.GetId()] != nil
 	})

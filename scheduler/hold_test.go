@@ -176,7 +176,7 @@ func TestHoldPreventsStarvation(t *testing.T) {
 			rt.Fatalf("hold %v disagrees with CanEverFit", h)
 		}
 		for _, holder := range slices.Clone(c.running) {
-			if c.f.awaited(holder.Alloc) {
+			if c.f.isAwaited(holder.Alloc) {
 				c.exit(holder.Alloc.GetId())
 				flood()
 			}

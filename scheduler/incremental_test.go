@@ -72,7 +72,7 @@ func TestFleetIsIncremental(t *testing.T) {
 		}
 		for i, a := range held {
 			if slot := fresh.Slot(a.GetNodeId()); i%2 == 0 && slot >= 0 {
-				fresh.AddAllocs(groupOf(a), a.GetAssignment(), []Instance{{Slot: slot, Holds: a.HoldsGrant(), Counts: counts(a)}})
+				fresh.AddAllocs(groupOf(a), a.GetAssignment(), []Instance{{Slot: slot, Holds: a.HoldsGrant(), Counts: countsAsInstance(a)}})
 			} else {
 				fresh.ChangeAlloc(nil, a)
 			}

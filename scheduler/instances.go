@@ -8,8 +8,8 @@ import (
 
 // instances counts the wanted allocations of a group, by node and by attribute value.
 type instances struct {
-	key GroupKey // noGroup once it is empty and has been removed from the fleet
-	on  slotset.Counts
+	key    GroupKey // noGroup once it is empty and has been removed from the fleet
+	byNode slotset.Counts
 	// memberOf lists the placement groups in which these instances count too. placementGroup marks
 	// the counters of a placement group, which are kept when empty.
 	memberOf       []*instances
@@ -42,7 +42,7 @@ func (i *instances) at(slot int32) int32 {
 	if i == nil {
 		return 0
 	}
-	return i.on.At(slot)
+	return i.byNode.At(slot)
 }
 
 // is reports whether a node has n instances.
@@ -50,38 +50,38 @@ func (i *instances) is(slot, n int32) bool {
 	if i == nil {
 		return n == 0
 	}
-	return i.on.Is(slot, n)
+	return i.byNode.Is(slot, n)
 }
 
-func (i *instances) empty() bool { return i == nil || i.on.Len() == 0 }
+func (i *instances) empty() bool { return i == nil || i.byNode.Len() == 0 }
 
 // sum returns the total number of instances.
 func (i *instances) sum() int {
 	if i == nil {
 		return 0
 	}
-	return i.on.Total
+	return i.byNode.Total
 }
 
 func (i *instances) add(f *Fleet, slot, by int32) {
-	was := i.on.Add(slot, by)
-	now := max(was+by, 0)
-	if now == was {
+	before := i.byNode.Add(slot, by)
+	after := max(before+by, 0)
+	if after == before {
 		return
 	}
 	for _, group := range i.memberOf {
-		group.add(f, slot, now-was)
+		group.add(f, slot, after-before)
 	}
 	if i.dense {
 		f.usageChanged(slot)
 	}
 	for _, t := range i.tallies {
 		if t.changes == f.changes {
-			t.counts[t.column.ofSlot[slot]] += now - was
+			t.counts[t.column.ofSlot[slot]] += after - before
 		}
 	}
 	if s := i.scores; s != nil && s.changes == f.changes {
-		s.instancesChanged(slot, was, now)
+		s.instancesChanged(slot, before, after)
 	}
 }
 
@@ -111,7 +111,7 @@ func (t *tally) refresh(f *Fleet, i *instances, c *column) {
 	t.column, t.changes = c, f.changes
 	t.counts = resize(t.counts, len(c.values))
 	clear(t.counts)
-	for slot, n := range i.on.All() {
+	for slot, n := range i.byNode.All() {
 		t.counts[c.ofSlot[slot]] += n
 	}
 }
@@ -154,7 +154,7 @@ func (f *Fleet) instancesOf(key GroupKey) *instances {
 func (f *Fleet) eachInstance(g *Group, among scope, fn func(slot, n int32)) {
 	for key := range g.keys(among) {
 		if i := f.groups[key]; i != nil {
-			for slot, n := range i.on.All() {
+			for slot, n := range i.byNode.All() {
 				fn(slot, n)
 			}
 		}

@@ -8,7 +8,7 @@ func (f *Fleet) hideLeaving(ask *Ask) {
 	}
 	own := f.groups[ask.Group.Key]
 	for _, id := range ask.Leaving {
-		if slot, known := f.slots[id]; known && own.at(slot) > 0 {
+		if slot, ok := f.slots[id]; ok && own.at(slot) > 0 {
 			own.add(f, slot, -1)
 			f.scratch.leaving = append(f.scratch.leaving, slot)
 		}

@@ -30,7 +30,7 @@ func TestRolledInstancesStaySpread(t *testing.T) {
 				old[i] = placed[0]
 			}
 			own, perRack := w.f.groups[ask.Group.Key], map[string]int32{}
-			for slot, n := range own.on.All() {
+			for slot, n := range own.byNode.All() {
 				perRack[w.f.NodeAt(slot).GetAttributes()["node.rack"]] += n
 				if by == "node.id" && n != 1 {
 					t.Errorf("%d on %s", n, w.f.NodeAt(slot).GetName())

@@ -113,8 +113,8 @@ func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	return from[i], true
 }
 
-// full reports whether a value accepts no further instance. count of all counted instances have
-// the value.
+// full reports whether a value accepts no further instance. count is the number of instances with
+// the value, and all is the total that the limit counts.
 func (l *limit) full(count, all int32) bool {
 	switch l.kind {
 	case limitSame:

@@ -22,7 +22,7 @@ const maxMachines = 4096
 
 // Of is MachineOf with a cache.
 func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
-	s.content = appendMachine(s.content[:0], n)
+	s.content = appendInventory(s.content[:0], n)
 	if m := s.byContent[string(s.content)]; m != nil {
 		return m, nil
 	}
@@ -37,9 +37,9 @@ func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
 	return m, nil
 }
 
-// appendMachine encodes everything that MachineOf reads. Strings and lists are length-prefixed, so
+// appendInventory encodes everything that MachineOf reads. Strings and lists are length-prefixed, so
 // different inventories never have the same encoding.
-func appendMachine(b []byte, n *berthv1.Node) []byte {
+func appendInventory(b []byte, n *berthv1.Node) []byte {
 	hw := n.GetHardware()
 	b = strconv.AppendBool(b, n.IsMachine())
 	b = appendNumbers(b, hw.GetDiskMib(), uint64(n.GetMinPort()), uint64(n.GetMaxPort()), uint64(len(n.GetReservedPorts())))

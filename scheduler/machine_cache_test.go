@@ -32,7 +32,7 @@ func TestMachinesAreShared(t *testing.T) {
 	check := func(what string, change func(n *berthv1.Node), same bool) {
 		n := proto.Clone(node).(*berthv1.Node)
 		change(n)
-		if got := string(appendMachine(nil, n)) == string(appendMachine(nil, node)); got != same {
+		if got := string(appendInventory(nil, n)) == string(appendInventory(nil, node)); got != same {
 			t.Errorf("%s changed: Machine shared = %v, want %v", what, got, same)
 		}
 	}

@@ -221,7 +221,7 @@ func (w *world) snapshot() string {
 		}
 	})
 	for key, i := range w.f.groups {
-		lines = append(lines, fmt.Sprint(key, maps.Collect(i.on.All())))
+		lines = append(lines, fmt.Sprint(key, maps.Collect(i.byNode.All())))
 	}
 	slices.Sort(lines)
 	return fmt.Sprint(lines)

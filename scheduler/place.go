@@ -57,7 +57,7 @@ type sink interface {
 
 // place places the asks, and appends what does not fit to unplaced.
 func (f *Fleet) place(asks []*Ask, to sink, unplaced []Unplaced) []Unplaced {
-	for _, i := range f.inOrder(asks) {
+	for _, i := range f.sortAsks(asks) {
 		ask := asks[i]
 		if ask.wanted() == 0 {
 			continue
@@ -86,8 +86,8 @@ func (f *Fleet) place(asks []*Ask, to sink, unplaced []Unplaced) []Unplaced {
 	return unplaced
 }
 
-// inOrder returns the indexes of the asks in placement order.
-func (f *Fleet) inOrder(asks []*Ask) []int32 {
+// sortAsks returns the indexes of the asks in placement order.
+func (f *Fleet) sortAsks(asks []*Ask) []int32 {
 	order := f.scratch.order[:0]
 	for i := range asks {
 		order = append(order, int32(i))
@@ -102,17 +102,17 @@ func (f *Fleet) inOrder(asks []*Ask) []int32 {
 // first on. quotaReason describes the exhausted quota, and overQuota is set if that is the only
 // obstacle.
 func (r *nodeFinder) appendUnplaced(unplaced []Unplaced, to sink, first int, quotaReason string, overQuota bool) []Unplaced {
-	left := r.ask.wanted() - r.placed
+	remaining := r.ask.wanted() - r.placed
 	if r.ask.atomic() {
 		to.truncate(r.g, first)
-		left = r.ask.wanted()
+		remaining = r.ask.wanted()
 		r.prepare()
 	}
-	u := Unplaced{Ask: r.askIndex, Count: left, OverQuota: overQuota, Nodes: unplacedNodes(r.ask, func(id string) bool { return to.has(first, id) })}
+	u := Unplaced{Ask: r.askIndex, Count: remaining, OverQuota: overQuota, Nodes: unplacedNodes(r.ask, func(id string) bool { return to.has(first, id) })}
 	switch {
 	case r.ask.Silent:
 	case overQuota:
-		u.Explanation = r.f.overQuota(r.g, left, quotaReason)
+		u.Explanation = r.f.overQuota(r.g, remaining, quotaReason)
 	default:
 		u.Explanation = r.explain()
 	}
@@ -120,9 +120,9 @@ func (r *nodeFinder) appendUnplaced(unplaced []Unplaced, to sink, first int, quo
 }
 
 // unplacedNodes returns the ask's nodes that got no instance.
-func unplacedNodes(ask *Ask, got func(nodeID string) bool) (nodes []string) {
+func unplacedNodes(ask *Ask, hasInstance func(nodeID string) bool) (nodes []string) {
 	for _, id := range ask.Nodes {
-		if !got(id) {
+		if !hasInstance(id) {
 			nodes = append(nodes, id)
 		}
 	}
@@ -163,8 +163,8 @@ func (m *placementSink) has(first int, nodeID string) bool {
 
 // Undo reverts a placement of the group.
 func (f *Fleet) Undo(g *Group, p Placement) {
-	slot, known := f.slots[p.NodeID]
-	if !known {
+	slot, ok := f.slots[p.NodeID]
+	if !ok {
 		return
 	}
 	f.release(slot, p.Assignment)
@@ -182,7 +182,7 @@ func (r *nodeFinder) placeOne() (*fit.Choice, int32) {
 			return nil, noSlot
 		}
 		node := &r.f.nodes[slot]
-		expected := r.expected()
+		expected := r.expectedSlot()
 		choice, fits := r.f.scratch.fit.Fit(node.usage, r.g.req)
 		if !fits {
 			r.reject(slot)
@@ -223,15 +223,15 @@ func (r *nodeFinder) recordPlacement(slot int32) {
 		return
 	}
 	score, ok := r.scorer.nodeScore(slot)
-	next := ok && !r.isExcluded(slot) && (r.scorer.scores == nil || score == r.scorer.tierScore) // the node may take the next instance too
+	reusable := ok && !r.isExcluded(slot) && (r.scorer.scores == nil || score == r.scorer.tierScore) // the node may take the next instance too
 	switch {
-	case !next && !r.scorer.changesOtherScores():
+	case !reusable && !r.scorer.changesOtherScores():
 		r.staleTiers = true // the node drops out, and the order of the others is unchanged
-	case next && !r.rated && r.improvesRank(slot) && !r.scorer.changesAnyScore():
+	case reusable && !r.rated && r.improvesRank(slot) && !r.scorer.changesAnyScore():
 		// The node is now fuller, so it still ranks first, wherever the index has it.
 		r.repeat = slot
 	default:
-		if next && (r.rated || r.improvesRank(slot)) {
+		if reusable && (r.rated || r.improvesRank(slot)) {
 			r.query.Rewind()
 		}
 		r.stale = true
@@ -240,8 +240,8 @@ func (r *nodeFinder) recordPlacement(slot int32) {
 
 // restart recomputes the scores, which may have risen.
 func (r *nodeFinder) restart() {
-	known := r.f.cached(r.g)
-	r.scorer.start(r.f, known, r.view, r.own, r.ask.wanted()-r.placed)
+	cached := r.f.cacheEntry(r.g)
+	r.scorer.start(r.f, cached, r.view, r.own, r.ask.wanted()-r.placed)
 	r.query.Rewind()
 	r.stale = true
 	if len(r.g.instanceAffinities) == 0 {
@@ -260,7 +260,7 @@ func (f *Fleet) slotSet(ids []string) map[int32]bool {
 	}
 	set := make(map[int32]bool, len(ids))
 	for _, id := range ids {
-		if slot, known := f.slots[id]; known {
+		if slot, ok := f.slots[id]; ok {
 			set[slot] = true
 		}
 	}

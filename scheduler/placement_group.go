@@ -84,7 +84,7 @@ func (f *Fleet) countInPlacementGroups(own *instances, groups []GroupKey, sign i
 		return
 	}
 	for _, group := range f.placementGroupInstances(groups) {
-		for slot, n := range own.on.All() {
+		for slot, n := range own.byNode.All() {
 			group.add(f, slot, sign*n)
 		}
 	}
@@ -92,16 +92,16 @@ func (f *Fleet) countInPlacementGroups(own *instances, groups []GroupKey, sign i
 
 // placementGroupInstances returns the counters of placement groups. They are never removed,
 // because limits refer to them.
-func (f *Fleet) placementGroupInstances(groups []GroupKey) (within []*instances) {
+func (f *Fleet) placementGroupInstances(groups []GroupKey) (counters []*instances) {
 	for _, key := range groups {
 		group := f.groups[key]
 		if group == nil {
 			group = &instances{key: key, placementGroup: true}
 			f.groups[key] = group
 		}
-		within = append(within, group)
+		counters = append(counters, group)
 	}
-	return within
+	return counters
 }
 
 // instanceAffinity prefers the values that have (limitSame) or lack instances of the group or of a
@@ -125,7 +125,7 @@ func (g *Group) compileInstanceAffinity(a *berthv1.Affinity, among scope) error 
 // attribute rank last.
 func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity, col *column) {
 	clear(out)
-	limit := int32(0)
+	maxCount := int32(0)
 	for key := range l.keys(g) {
 		if i := f.groups[key]; i != nil {
 			for value, n := range i.tallyOf(f, l.attribute, col).counts {
@@ -134,7 +134,7 @@ func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity
 		}
 	}
 	for _, n := range out {
-		limit = max(limit, int32(min(n, 1<<30)))
+		maxCount = max(maxCount, int32(min(n, 1<<30)))
 	}
 	weight := toFixedPoint(l.weight)
 	for value, n := range out {
@@ -144,7 +144,7 @@ func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity
 		case l.kind == limitSame:
 			out[value] = weight
 		case value == 0:
-			out[value] = -weight * int64(limit+1)
+			out[value] = -weight * int64(maxCount+1)
 		default:
 			out[value] = -weight * n
 		}

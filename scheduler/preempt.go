@@ -75,8 +75,8 @@ func (t *Trial) Preempt(ask *Ask, priority uint32) []Way {
 // preemption with the given priority. With replaces, allocations of the same job count as
 // free. Could examines only that node, so it may report true where Preempt finds nothing.
 func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) bool {
-	slot, known := t.f.slots[nodeID]
-	if !known || !t.f.static(&g.checks).ok.Has(slot) {
+	slot, ok := t.f.slots[nodeID]
+	if !ok || !t.f.static(&g.checks).ok.Has(slot) {
 		return false
 	}
 	each := g.LeastUse()

@@ -154,7 +154,7 @@ func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 			ways = append(ways, Way{NodeID: p.NodeID})
 		}
 		rest := ask.remaining(ways)
-		if room, _ := t.f.instancesInQuota(rest); room < rest.wanted() {
+		if allowed, _ := t.f.instancesInQuota(rest); allowed < rest.wanted() {
 			return failed
 		}
 		if rest.wanted() == 0 {
@@ -198,7 +198,7 @@ func (s *gangSearch) freeQuota(asks []*Ask, r *preemptPolicy) (victims []Holder)
 		if lacking.empty() {
 			break
 		}
-		if lacking.overlaps(&use) && budget.add(u) {
+		if lacking.overlaps(&use) && budget.charge(u) {
 			t.evict(u)
 			victims = append(victims, u...)
 		}
@@ -214,8 +214,8 @@ func (s *gangSearch) improve(plan *gangPlan) {
 	}
 	if plan.found && plan.cost.Highest <= r.maxVictimPriority {
 		s.minimize(plan)
-		// The first pass prefers what is cheap for one instance, and overlooks victims that make
-		// room for several.
+		// The first pass prefers what is cheap for one instance, and overlooks victims that free
+		// capacity for several.
 		if other := s.greedy(plan.asks, nodeSearch{policy: r, amortize: true}); other.found {
 			s.minimize(other)
 		}

@@ -81,7 +81,7 @@ func (s *nodeSearch) applyBudgets() {
 		case s.policy.sameJob(&h), s.nodeOnly && !s.policy.outranks(&h):
 			return false
 		case s.nodeOnly || h.Gang == "":
-			return !budget.add(victimUnit{h})
+			return !budget.charge(victimUnit{h})
 		}
 		if _, decided := gangs[h.Gang]; !decided {
 			gangs[h.Gang] = s.trial.chargeGang(&h, budget)
@@ -93,9 +93,9 @@ func (s *nodeSearch) applyBudgets() {
 // chargeGang charges the gang of h to the budget, and reports whether the gang may be preempted.
 // If no limit applies to the gang, it avoids visiting the members, because a search calls it once
 // for each of the gang's nodes.
-func (t *Trial) chargeGang(h *Holder, a *preemptBudget) bool {
+func (t *Trial) chargeGang(h *Holder, budget *preemptBudget) bool {
 	t.indexHolders()
-	return !t.protected[h.Gang] && a.policy.outranks(h) || a.add(t.unitOf(h))
+	return !t.protected[h.Gang] && budget.policy.outranks(h) || budget.charge(t.unitOf(h))
 }
 
 func youngestFirst(a, b *Holder) int {

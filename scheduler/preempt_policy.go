@@ -49,7 +49,7 @@ func (t *Trial) mayPreempt(r *preemptPolicy, h *Holder) bool {
 	if h.Ending || h.Fixed || h.Priority > r.maxVictimPriority || r.sameJob(h) {
 		return false
 	}
-	return r.outranks(h) || r.reclaim && t.f.quotas.borrowing(h.Alloc.GetNamespace())
+	return r.outranks(h) || r.reclaim && t.f.quotas.isBorrowing(h.Alloc.GetNamespace())
 }
 
 // A victimUnit is what one preemption stops: a single allocation, or all members of a gang.
@@ -117,7 +117,7 @@ func (t *Trial) newBudget(r *preemptPolicy) *preemptBudget {
 func (a *preemptBudget) load(u victimUnit) {
 	for i := range u {
 		if key := groupOf(u[i].Alloc); u[i].Bounded && u[i].Up {
-			if _, known := a.budgets[key]; !known {
+			if _, ok := a.budgets[key]; !ok {
 				a.budgets[key] = a.t.budgetLeft(key)
 			}
 		}
@@ -133,7 +133,7 @@ func (a *preemptBudget) load(u victimUnit) {
 // charge subtracts u from the budget. It reports false, and changes nothing, if u exceeds the
 // budget. A unit is reclaimed whole if its namespace still borrows any resource that the unit
 // holds.
-func (a *preemptBudget) add(u victimUnit) bool {
+func (a *preemptBudget) charge(u victimUnit) bool {
 	a.load(u)
 	lost := map[GroupKey]int{}
 	for i := range u {
@@ -171,5 +171,5 @@ func (a *preemptBudget) covers(units []victimUnit) bool {
 	sorted := slices.SortedStableFunc(slices.Values(units), func(x, y victimUnit) int {
 		return cmp.Compare(x.candidate().Weight, y.candidate().Weight)
 	})
-	return !slices.ContainsFunc(sorted, func(u victimUnit) bool { return !rest.add(u) })
+	return !slices.ContainsFunc(sorted, func(u victimUnit) bool { return !rest.charge(u) })
 }

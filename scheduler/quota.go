@@ -91,23 +91,23 @@ func (l *Ledger) HoldUse(namespace, node string, use *Use) {
 	if acc == nil {
 		return
 	}
-	on := acc.nodes[node]
-	if on == nil {
-		on = &Use{}
-		acc.nodes[node] = on
+	nodeUse := acc.nodes[node]
+	if nodeUse == nil {
+		nodeUse = &Use{}
+		acc.nodes[node] = nodeUse
 	}
-	on.Add(*use)
+	nodeUse.Add(*use)
 	acc.used.Add(*use)
 }
 
 func (l *Ledger) release(namespace, node string, use *Use) {
 	acc := l.accounts[namespace]
-	on := acc.nodes[node]
-	if on == nil {
+	nodeUse := acc.nodes[node]
+	if nodeUse == nil {
 		return // DropNode has already subtracted it
 	}
 	acc.used.sub(use)
-	if on.sub(use); on.Allocs == 0 {
+	if nodeUse.sub(use); nodeUse.Allocs == 0 {
 		delete(acc.nodes, node)
 	}
 }
@@ -115,8 +115,8 @@ func (l *Ledger) release(namespace, node string, use *Use) {
 // DropNode subtracts all usage on a node.
 func (l *Ledger) DropNode(node string) {
 	for _, acc := range l.accounts {
-		if on := acc.nodes[node]; on != nil {
-			acc.used.sub(on)
+		if nodeUse := acc.nodes[node]; nodeUse != nil {
+			acc.used.sub(nodeUse)
 			delete(acc.nodes, node)
 		}
 	}
@@ -143,7 +143,7 @@ func (g *Group) LeastUse() Use {
 func (f *Fleet) SetQuota(namespace string, quota *berthv1.Quota, allocs iter.Seq[*berthv1.Alloc]) {
 	f.quotas.Open(namespace, quota, func(yield func(string, *berthv1.Assignment) bool) {
 		for a := range allocs {
-			if _, known := f.slots[a.GetNodeId()]; known && a.HoldsGrant() && !yield(a.GetNodeId(), a.GetAssignment()) {
+			if _, ok := f.slots[a.GetNodeId()]; ok && a.HoldsGrant() && !yield(a.GetNodeId(), a.GetAssignment()) {
 				return
 			}
 		}
@@ -201,11 +201,11 @@ func (f *Fleet) instancesInQuota(ask *Ask) (int, string) {
 		return wanted, ""
 	}
 	minimum := g.LeastUse()
-	room, over := f.quotas.instancesInQuota(g.Key.Namespace, &minimum, wanted)
-	if ask.atomic() && room < wanted {
-		room = 0
+	allowed, over := f.quotas.instancesInQuota(g.Key.Namespace, &minimum, wanted)
+	if ask.atomic() && allowed < wanted {
+		allowed = 0
 	}
-	return room, over
+	return allowed, over
 }
 
 // charge counts a newly placed instance. It returns why that exceeds the quota, or "".
@@ -221,9 +221,9 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 
 // overQuota explains why the quota blocks the remaining instances. reason describes the first
 // blocked one, and is used if their minimum usage alone would fit.
-func (f *Fleet) overQuota(g *Group, left int, reason string) *berthv1.Explanation {
+func (f *Fleet) overQuota(g *Group, remaining int, reason string) *berthv1.Explanation {
 	minimum := g.LeastUse()
-	all := minimum.times(uint64(left))
+	all := minimum.times(uint64(remaining))
 	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
 		reason = over
 	}

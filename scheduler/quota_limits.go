@@ -48,7 +48,7 @@ func (r quotaResource) add(u *Use, n uint64) {
 	case !r.device:
 		*r.field(u) += n
 	case n > 0:
-		u.device(r.name, n)
+		u.addDevice(r.name, n)
 	}
 }
 
@@ -135,8 +135,8 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 	return ""
 }
 
-// instancesInQuota returns how many of wanted instances, each using at least each, the quota covers. If
-// that is not all, it also returns why.
+// instancesInQuota returns how many of the wanted instances the quota covers, where each is the
+// minimum usage of one instance. If the quota does not cover all of them, it also returns why.
 func (l *Ledger) instancesInQuota(namespace string, each *Use, wanted int) (int, string) {
 	a, resources := l.limits(namespace)
 	n := uint64(wanted)
@@ -191,8 +191,8 @@ func (l *Ledger) SetBorrowing(namespace string, borrows bool) {
 // Borrowed returns how much a namespace that may borrow uses beyond its own quota.
 func (l *Ledger) Borrowed(namespace string) Use { return l.reclaimable(namespace, namespace) }
 
-// borrowing reports whether a namespace currently uses borrowed quota.
-func (l *Ledger) borrowing(namespace string) bool {
+// isBorrowing reports whether a namespace currently uses borrowed quota.
+func (l *Ledger) isBorrowing(namespace string) bool {
 	a, resources := l.limits(namespace)
 	return slices.ContainsFunc(resources, func(r quotaResource) bool { return a.borrows && r.of(&a.used) > r.of(&a.quota) })
 }

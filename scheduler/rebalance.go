@@ -16,9 +16,9 @@ type Mover struct {
 
 // Rebalance plans moves that free the GPUs of nodes, and then whole nodes, and applies them to the
 // fleet. Each move fits after the previous ones, while the allocation still holds its old grant.
-// on returns the allocations that hold grants on a node. Only nodes in pool are freed, unless it
-// is empty or AllPools.
-func Rebalance(f *Fleet, on func(nodeID string) []Mover, pool string, maxMoves int) *berthv1.RebalancePlan {
+// moversOn returns the allocations that hold grants on a node. Only nodes in pool are freed, unless
+// pool is empty or AllPools.
+func Rebalance(f *Fleet, moversOn func(nodeID string) []Mover, pool string, maxMoves int) *berthv1.RebalancePlan {
 	var nodes []*rebalance.Node
 	groups := map[*berthv1.Alloc]*Group{}
 	for _, n := range f.nodes {
@@ -26,7 +26,7 @@ func Rebalance(f *Fleet, on func(nodeID string) []Mover, pool string, maxMoves i
 			continue
 		}
 		node := &rebalance.Node{Node: n.node, Selected: pool == "" || pool == AllPools || poolOf(n.node) == pool}
-		for _, m := range on(n.node.GetId()) {
+		for _, m := range moversOn(n.node.GetId()) {
 			a := rebalance.Alloc{Alloc: m.Alloc, Priority: maxPriority + 1, CPUMilli: UseOf(m.Alloc.GetAssignment()).CPUMilli, Pinned: m.Stays}
 			if m.Group != nil {
 				a.Priority, groups[m.Alloc] = m.Group.Priority, m.Group

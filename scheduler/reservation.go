@@ -53,7 +53,7 @@ func ReservationsOverlap(a, b *berthv1.Reservation) (nodeID string, overlap bool
 // nil. It returns "" if the job may.
 func ReservationRefuses(reserved *berthv1.Reservation, job *berthv1.Job) string {
 	c := reservationClaim{name: job.GetReservation(), namespace: job.GetNamespace(), job: job.GetName()}
-	return c.refused(reserved)
+	return c.rejectReason(reserved)
 }
 
 // reservationClaim is the reservation that a job names. It is zero for jobs that name none, so
@@ -70,7 +70,7 @@ func newReservationClaim(job *berthv1.Job) reservationClaim {
 	return reservationClaim{job.GetReservation(), job.GetNamespace(), job.GetName()}
 }
 
-func (c reservationClaim) refused(reserved *berthv1.Reservation) string {
+func (c reservationClaim) rejectReason(reserved *berthv1.Reservation) string {
 	switch {
 	case reserved == nil && c.name == "":
 		return ""
@@ -86,24 +86,24 @@ func (c reservationClaim) refused(reserved *berthv1.Reservation) string {
 
 // Reserve replaces the active reservations. Their nodes accept new instances only from jobs that
 // name them. It returns the sorted IDs of the nodes whose reservation changed.
-func (f *Fleet) Reserve(holding []*berthv1.Reservation) (changed []string) {
-	now := map[string]*berthv1.Reservation{}
-	for _, r := range holding {
+func (f *Fleet) Reserve(active []*berthv1.Reservation) (changed []string) {
+	after := map[string]*berthv1.Reservation{}
+	for _, r := range active {
 		for _, id := range r.GetNodeIds() {
-			if other := now[id]; other == nil || r.GetName() < other.GetName() {
-				now[id] = r
+			if other := after[id]; other == nil || r.GetName() < other.GetName() {
+				after[id] = r
 			}
 		}
 	}
 	before := f.reserved
-	f.reserved = now
-	for id, r := range now {
+	f.reserved = after
+	for id, r := range after {
 		if before[id] != r {
 			changed = append(changed, id)
 		}
 	}
 	for id := range before {
-		if now[id] == nil {
+		if after[id] == nil {
 			changed = append(changed, id)
 		}
 	}

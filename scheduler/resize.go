@@ -12,8 +12,8 @@ import (
 // On success, the fleet has the new grant, which ChangeAlloc can revert. On error, which is a
 // *Misfit, the fleet is unchanged.
 func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
-	slot, known := f.slots[a.GetNodeId()]
-	if !known {
+	slot, ok := f.slots[a.GetNodeId()]
+	if !ok {
 		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
 	}
 	n, old := &f.nodes[slot], a.GetAssignment()

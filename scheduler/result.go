@@ -67,8 +67,8 @@ func (res *Result) Assignment(i int) *berthv1.Assignment {
 		c.Tasks = append(c.Tasks, t)
 		cells, devices = cells[n.cells:], devices[n.devices:]
 	}
-	shared := fit.Builder{Request: p.group.req}
-	return shared.Build(&c, node.usage.Machine(), node.node.GetAddress())
+	builder := fit.Builder{Request: p.group.req}
+	return builder.Build(&c, node.usage.Machine(), node.node.GetAddress())
 }
 
 // NodeAt returns the node in a slot, or nil. A slot is valid until its node is removed.
@@ -76,13 +76,13 @@ func (f *Fleet) NodeAt(slot int32) *berthv1.Node { return f.nodes[slot].node }
 
 // SlotOf returns a node's slot, and reports whether the node is known.
 func (f *Fleet) SlotOf(nodeID string) (int32, bool) {
-	slot, known := f.slots[nodeID]
-	return slot, known
+	slot, ok := f.slots[nodeID]
+	return slot, ok
 }
 
 // Release removes an instance that PlaceInto has placed.
 func (f *Fleet) Release(g *Group, slot int32, grant *topology.Grant) {
-	own := f.cached(g).instancesIn(f)
+	own := f.cacheEntry(g).instancesIn(f)
 	if f.quotas.Counts(g.Key.Namespace) {
 		use := useOfGrant(f.nodes[slot].usage.Machine(), grant)
 		f.quotas.release(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
@@ -129,8 +129,8 @@ func (res *Result) truncate(g *Group, n int) {
 }
 
 func (res *Result) has(first int, nodeID string) bool {
-	slot, known := res.f.slots[nodeID]
-	for i := first; known && i < len(res.Placed); i++ {
+	slot, ok := res.f.slots[nodeID]
+	for i := first; ok && i < len(res.Placed); i++ {
 		if res.Placed[i].Slot == slot {
 			return true
 		}

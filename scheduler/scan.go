@@ -29,8 +29,8 @@ func (r *nodeFinder) scan() int32 {
 	return best.slot
 }
 
-// expected returns the result of the full scan if placements are verified.
-func (r *nodeFinder) expected() int32 {
+// expectedSlot returns the result of the full scan if placements are verified.
+func (r *nodeFinder) expectedSlot() int32 {
 	if !r.f.verifies || r.f.scans {
 		return noSlot
 	}
@@ -38,14 +38,14 @@ func (r *nodeFinder) expected() int32 {
 }
 
 // compare counts a mismatch if a verified placement differs from the expected slot.
-func (r *nodeFinder) compare(slot, shadow int32) {
-	if r.f.verifies && !r.f.scans && slot != shadow {
+func (r *nodeFinder) compare(slot, expected int32) {
+	if r.f.verifies && !r.f.scans && slot != expected {
 		r.f.mismatches++
 	}
 }
 
 // verify compares a result with the full scan.
-func (r *nodeFinder) verify(slot int32) { r.compare(slot, r.expected()) }
+func (r *nodeFinder) verify(slot int32) { r.compare(slot, r.expectedSlot()) }
 
 // fitsOn reports whether an instance of the group fits in a node's free capacity.
 func (f *Fleet) fitsOn(u *topology.Usage, g *Group) bool { return f.scratch.fit.Fits(u, g.req) }

@@ -108,15 +108,15 @@ func (k ranking) key(u *topology.Usage) uint64 {
 }
 
 // keyWith is key for a node whose free capacity is known.
-func (k ranking) keyWith(u *topology.Usage, left *index.Vector) uint64 {
+func (k ranking) keyWith(u *topology.Usage, free *index.Vector) uint64 {
 	if u.Machine().BareMetal {
-		return sizeKey(left)
+		return sizeKey(free)
 	}
 	if k == balanced {
 		return usedFraction(u)
 	}
 	if k == gpuSparing {
-		if key, is := gpuSparingKey(u); is {
+		if key, ok := gpuSparingKey(u); ok {
 			return key
 		}
 	}
@@ -127,13 +127,13 @@ func (k ranking) keyWith(u *topology.Usage, left *index.Vector) uint64 {
 	if !u.Used() {
 		tier, all = emptyNode, 0
 	}
-	return tier | min(uint64(left[index.GPUs]), 1<<7-1)<<55 | part<<30 | min(all, 1<<30-1)
+	return tier | min(uint64(free[index.GPUs]), 1<<7-1)<<55 | part<<30 | min(all, 1<<30-1)
 }
 
 // sizeKey orders bare-metal machines by GPUs, threads, memory and disk, smallest first.
-func sizeKey(left *index.Vector) uint64 {
+func sizeKey(free *index.Vector) uint64 {
 	field := func(value uint32, bits int) uint64 { return min(uint64(value), 1<<bits-1) }
-	return emptyNode | field(left[index.GPUs], 7)<<55 | field(left[index.CPU]/1000, 13)<<42 | field(left[index.Memory]>>6, 20)<<22 | field(left[index.Disk]>>10, 22)
+	return emptyNode | field(free[index.GPUs], 7)<<55 | field(free[index.CPU]/1000, 13)<<42 | field(free[index.Memory]>>6, 20)<<22 | field(free[index.Disk]>>10, 22)
 }
 
 // gpuSparingKey returns the gpuSparing key of a node, or false if it has no free GPU capacity.

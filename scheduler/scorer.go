@@ -89,7 +89,7 @@ func (c *limitCounter) excludesNode(slot int32) bool {
 	}
 	count := int32(0)
 	for _, i := range c.groups {
-		count += i.on.At(slot)
+		count += i.byNode.At(slot)
 	}
 	return c.full(count, c.total())
 }
@@ -168,8 +168,8 @@ func (t *scorer) selectTier() (int64, bool) {
 func (t *scorer) exhaustTier() { t.exhausted = t.tierScore }
 
 // boolToUint returns 1 for true and 0 for false.
-func boolToUint(is bool) (n uint32) {
-	if is {
+func boolToUint(b bool) (n uint32) {
+	if b {
 		n = 1
 	}
 	return n

@@ -59,7 +59,7 @@ func (r *nodeFinder) prepare() {
 	if len(r.g.placementGroups) > 0 {
 		f.join(r.g.Key, r.g.placementGroups)
 	}
-	cached := f.cached(r.g)
+	cached := f.cacheEntry(r.g)
 	r.view = cached.viewIn(f)
 	f.scratch.stamp++
 	r.stamp, r.marked = f.scratch.stamp, false
@@ -112,8 +112,8 @@ func (r *nodeFinder) improvesRank(slot int32) bool {
 	if order != gpuSparing {
 		return order == packed
 	}
-	_, is := gpuSparingKey(r.f.nodes[slot].usage)
-	return !is
+	_, hasFree := gpuSparingKey(r.f.nodes[slot].usage)
+	return !hasFree
 }
 
 func (r *nodeFinder) mark(slot int32) *mark {
@@ -130,8 +130,8 @@ func (r *nodeFinder) mark(slot int32) *mark {
 }
 
 func (r *nodeFinder) markOf(nodeID string) *mark {
-	slot, known := r.f.slots[nodeID]
-	if !known {
+	slot, ok := r.f.slots[nodeID]
+	if !ok {
 		return nil
 	}
 	return r.mark(slot)
@@ -140,7 +140,7 @@ func (r *nodeFinder) markOf(nodeID string) *mark {
 // isExcluded reports whether the node may take no further instance.
 func (r *nodeFinder) isExcluded(slot int32) bool {
 	for _, i := range r.hosts {
-		if !i.on.Is(slot, 0) {
+		if !i.byNode.Is(slot, 0) {
 			return true
 		}
 	}
@@ -190,9 +190,9 @@ func (r *nodeFinder) countSkipped(slot int32) {
 // selectLane points the query at the group's nodes. For a dense group, it narrows them to the
 // current level.
 func (r *nodeFinder) selectLane() {
-	hint := &r.f.cached(r.g).hint
+	hint := &r.f.cacheEntry(r.g).hint
 	if level := r.level(); r.own != nil && r.own.dense && level != mixedLevels {
-		r.query.SetLane(r.view, &r.own.on, level, hint)
+		r.query.SetLane(r.view, &r.own.byNode, level, hint)
 	} else {
 		r.query.SetLane(r.view, nil, 0, hint)
 	}
@@ -336,21 +336,22 @@ func (r *nodeFinder) bestUnindexed() *rank {
 	}
 	for len(r.unindexed) > 0 {
 		top := &r.unindexed[0]
-		now, ok := r.rank(top.slot)
+		current, ok := r.rank(top.slot)
 		switch {
 		case !ok || r.isExcluded(top.slot):
 			r.unindexed.pop(r.f)
-		case now == *top:
+		case current == *top:
 			return top
 		default: // its rank has changed
-			*top = now
+			*top = current
 			r.unindexed.siftDown(r.f)
 		}
 	}
 	return nil
 }
 
-// fillUnindexed fills unindexed.
+// fillUnindexed ranks the nodes that bypass the index: those that the ask is confined to, or else
+// those that it penalises.
 func (r *nodeFinder) fillUnindexed() {
 	r.unindexedFilled = true
 	if r.ask.Nodes != nil || r.ask.within != nil {
@@ -360,7 +361,7 @@ func (r *nodeFinder) fillUnindexed() {
 		return
 	}
 	for _, id := range r.ask.Penalised {
-		if slot, known := r.f.slots[id]; known {
+		if slot, ok := r.f.slots[id]; ok {
 			r.addUnindexed(slot)
 		}
 	}

@@ -19,19 +19,19 @@ const (
 // staticChecks are the checks that depend only on the node, not on its allocations. Groups with
 // the same key share a cached view.
 type staticChecks struct {
-	pool        string
-	archs       []string
-	drivers     []string
-	volumes     []*berthv1.VolumeGrant
-	network     string // mode; empty for the host's network
-	constraints []constraint.Check
-	affinities  []affinity
-	tolerations []toleration
-	weighted    []string // architectures with a weight; the others are avoided
-	reservation reservationClaim
-	features    berthv1.Requirement  // of the agent
-	machine     *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
-	key         string
+	pool          string
+	archs         []string
+	drivers       []string
+	volumes       []*berthv1.VolumeGrant
+	network       string // mode; empty for the host's network
+	constraints   []constraint.Check
+	affinities    []affinity
+	tolerations   []toleration
+	weightedArchs []string // architectures with a weight; the others are avoided
+	reservation   reservationClaim
+	features      berthv1.Requirement  // of the agent
+	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
+	key           string
 }
 
 type affinity struct {
@@ -54,7 +54,7 @@ func newStaticChecks(job *berthv1.Job, drivers map[string]bool) staticChecks {
 // computeKey sets key, which covers everything that the checks depend on.
 func (s *staticChecks) computeKey() {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%q %q %q %q %q %q", s.pool, s.archs, s.drivers, s.weighted,
+	fmt.Fprintf(&b, "%q %q %q %q %q %q", s.pool, s.archs, s.drivers, s.weightedArchs,
 		[]string{s.reservation.name, s.reservation.namespace, s.reservation.job}, s.tolerationKey())
 	if s.features.Level > 0 {
 		fmt.Fprintf(&b, " %v", s.features)
@@ -124,7 +124,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 			return
 		}
 	}
-	if why := s.reservation.refused(reserved); why != "" {
+	if why := s.reservation.rejectReason(reserved); why != "" {
 		yield("reservation", why)
 	}
 }

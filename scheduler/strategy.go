@@ -15,8 +15,8 @@ func compileStrategy(s string) (strategy, error) {
 	if s == "" {
 		return strategy{}, nil
 	}
-	kind, known := berthv1.SchedulerConfig_Strategy_value[s]
-	if !known {
+	kind, ok := berthv1.SchedulerConfig_Strategy_value[s]
+	if !ok {
 		return strategy{}, problem.New(problem.Invalid, "strategy", "must be \"binpack\" or \"spread\", got %q", s)
 	}
 	return strategy{own: true, kind: berthv1.SchedulerConfig_Strategy(kind)}, nil

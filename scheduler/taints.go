@@ -73,7 +73,7 @@ func (s *staticChecks) untolerated(n *berthv1.Node, effect berthv1.Taint_Effect)
 // avoids reports whether a node is a last resort, for example because of an avoid taint or an
 // architecture without a weight.
 func (s *staticChecks) avoids(n *berthv1.Node) bool {
-	if s.machine.Avoids(n) || len(s.weighted) > 0 && !slices.Contains(s.weighted, n.GetArch()) {
+	if s.machine.Avoids(n) || len(s.weightedArchs) > 0 && !slices.Contains(s.weightedArchs, n.GetArch()) {
 		return true
 	}
 	for range s.untolerated(n, berthv1.Taint_avoid) {

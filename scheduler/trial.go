@@ -32,11 +32,11 @@ type step struct {
 	charged   bool // the removal used the group's disruption budget
 }
 
-// NewTrial starts a simulation. on returns the allocations that hold grants on a node, in any
-// order. budget returns how many running instances a group may still lose, and is called only
+// NewTrial starts a simulation. holdersOn returns the allocations that hold grants on a node, in
+// any order. budget returns how many running instances a group may still lose, and is called only
 // for Bounded holders.
-func NewTrial(f *Fleet, on func(nodeID string) []Holder, budget func(GroupKey) int) *Trial {
-	return &Trial{f: f, holdersOn: on, budget: budget, removed: map[string]bool{}, budgets: map[GroupKey]int{}}
+func NewTrial(f *Fleet, holdersOn func(nodeID string) []Holder, budget func(GroupKey) int) *Trial {
+	return &Trial{f: f, holdersOn: holdersOn, budget: budget, removed: map[string]bool{}, budgets: map[GroupKey]int{}}
 }
 
 // Undo reverts all changes to the fleet.
@@ -102,8 +102,8 @@ func (t *Trial) evict(holders []Holder) {
 
 // budgetLeft returns how many more running instances a group with a disruption budget may lose.
 func (t *Trial) budgetLeft(key GroupKey) int {
-	n, known := t.budgets[key]
-	if !known {
+	n, ok := t.budgets[key]
+	if !ok {
 		n = t.budget(key)
 		t.budgets[key] = n
 	}
@@ -113,10 +113,10 @@ func (t *Trial) budgetLeft(key GroupKey) int {
 // unavailable reports whether removing h cannot help: it is removed already, or a hold will
 // take its resources.
 func (t *Trial) unavailable(h *Holder) bool {
-	return t.removed[h.Alloc.GetId()] || t.f.awaited(h.Alloc)
+	return t.removed[h.Alloc.GetId()] || t.f.isAwaited(h.Alloc)
 }
 
-// indexHolders fills gangs and tenants on its first call. It visits every allocation.
+// indexHolders fills gangs and namespaces on its first call. It visits every allocation.
 func (t *Trial) indexHolders() {
 	if t.gangs != nil {
 		return

@@ -11,7 +11,7 @@ import (
 )
 
 // Use is an amount of resources in the units of quotas. CPU is in millicores, and an exclusive
-// core counts all its threads. Memory includes hugepages. Devices are in thousandths, by kind.
+// core counts all its threads. Memory includes hugepages. Devices are in milli-devices, by kind.
 type Use struct {
 	CPUMilli, MemoryMiB, DiskMiB, Allocs uint64
 	DevicesMilli                         map[string]uint64
@@ -34,7 +34,7 @@ func UseOf(a *berthv1.Assignment) Use {
 			}
 		}
 		for _, d := range task.GetDevices() {
-			u.device(d.GetKind(), uint64(d.GetShareMilli()))
+			u.addDevice(d.GetKind(), uint64(d.GetShareMilli()))
 		}
 	}
 	return u
@@ -53,13 +53,13 @@ func useOfGrant(m *topology.Machine, g *topology.Grant) Use {
 	}
 	for i := range g.Devices {
 		if k := m.DeviceIndex(g.Devices[i].ID); k >= 0 {
-			u.device(m.Devices[k].Kind, uint64(g.Devices[i].ShareMilli))
+			u.addDevice(m.Devices[k].Kind, uint64(g.Devices[i].ShareMilli))
 		}
 	}
 	return u
 }
 
-func (u *Use) device(kind string, n uint64) {
+func (u *Use) addDevice(kind string, n uint64) {
 	if u.DevicesMilli == nil {
 		u.DevicesMilli = map[string]uint64{}
 	}
@@ -70,7 +70,7 @@ func (u *Use) device(kind string, n uint64) {
 func (u *Use) Add(o Use) {
 	u.CPUMilli, u.MemoryMiB, u.DiskMiB, u.Allocs = u.CPUMilli+o.CPUMilli, u.MemoryMiB+o.MemoryMiB, u.DiskMiB+o.DiskMiB, u.Allocs+o.Allocs
 	for kind, n := range o.DevicesMilli {
-		u.device(kind, n)
+		u.addDevice(kind, n)
 	}
 }
 
@@ -89,7 +89,7 @@ func (u *Use) minus(o *Use) Use {
 	rest := Use{CPUMilli: saturatingSub(u.CPUMilli, o.CPUMilli), MemoryMiB: saturatingSub(u.MemoryMiB, o.MemoryMiB),
 		DiskMiB: saturatingSub(u.DiskMiB, o.DiskMiB), Allocs: saturatingSub(u.Allocs, o.Allocs)}
 	for kind, n := range u.DevicesMilli {
-		rest.device(kind, saturatingSub(n, o.DevicesMilli[kind]))
+		rest.addDevice(kind, saturatingSub(n, o.DevicesMilli[kind]))
 	}
 	return rest
 }
@@ -110,7 +110,7 @@ func (u *Use) empty() bool { return !u.overlaps(u) }
 func (u *Use) times(n uint64) Use {
 	out := Use{CPUMilli: u.CPUMilli * n, MemoryMiB: u.MemoryMiB * n, DiskMiB: u.DiskMiB * n, Allocs: u.Allocs * n}
 	for kind, share := range u.DevicesMilli {
-		out.device(kind, share*n)
+		out.addDevice(kind, share*n)
 	}
 	return out
 }

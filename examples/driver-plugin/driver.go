@@ -65,8 +65,8 @@ func (d *driver) Prepare(_ context.Context, t *drivers.Task, _ func(string)) err
 func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if known := d.tasks[t.ID]; known != nil {
-		return known.handle(), nil // Start is idempotent by id
+	if existing := d.tasks[t.ID]; existing != nil {
+		return existing.handle(), nil // Start is idempotent by id
 	}
 	text, err := script(t)
 	if err != nil {
@@ -179,12 +179,12 @@ func (t *task) signal(sig syscall.Signal) {
 }
 
 func (d *driver) Remove(_ context.Context, t *drivers.Task, _ *drivers.Handle) error {
-	known, err := d.find(t.ID)
+	existing, err := d.find(t.ID)
 	if err != nil {
 		return nil // Remove is idempotent
 	}
-	known.signal(syscall.SIGKILL)
-	<-known.exited
+	existing.signal(syscall.SIGKILL)
+	<-existing.exited
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.tasks, t.ID)

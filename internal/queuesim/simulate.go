@@ -76,11 +76,11 @@ type exit struct {
 
 func (s *simulation) clock() time.Time { return time.Unix(0, 0).Add(s.now) }
 
-func (s *simulation) on(nodeID string) []scheduler.Holder { return s.holders[nodeID] }
+func (s *simulation) holdersOn(nodeID string) []scheduler.Holder { return s.holders[nodeID] }
 
 func (s *simulation) share(namespace string) float64 {
-	share, known := s.shares[namespace]
-	if !known {
+	share, cached := s.shares[namespace]
+	if !cached {
 		share, _ = queuepolicy.DominantShare(s.fleet.Quotas().Usage(namespace), s.fleet.Capacity(), 1)
 		s.shares[namespace] = share
 	}
@@ -128,7 +128,7 @@ type attempt struct {
 // schedule offers the free capacity to the head, and then to the other jobs in queue order.
 func (s *simulation) schedule() {
 	s.shares = map[string]float64{}
-	if s.head != nil && !s.overtaken() && s.start(s.head, true) {
+	if s.head != nil && !s.isHeadDisplaced() && s.start(s.head, true) {
 		s.setHead(nil)
 	} else if s.head != nil && (s.now-s.renewed >= renewInterval || !s.hold.Valid()) {
 		s.renew()
@@ -167,8 +167,8 @@ func (s *simulation) headState() queuepolicy.Head {
 	return queuepolicy.Head{Job: s.head.Job, Start: s.hold.Start(), Progressed: s.hold.Progressed()}
 }
 
-// overtaken reports whether a pending job displaces the head.
-func (s *simulation) overtaken() bool {
+// isHeadDisplaced reports whether a pending job displaces the head.
+func (s *simulation) isHeadDisplaced() bool {
 	head := s.headState()
 	return slices.ContainsFunc(s.queues, func(q []*job) bool { return s.policy.Displaces(q[0].Job, head) })
 }
@@ -195,13 +195,13 @@ func (s *simulation) setHead(j *job) {
 	if j == nil {
 		return
 	}
-	if s.hold = s.fleet.HoldCapacity(j.asks, s.on, s.clock()); s.hold != nil {
+	if s.hold = s.fleet.HoldCapacity(j.asks, s.holdersOn, s.clock()); s.hold != nil {
 		s.head = j
 	}
 }
 
 func (s *simulation) renew() {
-	if s.hold, s.renewed = s.fleet.RenewHold(s.hold, s.on, s.clock()), s.now; s.hold == nil {
+	if s.hold, s.renewed = s.fleet.RenewHold(s.hold, s.holdersOn, s.clock()), s.now; s.hold == nil {
 		s.head = nil
 	}
 }

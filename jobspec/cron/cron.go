@@ -45,11 +45,11 @@ func Parse(expressions []string, zone string) (*Schedule, error) {
 	}
 	s := &Schedule{zone: location}
 	for _, e := range expressions {
-		l, err := parse(e)
+		table, err := parse(e)
 		if err != nil {
 			return nil, fmt.Errorf("cron expression %q: %w", e, err)
 		}
-		s.timetables = append(s.timetables, l)
+		s.timetables = append(s.timetables, table)
 	}
 	return s, nil
 }
@@ -63,7 +63,7 @@ func Check(expression string) error {
 // maxExpression is the maximum length of an expression in bytes.
 const maxExpression = 256
 
-var fields = cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
+var fieldParser = cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
 
 // reference starts the search for an expression's first match. The five years after it contain
 // every calendar day.
@@ -83,10 +83,10 @@ func parse(expression string) (timetable, error) {
 	if e == "@reboot" {
 		return nil, fmt.Errorf("a schedule cannot run at boot; use a system or sysbatch job")
 	}
-	if word, ok := strings.CutPrefix(e, "@every"); ok {
-		return parseEvery(strings.TrimSpace(word))
+	if interval, ok := strings.CutPrefix(e, "@every"); ok {
+		return parseEvery(strings.TrimSpace(interval))
 	}
-	parsed, err := fields.Parse(sundayAsZero(e))
+	parsed, err := fieldParser.Parse(sundayAsZero(e))
 	if err != nil && strings.HasPrefix(err.Error(), "failed to parse int") {
 		return nil, fmt.Errorf("a field is not a number, name, list, range or step; a command, L, W and # are not supported")
 	} else if err != nil {
@@ -108,12 +108,12 @@ func parse(expression string) (timetable, error) {
 
 // everyHour reports whether the hour field, the fourth from the end, starts with a wildcard.
 func everyHour(e string) bool {
-	words := strings.Fields(e)
-	return e == "@hourly" || len(words) >= 5 && strings.ContainsAny(words[len(words)-4][:1], "*?")
+	parts := strings.Fields(e)
+	return e == "@hourly" || len(parts) >= 5 && strings.ContainsAny(parts[len(parts)-4][:1], "*?")
 }
 
-func parseEvery(word string) (timetable, error) {
-	d, err := time.ParseDuration(word)
+func parseEvery(interval string) (timetable, error) {
+	d, err := time.ParseDuration(interval)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf(`write "@every" and a duration, such as "@every 90s"`)
@@ -126,8 +126,8 @@ func parseEvery(word string) (timetable, error) {
 // Next returns the first time after t in UTC, or the zero time if there is none.
 func (s *Schedule) Next(t time.Time) time.Time {
 	var first time.Time
-	for _, l := range s.timetables {
-		if next := l.next(t, s.zone); !next.IsZero() && (first.IsZero() || next.Before(first)) {
+	for _, table := range s.timetables {
+		if next := table.next(t, s.zone); !next.IsZero() && (first.IsZero() || next.Before(first)) {
 			first = next
 		}
 	}
@@ -139,8 +139,8 @@ func (s *Schedule) Next(t time.Time) time.Time {
 func (s *Schedule) Newest(after, until time.Time, limit int) []time.Time {
 	for window := time.Minute; ; window *= 4 {
 		start := until.Add(-window)
-		whole := !start.After(after) || window > 1<<57 // about four years
-		if whole {
+		lastWindow := !start.After(after) || window > 1<<57 // about four years
+		if lastWindow {
 			start = after
 		}
 		var times []time.Time
@@ -149,7 +149,7 @@ func (s *Schedule) Newest(after, until time.Time, limit int) []time.Time {
 				times = slices.Delete(times, 0, limit)
 			}
 		}
-		if whole || len(times) >= limit {
+		if lastWindow || len(times) >= limit {
 			return times[max(0, len(times)-limit):]
 		}
 	}

@@ -110,23 +110,23 @@ func Factory(g *guest.Guest, parent string) drivertest.Factory {
 }
 
 // leftovers lists a task's remaining cgroup, processes and network interfaces.
-func leftovers(t *testing.T, parent string, task *drivers.Task) (left []string) {
+func leftovers(t *testing.T, parent string, task *drivers.Task) (found []string) {
 	host, err := cgroup.Probe(parent)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if host.Group(task.ID).Exists() {
-		left = append(left, "its cgroup")
+		found = append(found, "its cgroup")
 	}
-	left = append(left, drivertest.Processes(task.Dirs.Alloc)...)
+	found = append(found, drivertest.Processes(task.Dirs.Alloc)...)
 	interfaces, err := netlink.LinkList()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, i := range interfaces {
 		if strings.HasPrefix(i.Attrs().Name, qemu.TapPrefix(task.ID)) {
-			left = append(left, "interface "+i.Attrs().Name)
+			found = append(found, "interface "+i.Attrs().Name)
 		}
 	}
-	return left
+	return found
 }

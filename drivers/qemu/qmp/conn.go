@@ -154,7 +154,7 @@ func (c *conn) fail(err error) {
 	}
 }
 
-func (c *conn) broken() error {
+func (c *conn) failure() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
@@ -182,7 +182,7 @@ func (c *conn) run(ctx context.Context, name string, args any, file *os.File, re
 	case m := <-response:
 		return m.result(name, result)
 	case <-c.done:
-		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, c.broken())
+		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, c.failure())
 	case <-ctx.Done():
 		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, ctx.Err())
 	}
@@ -193,7 +193,7 @@ func (c *conn) send(ctx context.Context, line []byte, file *os.File) error {
 	select {
 	case c.writing <- struct{}{}:
 	case <-c.done:
-		return c.broken()
+		return c.failure()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

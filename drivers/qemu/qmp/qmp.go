@@ -49,7 +49,7 @@ type Monitor struct {
 // Dial connects to the monitor at the socket called name in dir.
 func Dial(ctx context.Context, dir, name string) (*Monitor, error) {
 	m := &Monitor{dir: dir, name: name, dialing: make(chan struct{}, 1)}
-	if _, err := m.connected(ctx); err != nil {
+	if _, err := m.connection(ctx); err != nil {
 		return nil, err
 	}
 	return m, nil
@@ -83,7 +83,7 @@ func (m *Monitor) Run(ctx context.Context, command string, args, result any) err
 func (m *Monitor) RunWithFile(ctx context.Context, command string, args any, file *os.File, result any) error {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	c, err := m.connected(ctx)
+	c, err := m.connection(ctx)
 	if err != nil {
 		return err
 	}
@@ -97,8 +97,8 @@ func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithTimeout(ctx, Timeout)
 }
 
-// connected returns the current connection, reconnecting if it is broken.
-func (m *Monitor) connected(ctx context.Context) (*conn, error) {
+// connection returns the current connection, reconnecting if it is broken.
+func (m *Monitor) connection(ctx context.Context) (*conn, error) {
 	select {
 	case m.dialing <- struct{}{}:
 	case <-ctx.Done():
@@ -111,7 +111,7 @@ func (m *Monitor) connected(ctx context.Context) (*conn, error) {
 	if closed {
 		return nil, ErrClosed
 	}
-	if c != nil && c.broken() == nil {
+	if c != nil && c.failure() == nil {
 		return c, nil
 	}
 	ctx, cancel := withDefaultTimeout(ctx)

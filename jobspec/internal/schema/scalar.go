@@ -64,9 +64,9 @@ func (f *Field) Values() []string {
 }
 
 // OneOf formats alternatives: `"a", "b" or "c"`.
-func OneOf(words []string) string {
-	quoted := make([]string, len(words))
-	for i, w := range words {
+func OneOf(values []string) string {
+	quoted := make([]string, len(values))
+	for i, w := range values {
 		quoted[i] = strconv.Quote(w)
 	}
 	if n := len(quoted); n > 1 {
@@ -158,28 +158,28 @@ func (f *Field) fromQuantity(n *tree.Node, protoName bool) (protoreflect.Value, 
 
 // intOf converts i to the field's integer type, or reports that it is out of range.
 func (f *Field) intOf(i Int) (protoreflect.Value, error) {
-	tooBig := func(limit string) (protoreflect.Value, error) {
+	outOfRange := func(limit string) (protoreflect.Value, error) {
 		return protoreflect.Value{}, fmt.Errorf("is out of range: %s", limit)
 	}
 	switch f.Desc.Kind() {
 	case protoreflect.Int32Kind, protoreflect.Sint32Kind, protoreflect.Sfixed32Kind:
 		if i.Abs > math.MaxInt32 {
-			return tooBig("at most 2147483647")
+			return outOfRange("at most 2147483647")
 		}
 		return protoreflect.ValueOfInt32(int32(i.Signed())), nil
 	case protoreflect.Int64Kind, protoreflect.Sint64Kind, protoreflect.Sfixed64Kind:
 		if i.Abs > math.MaxInt64 {
-			return tooBig("at most 9223372036854775807")
+			return outOfRange("at most 9223372036854775807")
 		}
 		return protoreflect.ValueOfInt64(i.Signed()), nil
 	}
 	if i.Negative && i.Abs > 0 {
-		return tooBig("it cannot be negative")
+		return outOfRange("it cannot be negative")
 	}
 	switch f.Desc.Kind() {
 	case protoreflect.Uint32Kind, protoreflect.Fixed32Kind:
 		if i.Abs > math.MaxUint32 {
-			return tooBig("at most " + f.Human(protoreflect.ValueOfUint32(math.MaxUint32)).Text)
+			return outOfRange("at most " + f.Human(protoreflect.ValueOfUint32(math.MaxUint32)).Text)
 		}
 		return protoreflect.ValueOfUint32(uint32(i.Abs)), nil
 	default:

@@ -36,13 +36,13 @@ func (x *Job) MachineClone(name, group, task string, images []*CapturedImage) *J
 	}
 	delete(t.GetConfig().GetFields()["cloud_init"].GetStructValue().GetFields(), "hostname")
 	for _, image := range images {
-		beginAs(t.GetConfig(), image.GetDisk(), image.GetImage().GetName()+"@"+image.GetImage().GetDigest())
+		setDiskImage(t.GetConfig(), image.GetDisk(), image.GetImage().GetName()+"@"+image.GetImage().GetDigest())
 	}
 	return job
 }
 
-// beginAs sets the image of a disk in a VM's config.
-func beginAs(config *structpb.Struct, disk, image string) {
+// setDiskImage sets the image of a disk in a VM's config.
+func setDiskImage(config *structpb.Struct, disk, image string) {
 	blocks := values(config, "disks", "disk")
 	i := slices.IndexFunc(blocks, func(v *structpb.Value) bool { return text(v.GetStructValue(), "name") == disk })
 	var block *structpb.Struct

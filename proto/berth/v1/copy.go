@@ -2,7 +2,7 @@ package berthv1
 
 import "io"
 
-// AppendTo writes the chunk to a file that has at bytes so far, filling any gap with zeros, and
+// AppendTo writes the chunk to a file whose current length is at, filling any gap with zeros, and
 // returns the new length.
 func (x *CopyChunk) AppendTo(w io.Writer, at uint64) (uint64, error) {
 	zeros := make([]byte, min(max(x.GetOffset(), at)-at, 64<<10))

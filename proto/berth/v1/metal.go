@@ -72,8 +72,8 @@ func (x *MetalConfig) SameSystem(image, generation string) bool {
 // MayBeRoot reports whether a disk matches the root disk hints and is not in keep_disks.
 func (x *MetalConfig) MayBeRoot(d *MachineDisk) bool {
 	h, mib := x.GetRootDisk(), d.GetSizeBytes()>>20
-	is := func(want, have string) bool { return want == "" || want == have }
-	return is(h.GetSerial(), d.GetSerial()) && is(strings.ToLower(h.GetWwn()), strings.ToLower(d.GetWwn())) && is(h.GetType(), d.GetType()) &&
+	matches := func(want, have string) bool { return want == "" || want == have }
+	return matches(h.GetSerial(), d.GetSerial()) && matches(strings.ToLower(h.GetWwn()), strings.ToLower(d.GetWwn())) && matches(h.GetType(), d.GetType()) &&
 		(h.GetModel() == "" || MatchGlob(h.GetModel(), d.GetModel())) &&
 		mib >= h.GetMinSizeMib() && (h.GetMaxSizeMib() == 0 || mib <= h.GetMaxSizeMib()) && !d.MatchesAny(x.GetKeepDisks())
 }

@@ -37,14 +37,14 @@ func (qemuTraits) images(x *Task) (refs []ImageRef) {
 // QEMU's memory overhead in MiB, measured with QEMU 7.2 plus a margin. Guest memory needs the
 // host's page tables and, with KVM, the nested page tables.
 const (
-	qemuBaseMiB      = 96 // a VM with a display, network and disk uses about 45
-	qemuPerVCPUMiB   = 2
-	qemuPerDiskMiB   = 8 // mostly the tables of a large qcow2
-	qemuPerPagesMiB  = 256
-	qemuTPMMiB       = 16 // swtpm
-	qemuRoundMiB     = 4
-	translationMiB   = 128
-	translationFewer = 32
+	qemuBaseMiB            = 96 // a VM with a display, network and disk uses about 45
+	qemuPerVCPUMiB         = 2
+	qemuPerDiskMiB         = 8   // mostly the tables of a large qcow2
+	qemuPageTableRatio     = 256 // MiB of guest memory per MiB of page tables
+	qemuTPMMiB             = 16  // swtpm
+	qemuRoundMiB           = 4
+	translationMiB         = 128
+	fallbackTranslationMiB = 32
 )
 
 // TranslationMiB returns the size of QEMU's code cache under emulation. Only a task that requests
@@ -53,7 +53,7 @@ func (x *QemuConfig) TranslationMiB() uint64 {
 	if x.GetAccel() == "tcg" {
 		return translationMiB
 	}
-	return translationFewer // included in qemuBaseMiB
+	return fallbackTranslationMiB // included in qemuBaseMiB
 }
 
 // reservedMemoryMiB adds QEMU's overhead. With hugepages, the task's memory is for QEMU alone.
@@ -81,7 +81,7 @@ func qemuOverheadMiB(x *Task, guest uint64) uint64 {
 	cpu := config.GetFields()["cpu"].GetStructValue()
 	vcpus = max(vcpus, number(cpu, "count"), number(cpu, "max"))
 	disks := max(uint64(len(values(config, "disks", "disk"))), 1)
-	overhead := qemuBaseMiB + vcpus*qemuPerVCPUMiB + disks*qemuPerDiskMiB + guest/qemuPerPagesMiB
+	overhead := qemuBaseMiB + vcpus*qemuPerVCPUMiB + disks*qemuPerDiskMiB + guest/qemuPageTableRatio
 	if text(config, "accel") == "tcg" {
 		overhead += translationMiB
 	}
@@ -105,7 +105,7 @@ func (qemuTraits) constraints(x *Task) (out []*Constraint) {
 		out = append(out, &Constraint{Attribute: attribute, Operator: operator, Value: value})
 	}
 	config := x.GetConfig()
-	accel, arch, of := text(config, "accel"), text(config, "arch"), ""
+	accel, arch, archSuffix := text(config, "accel"), text(config, "arch"), ""
 	// Linux finds no clock in an emulated microvm and hangs during boot.
 	if accel == "kvm" || text(config, "machine") == "microvm" && accel != "tcg" {
 		add("driver.qemu.accel", "=", "kvm")
@@ -114,16 +114,16 @@ func (qemuTraits) constraints(x *Task) (out []*Constraint) {
 	case arch == "":
 	case accel == "tcg":
 		// An emulated VM runs on any node that has the right QEMU.
-		of = "." + arch
+		archSuffix = "." + arch
 		add("driver.qemu.guests", "contains", arch)
 	default:
 		add("node.arch", "=", arch)
 	}
 	if machine := text(config, "machine"); machine != "" {
-		add("driver.qemu.machines"+of, "contains", machine)
+		add("driver.qemu.machines"+archSuffix, "contains", machine)
 	}
 	if firmware := text(config, "firmware"); firmware == "uefi" || firmware == "secure-boot" {
-		add("driver.qemu.firmware"+of, "contains", firmware)
+		add("driver.qemu.firmware"+archSuffix, "contains", firmware)
 	}
 	if config.GetFields()["tpm"].GetBoolValue() {
 		add("driver.qemu.tpm", "=", "true")

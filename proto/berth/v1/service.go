@@ -20,7 +20,7 @@ func ParseStatuses(list string) (Statuses, error) {
 		from, err := strconv.Atoi(first)
 		to, err2 := strconv.Atoi(last)
 		if err != nil || err2 != nil || from < 100 || to > 599 || from > to {
-			return nil, fmt.Errorf("%q is neither a status nor a range of them", part)
+			return nil, fmt.Errorf("invalid HTTP status or range %q: expected N or LOW-HIGH, from 100 to 599", part)
 		}
 		all = append(all, [2]int{from, to})
 	}

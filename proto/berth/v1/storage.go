@@ -8,14 +8,14 @@ const LocalStorage = "local"
 // StorageOf returns the shared storage that holds a disk, or "" for a local disk.
 func (x *QemuConfig) StorageOf(d *QemuDisk) string { return storageOf(x.GetStorage(), d.GetStorage()) }
 
-func storageOf(machine, disk string) string {
+func storageOf(storage, disk string) string {
 	if disk != "" {
-		machine = disk
+		storage = disk
 	}
-	if machine == LocalStorage {
+	if storage == LocalStorage {
 		return ""
 	}
-	return machine
+	return storage
 }
 
 // SharedStorage returns the shared storage that the task uses, or "".

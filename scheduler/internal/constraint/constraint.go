@@ -35,8 +35,8 @@ func Compile(attribute, operator, value string) (Check, error) {
 	if attribute == "" {
 		return c, problem.New(problem.Invalid, "attribute", "an attribute is required")
 	}
-	compile, known := operators[operator]
-	if !known {
+	compile, ok := operators[operator]
+	if !ok {
 		return c, problem.New(problem.Invalid, "operator", "unknown operator %q", operator)
 	}
 	var err error
@@ -114,19 +114,19 @@ var operators = map[string]func(want string) (predicate, error){
 // compareOrdered compares as numbers if both sides are numbers, else as versions if both are versions,
 // and else as text.
 func compareOrdered(want string, ok func(int) bool) predicate {
-	number, notNumber := strconv.ParseFloat(want, 64)
-	wanted, notVersion := version.NewVersion(want)
+	number, numberErr := strconv.ParseFloat(want, 64)
+	wanted, versionErr := version.NewVersion(want)
 	return func(v string, has bool) bool {
 		if !has {
 			return false
 		}
-		if n, err := strconv.ParseFloat(v, 64); err == nil && notNumber == nil {
+		if n, err := strconv.ParseFloat(v, 64); err == nil && numberErr == nil {
 			// 6.9 and 6.10 parse as numbers, but are meant as versions.
-			if countDots(v) == 0 && countDots(want) == 0 || notVersion != nil {
+			if countDots(v) == 0 && countDots(want) == 0 || versionErr != nil {
 				return ok(cmp.Compare(n, number))
 			}
 		}
-		if parsed, err := version.NewVersion(v); err == nil && notVersion == nil {
+		if parsed, err := version.NewVersion(v); err == nil && versionErr == nil {
 			if wanted.Prerelease() == "" { // kernel 6.1.0-13-amd64 counts as 6.1
 				parsed = parsed.Core()
 			}

@@ -11,17 +11,18 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// hardwareLimits finds the resources of which a request needs more than any empty node has, so
-// that freeing capacity cannot help.
+// hardwareLimits finds the resources for which a request exceeds the capacity of every node.
+// Stopping other allocations cannot make such a request fit.
 type hardwareLimits struct {
-	seen  map[*topology.Machine]bool
-	short map[string]hardwareLimit // by resource
+	seen       map[*topology.Machine]bool
+	byResource map[string]hardwareLimit
 }
 
-// hardwareLimit counts the machines with too little of a resource.
+// hardwareLimit counts the distinct node inventories that have too little of a resource.
+// closest is the smallest of their shortfalls.
 type hardwareLimit struct {
-	machines int
-	closest  *berthv1.Shortfall
+	inventories int
+	closest     *berthv1.Shortfall
 }
 
 // add checks a node's hardware, unless an identical node was added before.
@@ -31,7 +32,7 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	}
 	h.seen[m] = true
 	empty := topology.NewUsage(m)
-	counted := map[string]bool{topology.Port: true} // ports are not a matter of size
+	counted := map[string]bool{topology.Port: true} // ports are not a hardware limit
 	for _, scopes := range [][][]*berthv1.Shortfall{{nodeShortfalls(empty, req)}, cellScopes(empty, req)} {
 		for _, s := range scopes[0] {
 			if closest := smallestShortfall(scopes, s.GetResource()); closest != nil && !counted[s.GetResource()] {
@@ -42,33 +43,34 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	}
 }
 
-// smallestShortfall returns the shortfall of a resource with the most free, or nil if a scope has
-// enough of it.
+// smallestShortfall returns the resource's shortfall in the scope that has the most of it free, or
+// nil if any scope has enough. A scope is the whole node or one NUMA cell.
 func smallestShortfall(scopes [][]*berthv1.Shortfall, resource string) (closest *berthv1.Shortfall) {
-	for _, short := range scopes {
-		i := slices.IndexFunc(short, func(s *berthv1.Shortfall) bool { return s.GetResource() == resource })
+	for _, shortfalls := range scopes {
+		i := slices.IndexFunc(shortfalls, func(s *berthv1.Shortfall) bool { return s.GetResource() == resource })
 		if i < 0 {
 			return nil
 		}
-		if closest == nil || short[i].GetFree() > closest.GetFree() {
-			closest = short[i]
+		if closest == nil || shortfalls[i].GetFree() > closest.GetFree() {
+			closest = shortfalls[i]
 		}
 	}
 	return closest
 }
 
+// count records that one more inventory has the shortfall.
 func (h *hardwareLimits) count(s *berthv1.Shortfall) {
-	limit := h.short[s.GetResource()]
-	if limit.machines++; limit.closest == nil || s.GetFree() > limit.closest.GetFree() {
+	limit := h.byResource[s.GetResource()]
+	if limit.inventories++; limit.closest == nil || s.GetFree() > limit.closest.GetFree() {
 		limit.closest = s
 	}
-	h.short[s.GetResource()] = limit
+	h.byResource[s.GetResource()] = limit
 }
 
 // describe returns a line for each resource that no node has enough of.
 func (h *hardwareLimits) describe(req *fit.Request) (lines []string) {
-	for _, limit := range h.short {
-		if limit.machines == len(h.seen) {
+	for _, limit := range h.byResource {
+		if limit.inventories == len(h.seen) {
 			lines = append(lines, describeLimit(limit.closest, req))
 		}
 	}
@@ -96,13 +98,13 @@ func describeLimit(s *berthv1.Shortfall, req *fit.Request) string {
 	default:
 		amount, perCell = units.Count(free, matchingDevice(req, s.GetResource())), s.GetCell() != topology.NodeWide
 	}
-	place := "node"
+	scope := "node"
 	if perCell {
-		place = "cell"
+		scope = "cell"
 	}
 	if free > 0 {
-		return fmt.Sprintf("no %s has more than %s", place, amount)
+		return fmt.Sprintf("no %s has more than %s", scope, amount)
 	}
 	_, noun, _ := strings.Cut(amount, " ")
-	return fmt.Sprintf("no %s has any %s", place, strings.TrimPrefix(strings.TrimPrefix(noun, "MiB "), "of "))
+	return fmt.Sprintf("no %s has any %s", scope, strings.TrimPrefix(strings.TrimPrefix(noun, "MiB "), "of "))
 }

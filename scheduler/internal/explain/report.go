@@ -60,7 +60,7 @@ type blockedNodes struct {
 // NewReport returns an empty report.
 func NewReport(req *fit.Request) *Report {
 	return &Report{req: req, failed: map[Check]uint32{}, blocked: map[Check]blockedNodes{},
-		hardware: hardwareLimits{seen: map[*topology.Machine]bool{}, short: map[string]hardwareLimit{}}}
+		hardware: hardwareLimits{seen: map[*topology.Machine]bool{}, byResource: map[string]hardwareLimit{}}}
 }
 
 // Add records the first check that a node fails, and its shortfalls if it has any.
@@ -157,8 +157,8 @@ func remedy(check Check, b blockedNodes) string {
 
 // toleration returns the block that tolerates the taint of a failed check.
 func toleration(detail string) string {
-	key, value, valued := strings.Cut(strings.TrimPrefix(detail, TaintPrefix), "=")
-	if !valued {
+	key, value, hasValue := strings.Cut(strings.TrimPrefix(detail, TaintPrefix), "=")
+	if !hasValue {
 		return fmt.Sprintf("toleration { key = %q }", key)
 	}
 	return fmt.Sprintf("toleration { key = %q, value = %q }", key, value)

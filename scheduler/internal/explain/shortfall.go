@@ -1,5 +1,5 @@
-// Package explain describes why instances do not fit: which resources each node lacks, who holds
-// them, and what would help. The scheduler supplies the results of its own checks.
+// Package explain describes why instances do not fit: which resources each node lacks, which
+// allocations hold them, and what would help. The scheduler supplies the results of its own checks.
 package explain
 
 import (
@@ -177,10 +177,10 @@ func deviceShortfalls(u *topology.Usage, req *fit.Request, cell int) (short []*b
 			continue
 		}
 		short = appendShortfall(short, d.Kind, int32(cells[cell].ID), d.Count, free[cell], formatCount(d.Kind))
-		most, elsewhere := 0, ""
+		maxFree, elsewhere := 0, ""
 		for other := range cells {
-			if other != cell && free[other] > most {
-				most, elsewhere = free[other], fmt.Sprintf(" (%d free in cell %d)", free[other], cells[other].ID)
+			if other != cell && free[other] > maxFree {
+				maxFree, elsewhere = free[other], fmt.Sprintf(" (%d free in cell %d)", free[other], cells[other].ID)
 			}
 		}
 		short[len(short)-1].Text += elsewhere
