@@ -89,7 +89,7 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	if i < 0 {
 		return &Shortfall{Resource: CellGone, Cell: int(g.Cell)}
 	}
-	cell, c, was := &u.machine.Cells[i], &u.cells[i], u.Summary(i)
+	cell, c, before := &u.machine.Cells[i], &u.cells[i], u.Summary(i)
 	threads := 0
 	for w, bitmap := range g.CPUs.words {
 		if bitmap != 0 && bitmap&^(cell.Schedulable.word(w)&u.freeWord(w)) != 0 {
@@ -98,8 +98,8 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 		threads += bits.OnesCount64(bitmap)
 	}
 	wanted := uint64(threads)*1000 + uint64(g.CPUMilli)
-	if wanted > was.Milli || g.MemoryMiB > was.Memory {
-		return g.shortfall(was, wanted)
+	if wanted > before.Milli || g.MemoryMiB > before.Memory {
+		return g.shortfall(before, wanted)
 	}
 	if len(g.Hugepages) > 0 {
 		if s := u.addHugepages(i, g); s != nil {
@@ -111,16 +111,16 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	}
 	c.milli -= int64(wanted)
 	c.memory -= int64(g.MemoryMiB)
-	u.updateSum(i, was)
+	u.updateSum(i, before)
 	return nil
 }
 
 // shortfall returns the shortfall of CPU or memory in a cell.
-func (c *CellGrant) shortfall(left Summary, milli uint64) *Shortfall {
-	if milli > left.Milli {
-		return &Shortfall{Resource: CPU, Cell: int(c.Cell), Wanted: milli, Free: left.Milli}
+func (c *CellGrant) shortfall(free Summary, milli uint64) *Shortfall {
+	if milli > free.Milli {
+		return &Shortfall{Resource: CPU, Cell: int(c.Cell), Wanted: milli, Free: free.Milli}
 	}
-	return &Shortfall{Resource: Memory, Cell: int(c.Cell), Wanted: c.MemoryMiB, Free: left.Memory}
+	return &Shortfall{Resource: Memory, Cell: int(c.Cell), Wanted: c.MemoryMiB, Free: free.Memory}
 }
 
 func (u *Usage) addHugepages(i int, g *CellGrant) *Shortfall {
@@ -223,9 +223,9 @@ func (u *Usage) takeDevice(i int, share uint32) {
 
 func (u *Usage) releaseDevice(i int, share uint32) {
 	d := &u.machine.Devices[i]
-	was := u.devices[i]
-	u.devices[i] = uint16(remaining(uint64(was), uint64(min(share, WholeDevice))))
-	if was > 0 && u.devices[i] == 0 && d.Healthy {
+	before := u.devices[i]
+	u.devices[i] = uint16(remaining(uint64(before), uint64(min(share, WholeDevice))))
+	if before > 0 && u.devices[i] == 0 && d.Healthy {
 		u.devices[u.machine.classOf(d.kind, d.Cell)]++
 	}
 	if d.Cell >= 0 {
@@ -244,7 +244,7 @@ func (u *Usage) Force(g *Grant) {
 			u.stray++
 			continue
 		}
-		c, was := &u.cells[i], u.Summary(i)
+		c, before := &u.cells[i], u.Summary(i)
 		if len(cg.CPUs.words) > 0 {
 			u.forceCPUs(i, &cg.CPUs)
 			c.milli -= 1000 * int64(cg.CPUs.Count())
@@ -252,7 +252,7 @@ func (u *Usage) Force(g *Grant) {
 		c.milli -= int64(cg.CPUMilli) - int64(cg.credit)
 		c.memory -= int64(cg.MemoryMiB)
 		u.takeHugepages(i, cg.Hugepages)
-		u.updateSum(i, was)
+		u.updateSum(i, before)
 	}
 	for k := range g.Devices {
 		if i := u.machine.deviceOf(&g.Devices[k]); i >= 0 {
@@ -288,14 +288,14 @@ func (u *Usage) release(g *Grant, cells, devices, ports int) {
 			u.stray = uint32(remaining(uint64(u.stray), 1))
 			continue
 		}
-		c, of, was := &u.cells[i], &u.machine.layout.cells[i], u.Summary(i)
+		c, layout, before := &u.cells[i], &u.machine.layout.cells[i], u.Summary(i)
 		milli := int64(cg.CPUMilli) - int64(cg.credit)
 		if len(cg.CPUs.words) > 0 {
 			milli += 1000 * int64(u.releaseCPUs(i, &cg.CPUs))
 		}
-		c.milli, c.memory = min(c.milli+milli, of.milli), min(c.memory+int64(cg.MemoryMiB), of.memory)
+		c.milli, c.memory = min(c.milli+milli, layout.milli), min(c.memory+int64(cg.MemoryMiB), layout.memory)
 		u.releaseHugepages(i, cg.Hugepages)
-		u.updateSum(i, was)
+		u.updateSum(i, before)
 	}
 	for k := range g.Devices[:devices] {
 		if i := u.machine.deviceOf(&g.Devices[k]); i >= 0 {

@@ -56,9 +56,9 @@ func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 // releaseDuplicates releases one hold of each thread in a word that is held twice, and returns the
 // word without those threads.
 func (u *Usage) releaseDuplicates(w int, bitmap uint64) uint64 {
-	for left := bitmap; left != 0; left &= left - 1 {
-		if removeOne(&u.extra.cpus, w<<6+bits.TrailingZeros64(left)) {
-			bitmap &^= left & -left
+	for rest := bitmap; rest != 0; rest &= rest - 1 {
+		if removeOne(&u.extra.cpus, w<<6+bits.TrailingZeros64(rest)) {
+			bitmap &^= rest & -rest
 		}
 	}
 	return bitmap
@@ -77,29 +77,29 @@ func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	}
 	for ; bitmap != 0; bitmap &= bitmap - 1 {
 		cpu := uint16(w<<6 + bits.TrailingZeros64(bitmap))
-		at, whole := layout.cpus[cpu], uint64(1)
-		for other := at.next; other != cpu; other = layout.cpus[other].next {
+		thread, whole := layout.cpus[cpu], uint64(1)
+		for other := thread.next; other != cpu; other = layout.cpus[other].next {
 			whole &= u.words[other>>6] >> (other & 63)
 		}
-		word := &cores[at.core>>6]
-		c.cores += uint16(whole &^ (*word >> (at.core & 63)))
-		*word |= whole << (at.core & 63)
+		word := &cores[thread.core>>6]
+		c.cores += uint16(whole &^ (*word >> (thread.core & 63)))
+		*word |= whole << (thread.core & 63)
 	}
 }
 
 // findCores recomputes the free whole cores of a cell with threadOffsets, after all words of a set
 // have been taken or released. Other cells are updated thread by thread.
 func (u *Usage) findCores(cell int) {
-	at, n := &u.machine.layout.cells[cell], 0
-	if at.threadOffsets == nil {
+	layout, n := &u.machine.layout.cells[cell], 0
+	if layout.threadOffsets == nil {
 		return
 	}
-	for w := range at.coreWords {
-		whole := u.machine.layout.initial[at.cores+w]
-		for _, first := range at.threadOffsets {
+	for w := range layout.coreWords {
+		whole := u.machine.layout.initial[layout.cores+w]
+		for _, first := range layout.threadOffsets {
 			whole &= bitsFrom(u.words, first+w<<6)
 		}
-		u.words[at.cores+w] = whole
+		u.words[layout.cores+w] = whole
 		n += bits.OnesCount64(whole)
 	}
 	u.cells[cell].cores = uint16(n)
@@ -173,21 +173,21 @@ func removeOne(list *[]uint16, x int) bool {
 }
 
 // PickCores picks up to n free whole cores of a cell that are not in skip, the lowest first. It
-// ignores cores with more than most threads. It adds their threads to into and skip, and returns
-// the numbers of cores and threads.
-func (u *Usage) PickCores(cell, n, most int, into, skip *CPUSet) (cores, threads int) {
-	at := &u.machine.layout.cells[cell]
+// ignores cores with more than maxThreads threads. It adds their threads to into and skip, and
+// returns the numbers of cores and threads.
+func (u *Usage) PickCores(cell, n, maxThreads int, into, skip *CPUSet) (cores, threads int) {
+	layout := &u.machine.layout.cells[cell]
 	all := u.machine.Cells[cell].Cores
-	if at.threadOffsets != nil {
-		if len(at.threadOffsets) <= most {
-			cores = u.pickCoresByWord(at, n, into, skip)
+	if layout.threadOffsets != nil {
+		if len(layout.threadOffsets) <= maxThreads {
+			cores = u.pickCoresByWord(layout, n, into, skip)
 		}
-		return cores, cores * len(at.threadOffsets)
+		return cores, cores * len(layout.threadOffsets)
 	}
-	for w, free := range u.words[at.cores : at.cores+at.coreWords] {
+	for w, free := range u.words[layout.cores : layout.cores+layout.coreWords] {
 		for ; free != 0 && cores < n; free &= free - 1 {
 			core := &all[w<<6+bits.TrailingZeros64(free)]
-			if core.Count > most || len(skip.words) > 0 && core.Threads.Overlaps(*skip) {
+			if core.Count > maxThreads || len(skip.words) > 0 && core.Threads.Overlaps(*skip) {
 				continue
 			}
 			core.addTo(into)
@@ -200,9 +200,9 @@ func (u *Usage) PickCores(cell, n, most int, into, skip *CPUSet) (cores, threads
 }
 
 // pickCoresByWord is PickCores for a cell with threadOffsets.
-func (u *Usage) pickCoresByWord(at *cellLayout, n int, into, skip *CPUSet) (cores int) {
-	for w, free := range u.words[at.cores : at.cores+at.coreWords] {
-		for _, first := range at.threadOffsets {
+func (u *Usage) pickCoresByWord(layout *cellLayout, n int, into, skip *CPUSet) (cores int) {
+	for w, free := range u.words[layout.cores : layout.cores+layout.coreWords] {
+		for _, first := range layout.threadOffsets {
 			free &^= bitsFrom(skip.words, first+w<<6)
 		}
 		if bits.OnesCount64(free) > n-cores {
@@ -216,7 +216,7 @@ func (u *Usage) pickCoresByWord(at *cellLayout, n int, into, skip *CPUSet) (core
 			continue
 		}
 		cores += bits.OnesCount64(free)
-		for _, first := range at.threadOffsets {
+		for _, first := range layout.threadOffsets {
 			into.addWord(first+w<<6, free)
 			skip.addWord(first+w<<6, free)
 		}

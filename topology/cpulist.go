@@ -59,7 +59,7 @@ func (s *CPUSet) addRange(part string) error {
 	return nil
 }
 
-// parseCPU accepts only digits.
+// parseCPU parses a CPU number. It accepts only digits.
 func parseCPU(text string) (int, error) {
 	n := 0
 	for _, c := range []byte(text) {

@@ -168,13 +168,13 @@ func (s *CPUSet) RemoveAll(o CPUSet) {
 func (s *CPUSet) Clear() { s.words = s.words[:0] }
 
 // addWord adds the CPUs in a 64-bit mask that starts at CPU i.
-func (s *CPUSet) addWord(i int, which uint64) {
+func (s *CPUSet) addWord(i int, mask uint64) {
 	w, shift := i>>6, i&63
 	s.grow(w + 1)
-	s.words[w] |= which << shift
-	if over := which >> (64 - shift); over != 0 {
+	s.words[w] |= mask << shift
+	if carry := mask >> (64 - shift); carry != 0 {
 		s.grow(w + 2)
-		s.words[w+1] |= over
+		s.words[w+1] |= carry
 	}
 }
 

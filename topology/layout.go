@@ -87,7 +87,7 @@ func threadOffsetsOf(cores []Core) (offsets []int) {
 }
 
 // fill sets the initial words of an empty cell.
-func (l *layout) fill(cell *Cell, at *cellLayout) {
+func (l *layout) fill(cell *Cell, offsets *cellLayout) {
 	for w, bits := range cell.Schedulable.words {
 		l.initial[w] |= bits
 	}
@@ -101,7 +101,7 @@ func (l *layout) fill(cell *Cell, at *cellLayout) {
 			l.cpus[cpu] = cpuLayout{core: uint16(k), next: core.cpus[(i+1)%len(core.cpus)]}
 		}
 		if core.Whole {
-			l.initial[at.cores+k>>6] |= 1 << (k & 63)
+			l.initial[offsets.cores+k>>6] |= 1 << (k & 63)
 		}
 	}
 }

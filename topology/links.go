@@ -18,7 +18,7 @@ type Link struct {
 // DeviceSet is a bitmap of device indexes.
 type DeviceSet []uint64
 
-// NewDeviceSet returns an empty set that is large enough for the machine's devices.
+// NewDeviceSet returns an empty set that is large enough for the node's devices.
 func (m *Machine) NewDeviceSet() DeviceSet { return make(DeviceSet, (len(m.Devices)+63)/64) }
 
 // Add adds a device to the set.
@@ -135,7 +135,7 @@ func (m *Machine) Twin(i int, strict bool) int {
 	return int(m.Devices[i].twin)
 }
 
-// deviceLocation is the location of a device.
+// deviceLocation is a key that groups devices by kind and position in the topology.
 type deviceLocation struct {
 	kind, cell int
 	root       string
@@ -144,31 +144,31 @@ type deviceLocation struct {
 
 // findTwins computes the result of Twin. The relation is transitive.
 func (m *Machine) findTwins() {
-	under := map[deviceLocation]int{}
+	perRoot := map[deviceLocation]int{}
 	for i := range m.Devices {
-		under[deviceLocation{kind: m.Devices[i].kind, root: m.Devices[i].PCIRoot}]++
+		perRoot[deviceLocation{kind: m.Devices[i].kind, root: m.Devices[i].PCIRoot}]++
 	}
 	twins, strict := map[deviceLocation][]int{}, map[deviceLocation][]int{}
 	for i := range m.Devices {
 		d := &m.Devices[i]
-		at := deviceLocation{d.kind, d.Cell, d.PCIRoot, len(d.lanes) > 0}
-		d.strictTwin = m.twinAmong(strict, at, i)
-		if under[deviceLocation{kind: d.kind, root: d.PCIRoot}] == 1 {
-			at.root = ""
+		location := deviceLocation{d.kind, d.Cell, d.PCIRoot, len(d.lanes) > 0}
+		d.strictTwin = m.twinAmong(strict, location, i)
+		if perRoot[deviceLocation{kind: d.kind, root: d.PCIRoot}] == 1 {
+			location.root = ""
 		}
-		d.twin = m.twinAmong(twins, at, i)
+		d.twin = m.twinAmong(twins, location, i)
 	}
 }
 
 // twinAmong returns the first device at the same location with the same links, which may be i
 // itself.
-func (m *Machine) twinAmong(first map[deviceLocation][]int, at deviceLocation, i int) int32 {
-	for _, k := range first[at] {
+func (m *Machine) twinAmong(first map[deviceLocation][]int, location deviceLocation, i int) int32 {
+	for _, k := range first[location] {
 		if m.sameLinks(i, k) {
 			return int32(k)
 		}
 	}
-	first[at] = append(first[at], i)
+	first[location] = append(first[location], i)
 	return int32(i)
 }
 

@@ -135,7 +135,7 @@ func NewMachine(m Machine) (*Machine, error) {
 		if d.ID == "" || d.Kind == "" {
 			return nil, fmt.Errorf("device %d has no ID or no kind", i)
 		}
-		if _, twice := m.deviceByID[d.ID]; twice {
+		if _, duplicate := m.deviceByID[d.ID]; duplicate {
 			return nil, fmt.Errorf("duplicate device %q", d.ID)
 		}
 		if d.Cell >= len(m.Cells) || d.Cell < -1 {

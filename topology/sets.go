@@ -23,17 +23,17 @@ func (m *Machine) addSets(level int) {
 	var sizes []int
 	for i := range m.Devices {
 		d := &m.Devices[i]
-		at := deviceLocation{kind: d.kind, cell: d.Cell}
+		location := deviceLocation{kind: d.kind, cell: d.Cell}
 		if level == LevelRoot {
-			at = deviceLocation{kind: d.kind, root: d.PCIRoot}
+			location = deviceLocation{kind: d.kind, root: d.PCIRoot}
 		}
 		if level == LevelRoot && d.PCIRoot == "" || level == LevelCell && d.Cell < 0 {
 			continue
 		}
-		k, known := index[at]
-		if !known {
+		k, ok := index[location]
+		if !ok {
 			k = len(sets)
-			index[at] = k
+			index[location] = k
 			sets, sizes = append(sets, Together{level, d.kind, m.NewDeviceSet()}), append(sizes, 0)
 		}
 		sets[k].Devices.Add(i)
@@ -65,23 +65,23 @@ func (c *cliques) peersAfter(i int) (peers []int) {
 }
 
 // grow extends a clique with each device that is linked to all its members.
-func (c *cliques) grow(clique, more []int) {
+func (c *cliques) grow(clique, candidates []int) {
 	if c.steps++; len(c.found) >= maxSets || c.steps > 64*maxSets {
 		return
 	}
-	if len(more) == 0 {
+	if len(candidates) == 0 {
 		c.keep(clique)
 		return
 	}
-	for n, i := range more {
+	for n, i := range candidates {
 		var rest []int
-		for _, k := range more[n+1:] {
+		for _, k := range candidates[n+1:] {
 			if c.m.Lanes(i, k) > 0 {
 				rest = append(rest, k)
 			}
 		}
 		c.grow(append(clique[:len(clique):len(clique)], i), rest)
-		if len(rest) == len(more)-1-n && n == 0 {
+		if len(rest) == len(candidates)-1-n && n == 0 {
 			return // the rest form one clique, so any set without this device is a subset
 		}
 	}

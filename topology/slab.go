@@ -54,11 +54,11 @@ func (s *Slab) NewUsage(m *Machine) *Usage {
 }
 
 // allocate returns the next n zero values of a chunk.
-func allocate[T any](from *[]T, n int) []T {
-	if len(*from) < n {
-		*from = make([]T, max(n, slabSize))
+func allocate[T any](chunk *[]T, n int) []T {
+	if len(*chunk) < n {
+		*chunk = make([]T, max(n, slabSize))
 	}
-	cut := (*from)[:n:n]
-	*from = (*from)[n:]
-	return cut
+	values := (*chunk)[:n:n]
+	*chunk = (*chunk)[n:]
+	return values
 }

@@ -59,8 +59,8 @@ func (u *Usage) clear() {
 	clear(u.devices)
 	u.sum, u.pages = Summary{}, 0
 	for i := range m.Cells {
-		of := &m.layout.cells[i]
-		u.cells[i] = cellUsage{memory: of.memory, milli: of.milli, threads: uint16(m.Cells[i].Threads), cores: uint16(m.Cells[i].WholeCores)}
+		layout := &m.layout.cells[i]
+		u.cells[i] = cellUsage{memory: layout.memory, milli: layout.milli, threads: uint16(m.Cells[i].Threads), cores: uint16(m.Cells[i].WholeCores)}
 		u.countPages(i)
 		u.updateSum(i, Summary{})
 	}
@@ -86,13 +86,13 @@ type Summary struct {
 
 // Summary returns the free capacity of the cell with index i. It avoids unpredictable branches.
 func (u *Usage) Summary(i int) Summary {
-	c, of := &u.cells[i], &u.machine.layout.cells[i]
+	c, layout := &u.cells[i], &u.machine.layout.cells[i]
 	milli := atLeast0(c.milli)
 	threads := uint64(uint32(milli) / 1000)
 	return Summary{
 		Milli: milli, Memory: atLeast0(c.memory),
 		Threads: int(min(uint64(c.threads), threads)),
-		Cores:   int(min(uint64(c.cores), threads*of.coreShare>>32)),
+		Cores:   int(min(uint64(c.cores), threads*layout.coreShare>>32)),
 	}
 }
 
@@ -101,8 +101,8 @@ func (u *Usage) Summary(i int) Summary {
 // memory counts only its CPU, and one without CPUs counts 0.
 func (u *Usage) Freest() (part, all uint64) {
 	for i := range u.cells {
-		c, of := &u.cells[i], &u.machine.layout.cells[i]
-		free := min(atLeast0(c.milli)*of.milliPart>>20, atLeast0(c.memory)*of.memoryPart>>20+of.memoryless)
+		c, layout := &u.cells[i], &u.machine.layout.cells[i]
+		free := min(atLeast0(c.milli)*layout.milliPart>>20, atLeast0(c.memory)*layout.memoryPart>>20+layout.memoryless)
 		part, all = max(part, free), all+free
 	}
 	return part, all
@@ -112,19 +112,19 @@ func (u *Usage) Freest() (part, all uint64) {
 // usually affects one cell.
 func (u *Usage) Sum() Summary { return u.sum }
 
-// updateSum updates the total after cell i has changed from was.
-func (u *Usage) updateSum(i int, was Summary) {
-	now := u.Summary(i)
-	u.sum.Milli += now.Milli - was.Milli
-	u.sum.Memory += now.Memory - was.Memory
-	u.sum.Threads += now.Threads - was.Threads
-	u.sum.Cores += now.Cores - was.Cores
+// updateSum updates the total after cell i has changed. before is its earlier summary.
+func (u *Usage) updateSum(i int, before Summary) {
+	after := u.Summary(i)
+	u.sum.Milli += after.Milli - before.Milli
+	u.sum.Memory += after.Memory - before.Memory
+	u.sum.Threads += after.Threads - before.Threads
+	u.sum.Cores += after.Cores - before.Cores
 }
 
 // CellUsed reports whether anything is granted in the cell with index i.
 func (u *Usage) CellUsed(i int) bool {
-	c, of := &u.cells[i], &u.machine.layout.cells[i]
-	return c.memory != of.memory || c.milli != of.milli || c.extras != 0
+	c, layout := &u.cells[i], &u.machine.layout.cells[i]
+	return c.memory != layout.memory || c.milli != layout.milli || c.extras != 0
 }
 
 // Used reports whether the node has any grant.
@@ -177,13 +177,13 @@ func (u *Usage) FreeDevices(kind, cell int) int {
 }
 
 // LargestShare returns the most free thousandths of any shareable device of a kind.
-func (u *Usage) LargestShare(kind int) (most uint32) {
+func (u *Usage) LargestShare(kind int) (largest uint32) {
 	for i := range u.machine.Devices {
 		if d := &u.machine.Devices[i]; d.kind == kind && d.Shareable {
-			most = max(most, u.FreeDevice(i))
+			largest = max(largest, u.FreeDevice(i))
 		}
 	}
-	return most
+	return largest
 }
 
 // FreeDisk returns the free disk space in MiB.

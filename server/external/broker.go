@@ -119,8 +119,8 @@ func (d *Desk) Run(ctx context.Context, loop Loop) error {
 			d.close()
 			return ctx.Err()
 		case now := <-tick.C:
-			for _, late := range d.sweep(now) {
-				d.explain(ctx, late.item, late.reason)
+			for _, overdue := range d.sweep(now) {
+				d.explain(ctx, overdue.item, overdue.reason)
 			}
 		}
 	}
@@ -165,7 +165,7 @@ type overdueItem struct {
 }
 
 // sweep expires leases and returns the overdue items.
-func (d *Desk) sweep(now time.Time) (late []overdueItem) {
+func (d *Desk) sweep(now time.Time) (overdue []overdueItem) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.byLease {
@@ -186,14 +186,14 @@ func (d *Desk) sweep(now time.Time) (late []overdueItem) {
 			d.reopen(i, now)
 		}
 	}
-	for len(d.claimable) > 0 && !now.Before(d.claimable[0].since.Add(Overdue)) && len(late) < maxOverdue {
-		f := d.claimable[0]
+	for len(d.claimable) > 0 && !now.Before(d.claimable[0].since.Add(Overdue)) && len(overdue) < maxOverdue {
+		oldest := d.claimable[0]
 		d.claimable = d.claimable[1:]
-		if d.evals[f.item.id()] == f.item && f.item.claimable() && f.item.since.Equal(f.since) {
-			late = append(late, overdueItem{f.item, d.queue(f.item.Scheduler).overdueReason(f.item)})
+		if d.evals[oldest.item.id()] == oldest.item && oldest.item.claimable() && oldest.item.since.Equal(oldest.since) {
+			overdue = append(overdue, overdueItem{oldest.item, d.queue(oldest.item.Scheduler).overdueReason(oldest.item)})
 		}
 	}
-	return late
+	return overdue
 }
 
 // maxOverdue limits the overdue items per sweep, so that reporting them does not delay lease expiry.

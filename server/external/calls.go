@@ -86,8 +86,8 @@ func (d *Desk) heldClaim(lease, evalID string) (*registration, *item, error) {
 // lostClaimReason explains why a scheduler does not hold the claim on an evaluation.
 func (d *Desk) lostClaimReason(r *registration, evalID string) string {
 	i := d.evals[evalID]
-	switch reason, known := d.lost.reasons[claimKey{r.lease, evalID}]; {
-	case known:
+	switch reason, ok := d.lost.reasons[claimKey{r.lease, evalID}]; {
+	case ok:
 		return fmt.Sprintf("the claim on evaluation %q is lost: %s", evalID, reason)
 	case i == nil:
 		return fmt.Sprintf("evaluation %q is not waiting for placement", evalID)
@@ -108,7 +108,7 @@ func (d *Desk) Deregister(q *berthv1.DeregisterSchedulerRequest) (*berthv1.Dereg
 	return &berthv1.DeregisterSchedulerResponse{Released: d.deregister(r, "the scheduler deregistered")}, nil
 }
 
-// Renew renews the registration and claims.
+// Renew renews a scheduler's registration and the requested claims.
 func (d *Desk) Renew(q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -146,9 +146,9 @@ func (i *item) message() *berthv1.ClaimedEvaluation {
 
 // Claim claims evaluations, waiting up to the requested time for one.
 func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
-	n := max(1, int(q.GetMax()))
-	if n > maxClaim {
-		return nil, problem.New(problem.Invalid, "max", "%d is too large", n).WithRemedy("claim at most %d", maxClaim)
+	limit := max(1, int(q.GetMax()))
+	if limit > maxClaim {
+		return nil, problem.New(problem.Invalid, "max", "%d is too large", limit).WithRemedy("claim at most %d", maxClaim)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -167,7 +167,7 @@ func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*
 		if _, err := d.touchLease(q.GetLease()); err != nil {
 			return nil, err
 		}
-		if out := d.take(r, n); len(out) > 0 || q.GetWait().AsDuration() <= 0 {
+		if out := d.take(r, limit); len(out) > 0 || q.GetWait().AsDuration() <= 0 {
 			return &berthv1.ClaimEvaluationsResponse{Evaluations: out}, nil
 		}
 		changed := r.queue.changed
@@ -184,7 +184,7 @@ func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*
 		case ctx.Err() != nil: // the caller is gone
 			return nil, problem.From(context.Cause(ctx))
 		case expired:
-			return &berthv1.ClaimEvaluationsResponse{Evaluations: d.take(r, n)}, nil
+			return &berthv1.ClaimEvaluationsResponse{Evaluations: d.take(r, limit)}, nil
 		}
 	}
 }

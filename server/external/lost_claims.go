@@ -13,14 +13,14 @@ type lostClaims struct {
 
 func newLostClaims() lostClaims { return lostClaims{reasons: map[claimKey]string{}} }
 
-func (g *lostClaims) add(lease, evalID, reason string) {
+func (l *lostClaims) add(lease, evalID, reason string) {
 	key := claimKey{lease, evalID}
-	if _, known := g.reasons[key]; !known {
-		if len(g.order) == maxLostClaims {
-			delete(g.reasons, g.order[0])
-			g.order = g.order[1:]
+	if _, ok := l.reasons[key]; !ok {
+		if len(l.order) == maxLostClaims {
+			delete(l.reasons, l.order[0])
+			l.order = l.order[1:]
 		}
-		g.order = append(g.order, key)
+		l.order = append(l.order, key)
 	}
-	g.reasons[key] = reason
+	l.reasons[key] = reason
 }

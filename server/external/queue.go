@@ -17,7 +17,7 @@ type queue struct {
 	offers     int // including claimed and deferred ones
 	registered map[*registration]struct{}
 	changed    chan struct{} // closed when an item becomes claimable
-	since      time.Time     // when this leader created the queue
+	since      time.Time     // start of this leader's term
 	lastClaim  time.Time     // zero if there was none in this term
 }
 
@@ -41,20 +41,20 @@ func (q *queue) push(i *item) {
 
 // take claims up to n items that the scheduler accepts, in queue order.
 func (q *queue) take(r *registration, n int) (out []*item) {
-	var others []*item
+	var skipped []*item
 	for len(q.heap) > 0 && len(out) < n {
 		i := heap.Pop(&q.heap).(*item)
 		switch {
 		case !i.claimable():
 			i.queued = false
 		case !r.accepts(i):
-			others = append(others, i)
+			skipped = append(skipped, i)
 		default:
 			i.queued = false
 			out = append(out, i)
 		}
 	}
-	for _, i := range others {
+	for _, i := range skipped {
 		heap.Push(&q.heap, i)
 	}
 	return out
@@ -67,8 +67,8 @@ func (r *registration) accepts(i *item) bool {
 	if pool == "" {
 		pool = "default"
 	}
-	in := func(list []string, s string) bool { return len(list) == 0 || slices.Contains(list, s) }
-	return in(r.info.GetNamespaces(), job.GetNamespace()) && in(r.info.GetNodePools(), pool)
+	allows := func(list []string, s string) bool { return len(list) == 0 || slices.Contains(list, s) }
+	return allows(r.info.GetNamespaces(), job.GetNamespace()) && allows(r.info.GetNodePools(), pool)
 }
 
 func (q *queue) remove(i *item) {
@@ -109,7 +109,7 @@ func (q *queue) anyAccepts(i *item) bool {
 	return false
 }
 
-// summary summarizes a queue.
+// summary counts the queue's items by state. all holds the items of every queue.
 func (q *queue) summary(all map[jobKey]*item) *berthv1.SchedulerQueue {
 	out := &berthv1.SchedulerQueue{Scheduler: q.name, Registered: uint32(len(q.registered)), ClaimTime: timestamp(q.lastClaim)}
 	var oldest time.Time

@@ -11,12 +11,12 @@ import (
 // Usage returns a node and its free resources. A node with an invalid inventory has none.
 func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 	out := &berthv1.NodeUsage{Node: node}
-	m, err := scheduler.MachineOf(node)
+	hardware, err := scheduler.MachineOf(node)
 	if err != nil {
 		return out
 	}
-	u := topology.NewUsage(m)
-	exclusive := make([]topology.CPUSet, len(m.Cells))
+	u := topology.NewUsage(hardware)
+	exclusive := make([]topology.CPUSet, len(hardware.Cells))
 	for _, a := range held {
 		grant, err := scheduler.GrantOf(a.GetAssignment())
 		if err != nil {
@@ -24,8 +24,8 @@ func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 		}
 		u.Force(&grant)
 		for i := range grant.Cells {
-			if at := m.CellIndex(grant.Cells[i].Cell); at >= 0 {
-				exclusive[at].AddAll(grant.Cells[i].CPUs)
+			if cell := hardware.CellIndex(grant.Cells[i].Cell); cell >= 0 {
+				exclusive[cell].AddAll(grant.Cells[i].CPUs)
 			}
 		}
 		for _, p := range grant.Ports {
@@ -37,12 +37,12 @@ func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 		return out // nothing is free
 	}
 	out.DiskMib = u.FreeDisk()
-	for i := range m.Cells {
+	for i := range hardware.Cells {
 		out.Cells = append(out.Cells, cellFree(u, i, exclusive[i]))
 	}
-	for i := range m.Devices {
+	for i := range hardware.Devices {
 		if free := u.FreeDevice(i); free > 0 {
-			out.Devices = append(out.Devices, &berthv1.DeviceFree{Id: m.Devices[i].ID, ShareMilli: free})
+			out.Devices = append(out.Devices, &berthv1.DeviceFree{Id: hardware.Devices[i].ID, ShareMilli: free})
 		}
 	}
 	return out

@@ -13,7 +13,7 @@ import (
 // tokenRetention is how long an expired or revoked token is kept, so that errors can name the cause.
 const tokenRetention = 7 * 24 * time.Hour
 
-func (a *applier) accessChanged(cmd *berthv1.AccessChanged) error {
+func (a *applier) changeAccess(cmd *berthv1.AccessChanged) error {
 	switch c := cmd.GetChange().(type) {
 	case *berthv1.AccessChanged_CreateToken:
 		return a.createToken(c.CreateToken)

@@ -6,9 +6,9 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// allocsReported applies agents' status reports. A terminal allocation stays terminal, even after
+// applyReports applies agents' status reports. A terminal allocation stays terminal, even after
 // a late or duplicate report.
-func (a *applier) allocsReported(cmd *berthv1.AllocsReported) error {
+func (a *applier) applyReports(cmd *berthv1.AllocsReported) error {
 	for _, u := range cmd.GetUpdates() {
 		a.applyReport(u)
 	}
@@ -67,7 +67,7 @@ func (a *applier) applyPlan(p *berthv1.Plan) error {
 		}
 	} else {
 		for _, c := range p.GetChanges() {
-			a.allocChanged(c)
+			a.changeAlloc(c)
 		}
 		a.placeEach(p.GetPlacements())
 		if err := a.placeRows(p.GetRows()); err != nil {
@@ -78,10 +78,10 @@ func (a *applier) applyPlan(p *berthv1.Plan) error {
 		a.putEvaluation(eval)
 	}
 	for _, c := range p.GetJobs() {
-		a.jobStatusChanged(c)
+		a.setJobStatus(c)
 	}
 	for _, d := range p.GetDeployments() {
-		a.deploymentPlanned(d)
+		a.applyDeploymentUpdate(d)
 	}
 	return nil
 }
@@ -223,9 +223,9 @@ func (a *applier) setSuccessor(previous string, id func() string) {
 	}
 }
 
-// allocChanged changes an allocation's desired state. A deleted allocation is skipped. If a new
+// changeAlloc changes an allocation's desired state. A deleted allocation is skipped. If a new
 // grant is unavailable, the whole change is refused.
-func (a *applier) allocChanged(c *berthv1.AllocChange) {
+func (a *applier) changeAlloc(c *berthv1.AllocChange) {
 	row := a.AllocRow(c.GetAllocId())
 	if !row.Exists() {
 		if c.GetAssignment() != nil {
@@ -253,7 +253,7 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 			n.Status, n.StatusReason, n.StatusTime = c.GetStatus(), c.GetStatusReason(), a.timestamp
 		}
 		if v := c.GetJobVersion(); v != 0 && a.JobVersion(n.GetNamespace(), n.GetJob(), v) != nil {
-			a.versionChanged(n, v)
+			a.setJobVersion(n, v)
 		}
 		if c.GetPromote() && n.GetCanary() {
 			n.Canary, n.AssignRevision = false, a.Revision()
@@ -270,9 +270,9 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 	}
 }
 
-// collected deletes terminal objects. It keeps those that are still needed, even if the entry
+// collect deletes terminal objects. It keeps those that are still needed, even if the entry
 // lists them.
-func (a *applier) collected(cmd *berthv1.Collected) {
+func (a *applier) collect(cmd *berthv1.Collected) {
 	for _, id := range cmd.GetAllocIds() {
 		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) {
 			a.DeleteAlloc(id)
@@ -282,16 +282,16 @@ func (a *applier) collected(cmd *berthv1.Collected) {
 		a.DeleteEvaluation(id)
 	}
 	for _, ref := range cmd.GetJobs() {
-		a.jobCollected(ref)
+		a.collectJob(ref)
 	}
 	for _, id := range cmd.GetNodeIds() {
 		if node := a.Node(id); node.GetStatus() == berthv1.Node_down {
-			_ = a.nodesRemoved([]string{id}, false) // kept while allocations are on it
+			_ = a.removeNodes([]string{id}, false) // kept while allocations are on it
 		}
 	}
 }
 
-func (a *applier) jobCollected(ref *berthv1.JobRef) {
+func (a *applier) collectJob(ref *berthv1.JobRef) {
 	for alloc := range a.AllocRowsByJob(ref.GetNamespace(), ref.GetJob()) {
 		if ref.GetVersion() == 0 || alloc.JobVersion() == ref.GetVersion() {
 			return // it still has dependents

@@ -12,12 +12,12 @@ import (
 // Audit recomputes every node's usage from the allocations and returns an error for each
 // conflicting grant. There are none unless an inventory has shrunk. Tests and benchmarks use it.
 func Audit(view *state.View) []error {
-	var found []error
+	var errs []error
 	var grant topology.Grant
 	for node := range view.Nodes("") {
 		usage, err := healthyUsage(node)
 		if err != nil {
-			found = append(found, err)
+			errs = append(errs, err)
 			continue
 		}
 		for alloc := range view.AllocRowsByNode(node.GetId()) {
@@ -28,23 +28,23 @@ func Audit(view *state.View) []error {
 				err = usage.Add(&grant)
 			}
 			if err != nil {
-				found = append(found, fmt.Errorf("revision %d: node %s: allocation %s of %s: %w",
+				errs = append(errs, fmt.Errorf("revision %d: node %s: allocation %s of %s: %w",
 					view.Revision(), node.GetName(), alloc.ID(), alloc.Job(), err))
 			}
 		}
 	}
-	return found
+	return errs
 }
 
 // healthyUsage returns an empty usage with all devices healthy, because a grant outlasts a device's
 // failure.
 func healthyUsage(node *berthv1.Node) (*topology.Usage, error) {
-	machine, err := scheduler.MachineOf(node)
+	hardware, err := scheduler.MachineOf(node)
 	if err != nil {
 		return nil, err
 	}
-	for i := range machine.Devices {
-		machine.Devices[i].Healthy = true
+	for i := range hardware.Devices {
+		hardware.Devices[i].Healthy = true
 	}
-	return topology.NewUsage(machine), nil
+	return topology.NewUsage(hardware), nil
 }

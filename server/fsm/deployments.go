@@ -8,9 +8,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// deploymentPlanned applies the leader's update of a deployment. If the deployment has changed in
+// applyDeploymentUpdate applies the leader's update of a deployment. If the deployment has changed in
 // the meantime, the update is dropped and the leader reevaluates it.
-func (a *applier) deploymentPlanned(d *berthv1.Deployment) {
+func (a *applier) applyDeploymentUpdate(d *berthv1.Deployment) {
 	job, stored := a.Job(d.GetNamespace(), d.GetJob()), a.Deployment(d.GetId())
 	switch forVersion := a.DeploymentOf(d.GetNamespace(), d.GetJob(), d.GetJobVersion()); {
 	case d.GetId() == "" || job == nil || job.GetStopped() || job.GetVersion() != d.GetJobVersion():
@@ -53,8 +53,8 @@ func (a *applier) cancelDeployments(namespace, job, reason string) {
 
 func supersededBy(version uint64) string { return fmt.Sprintf("version %d took over", version) }
 
-// deploymentChanged applies an operator's action.
-func (a *applier) deploymentChanged(cmd *berthv1.DeploymentChanged) error {
+// applyDeploymentAction applies an operator's action.
+func (a *applier) applyDeploymentAction(cmd *berthv1.DeploymentChanged) error {
 	d := a.Deployment(cmd.GetDeploymentId())
 	if d == nil {
 		return problem.New(problem.NotFound, "deployment_id", "deployment %q not found", cmd.GetDeploymentId()).WithRemedy("list the deployments with berth deployment list")
@@ -144,8 +144,8 @@ func (a *applier) healthyCanaries(d *berthv1.Deployment) map[string]uint32 {
 	return n
 }
 
-// allocHealthSet sets the health of allocations whose group uses manual health.
-func (a *applier) allocHealthSet(cmd *berthv1.AllocHealthSet) error {
+// setAllocHealth sets the health of allocations whose group uses manual health.
+func (a *applier) setAllocHealth(cmd *berthv1.AllocHealthSet) error {
 	if cmd.GetHealth() != berthv1.Alloc_healthy && cmd.GetHealth() != berthv1.Alloc_unhealthy {
 		return problem.New(problem.Invalid, "health", "must be healthy or unhealthy")
 	}
@@ -177,8 +177,9 @@ func applyHealth(n *berthv1.Alloc, u *berthv1.AllocStatusUpdate) {
 	}
 }
 
-// versionChanged resets an allocation's health if its new version has different health criteria.
-func (a *applier) versionChanged(n *berthv1.Alloc, version uint64) {
+// setJobVersion moves an allocation to a job version, and resets its health if that version has
+// different health criteria.
+func (a *applier) setJobVersion(n *berthv1.Alloc, version uint64) {
 	before := a.JobVersion(n.GetNamespace(), n.GetJob(), n.GetJobVersion()).GroupNamed(n.GetGroup())
 	after := a.JobVersion(n.GetNamespace(), n.GetJob(), version).GroupNamed(n.GetGroup())
 	if !after.SameHealth(before) {

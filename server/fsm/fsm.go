@@ -181,54 +181,54 @@ type applier struct {
 func (a *applier) apply(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_ClusterCreated:
-		return a.clusterCreated(f.ClusterCreated)
+		return a.createCluster(f.ClusterCreated)
 	case *berthv1.LogEntry_FeatureLevelRaised:
 		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
 		a.adoptVolumes()
 		return nil
 	case *berthv1.LogEntry_JobRegistered:
-		return a.jobRegistered(f.JobRegistered)
+		return a.registerJob(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:
-		return a.jobStopped(f.JobStopped)
+		return a.applyJobStop(f.JobStopped)
 	case *berthv1.LogEntry_NodeRegistered:
-		return a.agentRegistered(f.NodeRegistered)
+		return a.registerAgent(f.NodeRegistered)
 	case *berthv1.LogEntry_NodesChanged:
-		return a.nodesChanged(f.NodesChanged)
+		return a.changeNodes(f.NodesChanged)
 	case *berthv1.LogEntry_AllocsReported:
-		return a.allocsReported(f.AllocsReported)
+		return a.applyReports(f.AllocsReported)
 	case *berthv1.LogEntry_Plan:
 		return a.applyPlan(f.Plan)
 	case *berthv1.LogEntry_EvaluationsCreated:
-		return a.evaluationsCreated(f.EvaluationsCreated)
+		return a.createEvaluations(f.EvaluationsCreated)
 	case *berthv1.LogEntry_NamespaceSet:
-		return a.namespaceSet(f.NamespaceSet)
+		return a.setNamespace(f.NamespaceSet)
 	case *berthv1.LogEntry_NamespaceDeleted:
-		return a.namespaceDeleted(f.NamespaceDeleted)
+		return a.deleteNamespace(f.NamespaceDeleted)
 	case *berthv1.LogEntry_SchedulerConfigSet:
 		a.PutSchedulerConfig(cloneWith(f.SchedulerConfigSet, func(c *berthv1.SchedulerConfig) { c.ModifyRevision = a.Revision() }))
 		return nil
 	case *berthv1.LogEntry_ReservationSet:
-		return a.reservationSet(f.ReservationSet)
+		return a.createReservation(f.ReservationSet)
 	case *berthv1.LogEntry_ReservationDeleted:
-		return a.reservationDeleted(f.ReservationDeleted)
+		return a.deleteReservation(f.ReservationDeleted)
 	case *berthv1.LogEntry_Collected:
-		a.collected(f.Collected)
+		a.collect(f.Collected)
 		return nil
 	case *berthv1.LogEntry_DeploymentChanged:
-		return a.deploymentChanged(f.DeploymentChanged)
+		return a.applyDeploymentAction(f.DeploymentChanged)
 	case *berthv1.LogEntry_AllocHealthSet:
-		return a.allocHealthSet(f.AllocHealthSet)
+		return a.setAllocHealth(f.AllocHealthSet)
 	case *berthv1.LogEntry_ScheduleRun:
 		return a.scheduleRun(f.ScheduleRun)
 	case *berthv1.LogEntry_VolumeChanged:
-		return a.volumeChanged(f.VolumeChanged)
+		return a.changeVolume(f.VolumeChanged)
 	case *berthv1.LogEntry_ImageRegistered:
-		return a.imageRegistered(f.ImageRegistered)
+		return a.registerImage(f.ImageRegistered)
 	case *berthv1.LogEntry_ImageDeleted:
-		a.imageDeleted(f.ImageDeleted)
+		a.deleteImage(f.ImageDeleted)
 		return nil
 	case *berthv1.LogEntry_GangsDropped:
-		a.gangsDropped(f.GangsDropped)
+		a.dropGangs(f.GangsDropped)
 		return nil
 	}
 	return a.applySecurity(entry)
@@ -238,19 +238,19 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_AccessChanged:
-		return a.accessChanged(f.AccessChanged)
+		return a.changeAccess(f.AccessChanged)
 	case *berthv1.LogEntry_TrustChanged:
-		return a.trustChanged(f.TrustChanged)
+		return a.changeTrust(f.TrustChanged)
 	case *berthv1.LogEntry_MachineChanged:
-		return a.machineChanged(f.MachineChanged)
+		return a.changeMachine(f.MachineChanged)
 	case *berthv1.LogEntry_KeyringSet:
-		return a.keyringSet(f.KeyringSet)
+		return a.setKeyring(f.KeyringSet)
 	case *berthv1.LogEntry_VariableSet:
-		return a.variableSet(f.VariableSet)
+		return a.setVariable(f.VariableSet)
 	case *berthv1.LogEntry_VariableReencrypted:
-		return a.variableReencrypted(f.VariableReencrypted)
+		return a.reencryptVariable(f.VariableReencrypted)
 	case *berthv1.LogEntry_VariableDeleted:
-		return a.variableDeleted(f.VariableDeleted)
+		return a.deleteVariable(f.VariableDeleted)
 	}
 	return problem.New(problem.Invalid, "", "unknown type of log entry")
 }

@@ -14,11 +14,11 @@ import (
 func (a *applier) applyGang(p *berthv1.Plan) error {
 	placements, changes := p.GetPlacements(), p.GetChanges()
 	if len(p.GetRows()) > 0 {
-		more, err := rows.ToAllocs(p.GetRows())
+		decoded, err := rows.ToAllocs(p.GetRows())
 		if err != nil {
 			return problem.New(problem.Invalid, "plan.rows", "%w", err)
 		}
-		placements = slices.Concat(placements, more)
+		placements = slices.Concat(placements, decoded)
 	}
 	if name := p.GetGang(); name != "" {
 		staged := a.StagedGang(name)
@@ -37,14 +37,14 @@ func (a *applier) applyGang(p *berthv1.Plan) error {
 	a.placeAtomically(placements)
 	if len(a.refused) == 0 {
 		for _, c := range changes {
-			a.allocChanged(c)
+			a.changeAlloc(c)
 		}
 	}
 	return nil
 }
 
-// gangsDropped discards staged gangs that will never be complete.
-func (a *applier) gangsDropped(cmd *berthv1.GangsDropped) {
+// dropGangs discards staged gangs that will never be complete.
+func (a *applier) dropGangs(cmd *berthv1.GangsDropped) {
 	for _, name := range cmd.GetGangs() {
 		a.DeleteStagedGang(name)
 	}

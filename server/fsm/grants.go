@@ -17,7 +17,7 @@ type grants struct {
 	quotas  scheduler.Ledger
 	scratch topology.Grant
 	// Nodes with identical hardware share a topology.Machine.
-	machines scheduler.Machines
+	hardware scheduler.Machines
 	usages   topology.Slab
 }
 
@@ -26,8 +26,8 @@ func newGrants() *grants { return &grants{nodes: map[string]*topology.Usage{}} }
 // rebuild computes the grants of a whole state.
 func (g *grants) rebuild(view *state.View) {
 	for node := range view.Nodes("") {
-		if machine, err := g.machines.Of(node); err == nil {
-			g.nodes[node.GetId()] = g.usages.NewUsage(machine)
+		if hardware, err := g.hardware.Of(node); err == nil {
+			g.nodes[node.GetId()] = g.usages.NewUsage(hardware)
 		}
 	}
 	var usages []*topology.Usage // by node number
@@ -59,11 +59,11 @@ func (g *grants) rebuild(view *state.View) {
 
 // setHardware records a node's new or changed hardware. Existing grants are kept, even if they no
 // longer fit. It does nothing if the hardware is unchanged.
-func (g *grants) setHardware(nodeID string, machine *topology.Machine, allocs iter.Seq[*state.AllocRow]) {
-	if usage := g.nodes[nodeID]; usage != nil && usage.Machine() == machine {
+func (g *grants) setHardware(nodeID string, hardware *topology.Machine, allocs iter.Seq[*state.AllocRow]) {
+	if usage := g.nodes[nodeID]; usage != nil && usage.Machine() == hardware {
 		return
 	}
-	usage := g.usages.NewUsage(machine)
+	usage := g.usages.NewUsage(hardware)
 	g.nodes[nodeID] = usage
 	g.quotas.DropNode(nodeID)
 	for alloc := range allocs {

@@ -5,13 +5,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) imageRegistered(cmd *berthv1.ImageRegistered) error {
-	i := cmd.GetImage()
-	if i.GetName() == "" || i.GetDigest() == "" {
+func (a *applier) registerImage(cmd *berthv1.ImageRegistered) error {
+	image := cmd.GetImage()
+	if image.GetName() == "" || image.GetDigest() == "" {
 		return problem.New(problem.Invalid, "image", "the image has no name or no digest")
 	}
-	stored := a.Image(i.GetName() + "@" + i.GetDigest())
-	a.PutImage(cloneWith(i, func(n *berthv1.Image) {
+	stored := a.Image(image.GetName() + "@" + image.GetDigest())
+	a.PutImage(cloneWith(image, func(n *berthv1.Image) {
 		n.CreateRevision = a.Revision()
 		if stored != nil {
 			n.CreateRevision = stored.GetCreateRevision()
@@ -21,7 +21,7 @@ func (a *applier) imageRegistered(cmd *berthv1.ImageRegistered) error {
 	return nil
 }
 
-func (a *applier) imageDeleted(cmd *berthv1.ImageDeleted) {
+func (a *applier) deleteImage(cmd *berthv1.ImageDeleted) {
 	for _, digest := range cmd.GetDigests() {
 		a.DeleteImage(cmd.GetName(), digest)
 	}

@@ -14,7 +14,7 @@ func timestamp(t time.Time) *timestamppb.Timestamp { return timestamppb.New(t) }
 // DefaultNamespace always exists.
 const DefaultNamespace = "default"
 
-func (a *applier) clusterCreated(cmd *berthv1.ClusterCreated) error {
+func (a *applier) createCluster(cmd *berthv1.ClusterCreated) error {
 	if a.ClusterID() != "" {
 		return nil // an earlier leader did it
 	}
@@ -22,14 +22,14 @@ func (a *applier) clusterCreated(cmd *berthv1.ClusterCreated) error {
 	if cmd.GetFairShare() {
 		a.PutSchedulerConfig(cloneWith(a.SchedulerConfig(), func(c *berthv1.SchedulerConfig) { c.FairShare = true }))
 	}
-	return a.namespaceSet(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
+	return a.setNamespace(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
 }
 
 // placedVersion is the format of entries that both register and place a job, or that name the job
 // version they refer to. An older server stops rather than ignore those fields.
 const placedVersion = 4
 
-func (a *applier) jobRegistered(cmd *berthv1.JobRegistered) error {
+func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
 	job := cmd.GetJob()
 	if job.GetName() == "" || job.GetNamespace() == "" {
 		return problem.New(problem.Invalid, "job", "the job has no name or no namespace")
@@ -61,7 +61,7 @@ func (a *applier) jobRegistered(cmd *berthv1.JobRegistered) error {
 	return a.applyPlan(cmd.GetPlan())
 }
 
-func (a *applier) jobStopped(cmd *berthv1.JobStopped) error {
+func (a *applier) applyJobStop(cmd *berthv1.JobStopped) error {
 	stored := a.Job(cmd.GetNamespace(), cmd.GetJob())
 	if stored == nil {
 		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", cmd.GetJob(), cmd.GetNamespace())
@@ -101,12 +101,12 @@ func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
 	a.cancelDeployments(stored.GetNamespace(), stored.GetName(), "the job was stopped")
 }
 
-func revisionConflict(object string, wanted, stored uint64) error {
+func revisionConflict(object string, expected, stored uint64) error {
 	if stored == 0 {
-		return problem.New(problem.Conflict, object, "expected revision %d, but it does not exist", wanted).
+		return problem.New(problem.Conflict, object, "expected revision %d, but it does not exist", expected).
 			WithRemedy("use revision 0 to create it")
 	}
-	return problem.New(problem.Conflict, object, "expected revision %d, but it is at %d", wanted, stored).
+	return problem.New(problem.Conflict, object, "expected revision %d, but it is at %d", expected, stored).
 		WithRemedy("read it again and review the changes")
 }
 
@@ -115,7 +115,7 @@ func submittedSince(job *berthv1.Job, revision uint64) bool {
 	return revision != 0 && job.GetSpecRevision() != revision
 }
 
-func (a *applier) jobStatusChanged(c *berthv1.JobStatusChange) {
+func (a *applier) setJobStatus(c *berthv1.JobStatusChange) {
 	stored := a.Job(c.GetNamespace(), c.GetJob())
 	if stored == nil || submittedSince(stored, c.GetSpecRevision()) || (stored.GetStatus() == c.GetStatus() && stored.GetStatusReason() == c.GetReason()) {
 		return
@@ -141,7 +141,7 @@ func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 	}))
 }
 
-func (a *applier) evaluationsCreated(cmd *berthv1.EvaluationsCreated) error {
+func (a *applier) createEvaluations(cmd *berthv1.EvaluationsCreated) error {
 	for _, eval := range cmd.GetEvaluations() {
 		if a.Job(eval.GetNamespace(), eval.GetJob()) == nil {
 			return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", eval.GetJob(), eval.GetNamespace())
@@ -153,7 +153,7 @@ func (a *applier) evaluationsCreated(cmd *berthv1.EvaluationsCreated) error {
 	return nil
 }
 
-func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
+func (a *applier) setNamespace(ns *berthv1.Namespace) error {
 	if ns.GetName() == "" {
 		return problem.New(problem.Invalid, "name", "the namespace has no name")
 	}
@@ -170,7 +170,7 @@ func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
 	return nil
 }
 
-func (a *applier) namespaceDeleted(cmd *berthv1.NamespaceDeleted) error {
+func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 	if cmd.GetName() == DefaultNamespace {
 		return problem.New(problem.Invalid, "namespace", "the namespace %q cannot be deleted", DefaultNamespace)
 	}

@@ -8,7 +8,7 @@ import (
 // The preconditions in this file maintain one invariant, whatever a leader proposes: the keyring
 // has the key of every encrypted variable. Every snapshot therefore has the keys that it needs.
 
-func (a *applier) keyringSet(next *berthv1.Keyring) error {
+func (a *applier) setKeyring(next *berthv1.Keyring) error {
 	stored := a.Keyring()
 	if next.GetVersion() != stored.GetVersion()+1 {
 		return problem.New(problem.Conflict, "keyring", "the keyring was changed concurrently").WithRemedy("try again")
@@ -30,8 +30,9 @@ func (a *applier) keyringSet(next *berthv1.Keyring) error {
 	return nil
 }
 
-// variableReencrypted keeps the variable's revision, because its items do not change.
-func (a *applier) variableReencrypted(v *berthv1.Variable) error {
+// reencryptVariable replaces a variable's ciphertext. It keeps the revision, because the items do
+// not change.
+func (a *applier) reencryptVariable(v *berthv1.Variable) error {
 	stored := a.Variable(v.GetNamespace(), v.GetName())
 	if stored == nil || v.GetEncrypted() == nil || stored.GetModifyRevision() != v.GetModifyRevision() {
 		return revisionConflict("variable "+v.GetName(), v.GetModifyRevision(), stored.GetModifyRevision())

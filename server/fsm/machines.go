@@ -9,9 +9,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// machineChanged applies a transition that package metal has decided. It rejects a decision that was
+// changeMachine applies a transition that package metal has decided. It rejects a decision that was
 // based on an outdated record, which fences off conductors with an old epoch.
-func (a *applier) machineChanged(cmd *berthv1.MachineChanged) error {
+func (a *applier) changeMachine(cmd *berthv1.MachineChanged) error {
 	policy := cmd.GetFencing()
 	if stored := a.FencingPolicy().GetModifyRevision(); policy != nil && policy.GetModifyRevision() != stored {
 		return revisionConflict("fencing policy", policy.GetModifyRevision(), stored)
@@ -51,11 +51,12 @@ func (a *applier) checkMachine(cmd *berthv1.MachineChanged) error {
 	return checkMachineKey(a.Keyring(), m)
 }
 
-// writeMachine writes nothing if it returns an error.
+// writeMachine stores or deletes a machine, along with its node and allocation updates. It writes
+// nothing if it returns an error.
 func (a *applier) writeMachine(cmd *berthv1.MachineChanged) error {
 	m := cmd.GetMachine() // decoded from the entry, so it is not shared
 	if cmd.GetNode() != nil {
-		if err := a.nodeRegistered(&berthv1.NodeRegistered{Node: cmd.GetNode()}); err != nil {
+		if err := a.registerNode(&berthv1.NodeRegistered{Node: cmd.GetNode()}); err != nil {
 			return err
 		}
 	}
@@ -81,7 +82,8 @@ func (a *applier) writeMachine(cmd *berthv1.MachineChanged) error {
 	return nil
 }
 
-// deleteMachine also ends allocations that were placed while the deletion was in flight.
+// deleteMachine deletes a machine and its node. It fails the allocations that were placed while the
+// deletion was in flight.
 func (a *applier) deleteMachine(id string) {
 	for _, alloc := range slices.Collect(a.AllocsByNode(id)) {
 		if !alloc.Ended() {
@@ -93,12 +95,12 @@ func (a *applier) deleteMachine(id string) {
 	a.grants.deleteNode(id)
 }
 
-// agentRegistered registers an agent's node, unless its ID belongs to a machine.
-func (a *applier) agentRegistered(cmd *berthv1.NodeRegistered) error {
+// registerAgent registers an agent's node, unless its ID belongs to a machine.
+func (a *applier) registerAgent(cmd *berthv1.NodeRegistered) error {
 	if m := a.Machine(cmd.GetNode().GetId()); m != nil {
 		return problem.New(problem.Exists, "node", "node ID %s belongs to machine %s", m.GetId(), m.GetName())
 	}
-	return a.nodeRegistered(cmd)
+	return a.registerNode(cmd)
 }
 
 // discardMachines marks a job's machines for cleaning. The purged job may be gone before the

@@ -5,12 +5,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) nodeRegistered(cmd *berthv1.NodeRegistered) error {
+func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	node := cmd.GetNode()
 	if node.GetId() == "" || node.GetName() == "" {
 		return problem.New(problem.Invalid, "node", "the node has no ID or no name")
 	}
-	machine, err := a.grants.machines.Of(node)
+	hardware, err := a.grants.hardware.Of(node)
 	if err != nil {
 		return err
 	}
@@ -30,13 +30,13 @@ func (a *applier) nodeRegistered(cmd *berthv1.NodeRegistered) error {
 	})
 	a.PutNode(node)
 	a.syncVolumes(node)
-	a.grants.setHardware(node.GetId(), machine, a.AllocRowsByNode(node.GetId()))
+	a.grants.setHardware(node.GetId(), hardware, a.AllocRowsByNode(node.GetId()))
 	return nil
 }
 
-func (a *applier) nodesChanged(cmd *berthv1.NodesChanged) error {
+func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 	if cmd.GetRemove() {
-		return a.nodesRemoved(cmd.GetNodeIds(), true)
+		return a.removeNodes(cmd.GetNodeIds(), true)
 	}
 	for _, id := range cmd.GetNodeIds() {
 		stored := a.Node(id)
@@ -61,8 +61,9 @@ func (a *applier) nodesChanged(cmd *berthv1.NodesChanged) error {
 	return nil
 }
 
-// nodesRemoved deletes nodes. Garbage collection does not revoke them, so that they can return.
-func (a *applier) nodesRemoved(ids []string, revoke bool) error {
+// removeNodes deletes nodes, and revokes their certificates if revoke is set. Garbage collection
+// leaves it unset, so that the nodes can return.
+func (a *applier) removeNodes(ids []string, revoke bool) error {
 	for _, id := range ids {
 		for alloc := range a.AllocRowsByNode(id) {
 			if alloc.HoldsGrant() && alloc.Status() != berthv1.Alloc_lost && alloc.Status() != berthv1.Alloc_unknown {

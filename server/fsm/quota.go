@@ -43,7 +43,7 @@ func (g *grants) checkQuota(namespace string, use *scheduler.Use) error {
 // returns an error for each mismatch.
 func (f *FSM) AuditQuotas() []error {
 	view := f.store.View()
-	var found []error
+	var errs []error
 	for ns := range view.Namespaces() {
 		if ns.GetQuota() == nil {
 			continue
@@ -53,8 +53,8 @@ func (f *FSM) AuditQuotas() []error {
 			used.Add(scheduler.UseOf(a))
 		}
 		if counted := f.grants.quotas.Used(ns.GetName()); !proto.Equal(counted, used.Quota()) {
-			found = append(found, fmt.Errorf("revision %d: namespace %s: %v is counted, %v is held", view.Revision(), ns.GetName(), counted, used.Quota()))
+			errs = append(errs, fmt.Errorf("revision %d: namespace %s: %v is counted, %v is held", view.Revision(), ns.GetName(), counted, used.Quota()))
 		}
 	}
-	return found
+	return errs
 }

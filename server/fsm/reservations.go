@@ -6,8 +6,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// reservationSet stores a new reservation. Reservations are immutable.
-func (a *applier) reservationSet(r *berthv1.Reservation) error {
+// createReservation stores a new reservation. Reservations are immutable.
+func (a *applier) createReservation(r *berthv1.Reservation) error {
 	switch {
 	case r.GetName() == "" || len(r.GetNodeIds()) == 0:
 		return problem.New(problem.Invalid, "reservation", "the reservation has no name or no nodes")
@@ -35,7 +35,7 @@ func (a *applier) reservationSet(r *berthv1.Reservation) error {
 	return nil
 }
 
-func (a *applier) reservationDeleted(cmd *berthv1.ReservationDeleted) error {
+func (a *applier) deleteReservation(cmd *berthv1.ReservationDeleted) error {
 	if a.Reservation(cmd.GetName()) == nil {
 		return problem.New(problem.NotFound, "reservation", "reservation %q not found", cmd.GetName())
 	}

@@ -21,7 +21,7 @@ func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	return a.grants.swap(stored, c.GetAssignment())
 }
 
-// swap swaps an allocation's grant, and keeps the old one on error. Any increase is charged to
+// swap replaces an allocation's grant, and keeps the old one on error. Any increase is charged to
 // the quota.
 func (g *grants) swap(stored *berthv1.Alloc, to *berthv1.Assignment) error {
 	usage, err := g.usage(stored.GetNodeId())
@@ -31,8 +31,8 @@ func (g *grants) swap(stored *berthv1.Alloc, to *berthv1.Assignment) error {
 	if err := scheduler.GrantInto(&g.scratch, to); err != nil {
 		return problem.New(problem.Invalid, "assignment", "%w", err)
 	}
-	more := scheduler.Growth(stored.GetAssignment(), to)
-	if err := g.checkQuota(stored.GetNamespace(), &more); err != nil {
+	growth := scheduler.Growth(stored.GetAssignment(), to)
+	if err := g.checkQuota(stored.GetNamespace(), &growth); err != nil {
 		return err
 	}
 	old, err := scheduler.GrantOf(stored.GetAssignment())

@@ -158,7 +158,7 @@ func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv
 		err = errAllocExists(id.String())
 	} else if err != nil {
 		if existing := p.AllocRowOf(id); existing.Exists() {
-			err = errAllocExists(id.String()) // checked first, as for messages
+			err = errAllocExists(id.String()) // takes precedence, as in applier.reserve
 		}
 	}
 	if err != nil {

@@ -19,12 +19,12 @@ func (a *applier) setServices(alloc string, reported []*berthv1.ServiceInstance)
 			}
 		}
 	}
-	var offered []*berthv1.ServiceInstance
+	var instances []*berthv1.ServiceInstance
 	for _, i := range reported {
 		if declared[i.GetService()] {
 			declared[i.GetService()] = false
-			offered = append(offered, i)
+			instances = append(instances, i)
 		}
 	}
-	a.SetServices(alloc, offered)
+	a.SetServices(alloc, instances)
 }

@@ -17,8 +17,8 @@ func applyTaints(taints, add []*berthv1.Taint, remove []string) []*berthv1.Taint
 		}
 	}
 	for i, t := range add {
-		last := func(x *berthv1.Taint) bool { return x.GetKey() == t.GetKey() && x.GetValue() == t.GetValue() }
-		if !slices.ContainsFunc(add[i+1:], last) {
+		same := func(x *berthv1.Taint) bool { return x.GetKey() == t.GetKey() && x.GetValue() == t.GetValue() }
+		if !slices.ContainsFunc(add[i+1:], same) {
 			out = append(out, t)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) trustChanged(cmd *berthv1.TrustChanged) error {
+func (a *applier) changeTrust(cmd *berthv1.TrustChanged) error {
 	switch c := cmd.GetPutCertificate(); {
 	case c == nil:
 	case c.GetRevoked(): // unconditional, so that a node cannot outrun it by renewing

@@ -5,7 +5,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *applier) variableSet(cmd *berthv1.VariableSet) error {
+func (a *applier) setVariable(cmd *berthv1.VariableSet) error {
 	v := cmd.GetVariable()
 	if v.GetName() == "" || a.Namespace(v.GetNamespace()) == nil {
 		return problem.New(problem.NotFound, "variable", "the variable has no name, or namespace %q does not exist", v.GetNamespace())
@@ -27,7 +27,7 @@ func (a *applier) variableSet(cmd *berthv1.VariableSet) error {
 	return nil
 }
 
-func (a *applier) variableDeleted(cmd *berthv1.VariableDeleted) error {
+func (a *applier) deleteVariable(cmd *berthv1.VariableDeleted) error {
 	stored := a.Variable(cmd.GetNamespace(), cmd.GetName())
 	switch {
 	case stored == nil:

@@ -11,7 +11,7 @@ import (
 // A node's disk decides which volumes exist, and the volume table follows the node's reports.
 // No state here makes an agent delete data, so restoring an old snapshot cannot lose a volume.
 
-func (a *applier) volumeChanged(cmd *berthv1.VolumeChanged) error {
+func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	stored := a.Volume(cmd.GetNamespace(), cmd.GetName(), cmd.GetNodeId())
 	switch action := cmd.GetAction(); {
 	case action == berthv1.VolumeChanged_create:
@@ -96,8 +96,8 @@ func (a *applier) detachVolume(v *berthv1.Volume) error {
 	a.DeleteVolume(v)
 	if node != nil {
 		a.PutNode(cloneWith(node, func(n *berthv1.Node) {
-			gone := n.Volume(v.GetNamespace(), v.GetName())
-			n.Volumes = slices.DeleteFunc(n.Volumes, func(x *berthv1.Volume) bool { return x == gone })
+			detached := n.Volume(v.GetNamespace(), v.GetName())
+			n.Volumes = slices.DeleteFunc(n.Volumes, func(x *berthv1.Volume) bool { return x == detached })
 			n.ModifyRevision = a.Revision()
 		}))
 	}
@@ -135,15 +135,15 @@ func (a *applier) syncVolumes(node *berthv1.Node) {
 		if reported.GetType() != berthv1.VolumeNamed {
 			continue
 		}
-		if status := a.volumeReported(node, reported); status != reported.GetStatus() {
+		if status := a.recordVolume(node, reported); status != reported.GetStatus() {
 			node = cloneWith(node, func(n *berthv1.Node) { n.Volumes[i].Status, n.ModifyRevision = status, a.Revision() })
 			a.PutNode(node)
 		}
 	}
 }
 
-// volumeReported records that a node has a named volume, and returns the volume's status.
-func (a *applier) volumeReported(node *berthv1.Node, reported *berthv1.Volume) berthv1.Volume_Status {
+// recordVolume records that a node has a named volume, and returns the volume's status.
+func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) berthv1.Volume_Status {
 	v := a.Volume(reported.GetNamespace(), reported.GetName(), node.GetId())
 	if v == nil {
 		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)

@@ -61,13 +61,13 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.copying.Lock()
 		defer k.copying.Unlock()
 	}()
-	pruned := time.Now()
+	lastPrune := time.Now()
 	for {
 		watch := k.cfg.State.Watch(state.Topic{Table: state.TableImages})
 		missing := k.copyMissing(ctx)
-		if time.Since(pruned) >= pruneInterval {
-			pruned = time.Now()
-			if err := k.cfg.Files.Keep(pruned, k.referenced()); err != nil {
+		if time.Since(lastPrune) >= pruneInterval {
+			lastPrune = time.Now()
+			if err := k.cfg.Files.Keep(lastPrune, k.referenced()); err != nil {
 				k.cfg.Log.Warn("cannot remove unreferenced image files", "error", err)
 			}
 		}
@@ -89,11 +89,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // referenced returns a function that reports whether an image in the state has a digest.
 func (k *Keeper) referenced() func(string) bool {
-	all := map[string]bool{}
+	digests := map[string]bool{}
 	for i := range k.cfg.State.View().Images("") {
-		all[i.GetDigest()] = true
+		digests[i.GetDigest()] = true
 	}
-	return func(digest string) bool { return all[digest] }
+	return func(digest string) bool { return digests[digest] }
 }
 
 // copyMissing fetches missing images and reports whether any are still missing.
@@ -146,15 +146,15 @@ func (k *Keeper) fetchFromAny(ctx context.Context, digest string) error {
 	if k.cfg.Files.Has(digest) {
 		return nil
 	}
-	var last error
+	var lastErr error
 	for _, conn := range k.cfg.Others() {
-		if last = k.fetchFrom(ctx, conn, digest); last == nil {
+		if lastErr = k.fetchFrom(ctx, conn, digest); lastErr == nil {
 			return nil
 		}
 	}
 	p := problem.New(problem.Unavailable, "digest", "no server has the contents of image %s", digest)
-	if last != nil {
-		p = problem.New(problem.Unavailable, "digest", "no server has the contents of image %s: %w", digest, last)
+	if lastErr != nil {
+		p = problem.New(problem.Unavailable, "digest", "no server has the contents of image %s: %w", digest, lastErr)
 	}
 	return p.WithRemedy("import it again: berth image import NAME FILE")
 }

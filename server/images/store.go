@@ -87,17 +87,17 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	if err != nil {
 		return fmt.Errorf("removing unreferenced images: %w", err)
 	}
-	var all error
+	var errs error
 	for _, e := range entries {
 		info, err := e.Info()
 		if err != nil || wanted("sha256:"+e.Name()) || now.Sub(info.ModTime()) < pruneGrace {
 			continue
 		}
 		if err := os.Remove(filepath.Join(s.dir, "sha256", e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			all = errors.Join(all, err)
+			errs = errors.Join(errs, err)
 		}
 	}
-	return all
+	return errs
 }
 
 // Incoming is an image that is being written.
@@ -155,7 +155,7 @@ func (in *Incoming) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAt reads what was written.
+// ReadAt implements io.ReaderAt over the bytes written so far.
 func (in *Incoming) ReadAt(p []byte, off int64) (int, error) { return in.file.ReadAt(p, off) }
 
 // Size returns the number of bytes written.
@@ -187,14 +187,14 @@ func (in *Incoming) Check(checksum string) error {
 
 // Commit stores the image durably under its digest.
 func (in *Incoming) Commit() error {
-	to := in.store.path(in.Digest())
+	dest := in.store.path(in.Digest())
 	err := errors.Join(in.file.Chmod(0o400), in.file.Sync())
 	if err == nil {
-		err = os.Rename(in.file.Name(), to)
+		err = os.Rename(in.file.Name(), dest)
 	}
 	if err == nil {
 		var dir *os.File
-		if dir, err = os.Open(filepath.Dir(to)); err == nil {
+		if dir, err = os.Open(filepath.Dir(dest)); err == nil {
 			err = errors.Join(dir.Sync(), dir.Close())
 		}
 	}

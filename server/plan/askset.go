@@ -29,12 +29,12 @@ type askSet struct {
 	overQuota bool
 }
 
-func (i *askSet) name() string { return i.asks[0].Group.GetName() }
+func (s *askSet) name() string { return s.asks[0].Group.GetName() }
 
 // groupAsks partitions asks into sets by group and placement requirements. The asks of a gang
 // stay in one set.
 func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Group, error)) []*askSet {
-	type kind struct {
+	type setKey struct {
 		group     string
 		penalised string
 		perNode   bool
@@ -48,11 +48,11 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 		job       *berthv1.Job
 	}
 	var out []*askSet
-	index := map[kind]*askSet{}
+	index := map[setKey]*askSet{}
 	for _, a := range asks {
-		k := kind{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job}
+		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job}
 		if a.Group.GetGang() {
-			k = kind{group: a.Group.GetName(), job: a.Job}
+			k = setKey{group: a.Group.GetName(), job: a.Job}
 		}
 		set := index[k]
 		if set == nil {
@@ -74,53 +74,53 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 }
 
 // rank orders the sets: missing instances, then canaries, then replacements.
-func (i *askSet) rank() int {
+func (s *askSet) rank() int {
 	switch {
-	case i.replaces:
+	case s.replaces:
 		return 2
-	case i.asks[0].Canary:
+	case s.asks[0].Canary:
 		return 1
 	}
 	return 0
 }
 
 // ask returns the scheduler's ask for the first n instances.
-func (i *askSet) ask(n int, silent bool) *scheduler.Ask {
-	ask := &scheduler.Ask{Group: i.group, Count: n, Silent: silent, Penalised: i.penalised}
-	for k := 0; i.asks[0].Incoming && k < min(n, len(i.asks)); k++ {
-		ask.Leaving = append(ask.Leaving, i.asks[k].Previous.GetNodeId())
+func (s *askSet) ask(n int, silent bool) *scheduler.Ask {
+	ask := &scheduler.Ask{Group: s.group, Count: n, Silent: silent, Penalised: s.penalised}
+	for k := 0; s.asks[0].Incoming && k < min(n, len(s.asks)); k++ {
+		ask.Leaving = append(ask.Leaving, s.asks[k].Previous.GetNodeId())
 	}
-	for k := 0; i.replaces && !i.stopsFirst && k < min(n, len(i.asks)); k++ {
-		if i.asks[k].Replaces {
-			ask.Leaving = append(ask.Leaving, i.asks[k].Previous.GetNodeId())
+	for k := 0; s.replaces && !s.stopsFirst && k < min(n, len(s.asks)); k++ {
+		if s.asks[k].Replaces {
+			ask.Leaving = append(ask.Leaving, s.asks[k].Previous.GetNodeId())
 		}
 	}
-	if i.asks[0].Node != "" {
+	if s.asks[0].Node != "" {
 		ask.Nodes = make([]string, n)
 		for k := range n {
-			ask.Nodes[k] = i.asks[k].Node
+			ask.Nodes[k] = s.asks[k].Node
 		}
 	}
 	return ask
 }
 
 // take removes and returns the ask that a placement satisfies: the first, or the one for its node.
-func (i *askSet) take(p scheduler.Placement) reconcile.Ask {
+func (s *askSet) take(p scheduler.Placement) reconcile.Ask {
 	at := 0
-	if i.asks[0].Node != "" {
-		at = slices.IndexFunc(i.asks, func(a reconcile.Ask) bool { return a.Node == p.NodeID })
+	if s.asks[0].Node != "" {
+		at = slices.IndexFunc(s.asks, func(a reconcile.Ask) bool { return a.Node == p.NodeID })
 	}
-	a := i.asks[at]
-	i.remaining--
+	a := s.asks[at]
+	s.remaining--
 	switch {
 	case a.Count > 1:
-		i.asks[at].Index++
-		i.asks[at].Count--
+		s.asks[at].Index++
+		s.asks[at].Count--
 		a.Count = 1
 	case at == 0:
-		i.asks = i.asks[1:]
+		s.asks = s.asks[1:]
 	default:
-		i.asks = slices.Delete(i.asks, at, at+1)
+		s.asks = slices.Delete(s.asks, at, at+1)
 	}
 	return a
 }

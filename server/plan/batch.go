@@ -28,8 +28,8 @@ type entry struct {
 	registers *request
 }
 
-// command fills in the log entry's command.
-func (e *entry) command(le *berthv1.LogEntry) {
+// setCommand fills in the log entry's command.
+func (e *entry) setCommand(le *berthv1.LogEntry) {
 	le.Fact = &berthv1.LogEntry_Plan{Plan: &e.plan}
 	if r := e.registers; r != nil {
 		r.registers.Plan = &e.plan
@@ -95,27 +95,27 @@ func (b *batch) has(j *job) bool {
 // embeddedSize returns the encoded size of an embedded message.
 func embeddedSize(m proto.Message) int { return proto.Size(m) + 5 }
 
-func (b *batch) change(j *job, c *berthv1.AllocChange) *entry {
+func (b *batch) addChange(j *job, c *berthv1.AllocChange) *entry {
 	e := b.entryFor(j, embeddedSize(c))
 	e.plan.Changes = append(e.plan.Changes, c)
 	b.loop.occupancy.markStopping(c)
 	return e
 }
 
-func (b *batch) evaluation(j *job, eval *berthv1.Evaluation) {
+func (b *batch) addEvaluation(j *job, eval *berthv1.Evaluation) {
 	e := b.entryFor(j, embeddedSize(eval))
 	e.plan.Evaluations = append(e.plan.Evaluations, eval)
 }
 
-// deployment adds a deployment update, which alone does not require an evaluation record.
-func (b *batch) deployment(j *job, d *berthv1.Deployment) {
+// addDeployment adds a deployment update, which alone does not require an evaluation record.
+func (b *batch) addDeployment(j *job, d *berthv1.Deployment) {
 	proposed := j.work.proposed
 	e := b.entryFor(j, embeddedSize(d))
 	e.plan.Deployments = append(e.plan.Deployments, d)
 	j.work.proposed = proposed
 }
 
-func (b *batch) status(j *job, c *berthv1.JobStatusChange) {
+func (b *batch) addStatus(j *job, c *berthv1.JobStatusChange) {
 	e := b.entryFor(j, embeddedSize(c))
 	e.plan.Jobs = append(e.plan.Jobs, c)
 }
@@ -148,66 +148,66 @@ func (l *Loop) send(ctx context.Context, b *batch) {
 		if e.rows != nil {
 			e.plan.Rows = e.rows.Bytes()
 		}
-		until := ctx
+		proposeCtx := ctx
 		if e.registers != nil {
-			until = context.WithoutCancel(ctx) // the submitter must learn the result
+			proposeCtx = context.WithoutCancel(ctx) // the submitter must learn the result
 		}
-		outcome := l.cfg.Proposer.Enqueue(until, fsm.NewEntry(b.now, e.command))
+		outcome := l.cfg.Proposer.Enqueue(proposeCtx, fsm.NewEntry(b.now, e.setCommand))
 		go func() {
-			f := &proposal{entry: e}
-			f.result, f.err = outcome()
-			if f.err == nil && f.result.Err != nil {
-				f.err = f.result.Err
+			p := &proposal{entry: e}
+			p.result, p.err = outcome()
+			if p.err == nil && p.result.Err != nil {
+				p.err = p.result.Err
 			}
 			if r := e.registers; r != nil { // answered here, because the loop may be in a long round
-				r.result = f.result
-				r.answer(f.err)
+				r.result = p.result
+				r.answer(p.err)
 			}
-			l.deliver(ctx, f)
+			l.deliver(ctx, p)
 		}()
 	}
 }
 
 // finishProposal processes a proposal's result. Uncommitted placements are rolled back and their jobs are
 // requeued.
-func (l *Loop) finishProposal(f *proposal) {
+func (l *Loop) finishProposal(p *proposal) {
 	l.inFlight--
-	l.allocsInFlight -= f.entry.placements()
-	l.occupancy.completed(f.entry.plan.GetChanges())
-	if r := f.entry.request; r != nil {
-		r.completed(f)
+	l.allocsInFlight -= p.entry.placements()
+	l.occupancy.clearStopping(p.entry.plan.GetChanges())
+	if r := p.entry.request; r != nil {
+		r.finishEntry(p)
 	}
-	if f.collects {
+	if p.collects {
 		l.collecting = false
 	}
-	if f.drainedNode != "" && f.err != nil {
-		l.drains.allocEnded(f.drainedNode) // retry
+	if p.drainedNode != "" && p.err != nil {
+		l.drains.allocEnded(p.drainedNode) // retry
 	}
-	entries, last := []*entry{f.entry}, true
-	if g := f.entry.gang; g != nil {
-		entries, last = g.entries, l.finishPart(g, f)
+	entries, last := []*entry{p.entry}, true
+	if g := p.entry.gang; g != nil {
+		entries, last = g.entries, l.finishPart(g, p)
 	}
-	failed := f.err != nil
+	failed := p.err != nil
 	switch {
 	case !last:
 		failed = false
-	case failed && f.drops != nil:
-		l.drop = append(l.drop, f.drops...) // retry
+	case failed && p.drops != nil:
+		l.drop = append(l.drop, p.drops...) // retry
 	case failed:
-		l.onFailed(entries, f.err)
+		l.onFailed(entries, p.err)
 	default:
-		l.onCommitted(entries, f.result.Refused)
+		l.onCommitted(entries, p.result.Refused)
 	}
-	for key := range f.entry.jobs {
+	for key := range p.entry.jobs {
 		j := l.jobs[key]
 		if j == nil {
 			continue
 		}
 		j.inFlight--
 		switch {
-		case failed && f.entry.registers != nil:
-			l.unregistered(j)
-		case last && (failed || len(f.result.Refused) > 0):
+		case failed && p.entry.registers != nil:
+			l.dropRegistration(j)
+		case last && (failed || len(p.result.Refused) > 0):
 			l.requeue(j, failed)
 		}
 		l.resume(j)
@@ -220,14 +220,14 @@ const failureDelay = 100 * time.Millisecond
 // deliver passes a result to the loop. A failure triggers immediate replanning while its cause,
 // such as a leadership change, may persist, so failures are delayed. Those of external schedulers
 // are not, because they pace themselves.
-func (l *Loop) deliver(ctx context.Context, f *proposal) {
-	if (f.err != nil || len(f.result.Refused) > 0) && f.entry.request == nil {
+func (l *Loop) deliver(ctx context.Context, p *proposal) {
+	if (p.err != nil || len(p.result.Refused) > 0) && p.entry.request == nil {
 		select {
 		case <-time.After(failureDelay):
 		case <-ctx.Done():
 		}
 	}
-	l.completed <- f
+	l.completed <- p
 }
 
 // requeue re-evaluates a job after part of its plan failed to commit.
@@ -239,7 +239,7 @@ func (l *Loop) requeue(j *job, failed bool) {
 	if failed { // the entry may have held the results of its evaluations
 		j.evals, j.blockedEval = nil, nil
 		for e := range l.view.EvaluationsByJob(j.key.namespace, j.key.name) {
-			l.evaluation(e, now)
+			l.trackEvaluation(e, now)
 		}
 		if j.work != nil {
 			j.work.evals = nil // reloaded above
@@ -261,13 +261,13 @@ func (l *Loop) resume(j *job) {
 	}
 }
 
-// rollBack rolls back an uncommitted placement or resize.
+// rollBack reverts an uncommitted placement or resize.
 func (l *Loop) rollBack(id rows.ID) {
 	l.rollBackResize(id.String())
 	if p, ok := l.pending[id]; ok {
 		delete(l.pending, id)
 		l.fleet.ChangeAlloc(p.alloc(), nil)
-		l.freed(p.node)
-		l.quotaFreed(p.job.namespace)
+		l.markNodeFreed(p.node)
+		l.markQuotaFreed(p.job.namespace)
 	}
 }

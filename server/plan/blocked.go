@@ -17,8 +17,8 @@ func (l *Loop) order() (o queue.Order) {
 	if l.fairShareActive() {
 		shares := map[string]float64{}
 		o.Share = func(namespace string) float64 {
-			share, known := shares[namespace]
-			if !known {
+			share, ok := shares[namespace]
+			if !ok {
 				// Offers count, or one namespace would get every node that is freed at the same time.
 				var used scheduler.Use
 				used.Add(l.fleet.Quotas().Usage(namespace))
@@ -117,9 +117,9 @@ func minimalAsks(sets []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
 			n = set.remaining
 		}
 		asks = append(asks, set.ask(n, true))
-		each := set.group.LeastUse()
+		perInstance := set.group.LeastUse()
 		for range n {
-			need.Add(each)
+			need.Add(perInstance)
 		}
 	}
 	return asks, need
@@ -186,12 +186,12 @@ const shareQuantum = 0.02
 // fairCount returns how many instances a job may place before the rival namespace has its turn.
 func (l *Loop) fairCount(j *job, set *askSet, rival string) int {
 	namespace, share := j.key.namespace, l.order().Share
-	each := l.weightedShare(namespace, set.group.LeastUse())
-	if share == nil || each == 0 {
+	perInstance := l.weightedShare(namespace, set.group.LeastUse())
+	if share == nil || perInstance == 0 {
 		return set.remaining
 	}
 	quantum := shareQuantum / float64(max(1, l.view.Namespace(namespace).GetWeight()))
-	return int(max(1, min(float64(set.remaining), (share(rival)-share(namespace)+quantum)/each)))
+	return int(max(1, min(float64(set.remaining), (share(rival)-share(namespace)+quantum)/perInstance)))
 }
 
 // yield returns the rest of a job's asks to the queue although they may fit, so that another
@@ -216,6 +216,6 @@ func (l *Loop) leaveQueue(j *job) {
 		l.releaseHead()
 	}
 	if j.holdsQuota {
-		l.quotaFreed(j.key.namespace)
+		l.markQuotaFreed(j.key.namespace)
 	}
 }

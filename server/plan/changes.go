@@ -61,7 +61,7 @@ func (l *Loop) applyChanges(now time.Time) {
 				seen = view.Revision()
 				break
 			}
-			l.change(&changes[i], now, regrant)
+			l.applyChange(&changes[i], now, regrant)
 			seen = changes[i].Revision
 		}
 	}
@@ -88,25 +88,25 @@ func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
+func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bool) {
 	l.noteFreedCapacity(c)
 	switch c.Table {
 	case state.TableNodes:
 		before, _ := c.Before().(*berthv1.Node)
 		after, _ := c.Item().(*berthv1.Node)
-		if l.nodeChanged(before, after, now) {
+		if l.applyNodeChange(before, after, now) {
 			regrant[c.Key()] = true
 		}
 	case state.TableAllocs:
 		before, after := c.Allocs()
-		l.allocChanged(before, after, now)
+		l.applyAllocChange(before, after, now)
 	case state.TableJobs:
 		before, _ := c.Before().(*berthv1.Job)
 		after, _ := c.Item().(*berthv1.Job)
-		l.jobChanged(before, after, now)
+		l.applyJobChange(before, after, now)
 	case state.TableEvaluations:
 		if e, ok := c.Item().(*berthv1.Evaluation); ok && e != nil {
-			l.evaluation(e, now)
+			l.trackEvaluation(e, now)
 		}
 	case state.TableDeployments:
 		before, _ := c.Before().(*berthv1.Deployment)
@@ -138,8 +138,8 @@ func (l *Loop) upsertNode(n *berthv1.Node) bool {
 	return regrant
 }
 
-// nodeChanged applies a node change. It reports whether the node's grants must be reloaded.
-func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant bool) {
+// applyNodeChange applies a node change. It reports whether the node's grants must be reloaded.
+func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regrant bool) {
 	id := after.GetId()
 	if after == nil {
 		id = before.GetId()
@@ -167,12 +167,12 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 	if after == nil || before.GetStatus() != after.GetStatus() || before.GetEligibility() != after.GetEligibility() {
 		// A removed node's grants stop counting, and a job that no longer fits stops holding quota.
 		for _, namespace := range l.fleet.Quotas().Namespaces() {
-			l.quotaFreed(namespace)
+			l.markQuotaFreed(namespace)
 		}
 	}
 	l.wakeClaimants(id, now)
 	if after != nil {
-		l.freed(id)
+		l.markNodeFreed(id)
 	}
 	return regrant
 }
@@ -190,38 +190,38 @@ func acceptsSamePlacements(a, b *berthv1.Node) bool {
 	return proto.Equal(x, y)
 }
 
-// allocChanged applies an allocation change, and schedules an evaluation of its job if the change
+// applyAllocChange applies an allocation change, and schedules an evaluation of its job if the change
 // requires one.
-func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
-	either := after
+func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
+	row := after
 	if !after.Exists() {
-		either = before
+		row = before
 	}
-	j := l.job(either.Namespace(), either.Job())
+	j := l.job(row.Namespace(), row.Job())
 	switch {
 	case l.placedHere(before, after):
 		if l.preemptible(j) {
-			l.freed(after.NodeID()) // it could not be preempted while in flight
+			l.markNodeFreed(after.NodeID()) // it could not be preempted while in flight
 			if l.quotas.borrowers[j.key.namespace] {
 				l.offerReclaim()
 			}
 		}
 	case !invisibleToFleet(before, after):
 		l.fleet.ChangeAlloc(l.resizedInView(before, after))
-		l.placementGroupChanged(j, now)
+		l.wakePlacementGroups(j, now)
 	}
-	l.occupancy.allocChanged(either, after.Exists() && after.HoldsGrant())
+	l.occupancy.recordAlloc(row, after.Exists() && after.HoldsGrant())
 	l.drains.recheck(j)
 	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
-		l.freed(either.NodeID())
-		l.wakeClaimants(either.NodeID(), now)
-		l.quotaFreed(either.Namespace())
+		l.markNodeFreed(row.NodeID())
+		l.wakeClaimants(row.NodeID(), now)
+		l.markQuotaFreed(row.Namespace())
 	}
 	if j.endless {
 		delete(l.quotas.permanent, j.key.namespace)
 	}
 	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
-		l.drains.allocEnded(either.NodeID())
+		l.drains.allocEnded(row.NodeID())
 	}
 	switch {
 	case !before.Exists():
@@ -236,10 +236,10 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 		}
 	default:
 		if j.bounded && before.Status() != after.Status() && after.Status() == berthv1.Alloc_running {
-			l.evictable(j) // its disruption budget has grown
+			l.markEvictable(j) // its disruption budget has grown
 		}
 		if l.needsEvaluation(j, before, after) {
-			l.schedule(j, l.debounced(j, now), berthv1.Evaluation_alloc_changed)
+			l.schedule(j, l.debounceTime(j, now), berthv1.Evaluation_alloc_changed)
 		}
 	}
 }
@@ -279,7 +279,7 @@ func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
 	return true
 }
 
-func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
+func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
 	l.withdrawDeleted(before, after)
 	if after == nil {
 		if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; j != nil {
@@ -304,7 +304,7 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 	}
 	if before.GetSpecRevision() != after.GetSpecRevision() && before != nil {
 		l.occupancy.invalidateAll()
-		l.evictable(j)
+		l.markEvictable(j)
 	}
 	if before.GetSpecRevision() != after.GetSpecRevision() || before.GetPurge() != after.GetPurge() {
 		if j.work != nil {
@@ -315,8 +315,8 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 	}
 }
 
-// evaluation tracks a pending or blocked evaluation.
-func (l *Loop) evaluation(e *berthv1.Evaluation, now time.Time) {
+// trackEvaluation tracks a pending or blocked evaluation.
+func (l *Loop) trackEvaluation(e *berthv1.Evaluation, now time.Time) {
 	j := l.jobs[jobKey{e.GetNamespace(), e.GetJob()}]
 	if j == nil {
 		return

@@ -63,7 +63,7 @@ func (l *Loop) releaseClaims(j *job) {
 			}
 			// Renewing a claim frees nothing, and treating it as if it did would wake the job forever.
 			if shrunk > 0 || !renewed[node] {
-				l.freed(node)
+				l.markNodeFreed(node)
 			}
 		}
 		return true

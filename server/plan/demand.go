@@ -8,14 +8,14 @@ import (
 // demand tracks the device requests of all jobs, placed or not. The fleet rescores every node on
 // an update, so it is updated only after a substantial change.
 type demand struct {
-	byJob     map[jobKey]wantedBy
+	byJob     map[jobKey]jobDemand
 	total     int // instances requested
 	published int // total at the last update of the fleet
 	changed   int // instances added or removed since then
 }
 
-// wantedBy is the demand of one job version.
-type wantedBy struct {
+// jobDemand is the demand of one job version.
+type jobDemand struct {
 	version uint64
 	wanted  []scheduler.Wanted
 }
@@ -23,11 +23,11 @@ type wantedBy struct {
 // demandStep sets the change that triggers an update: one eighth of the demand.
 const demandStep = 8
 
-// record records a job's current demand. A nil spec removes it.
+// record updates a job's current demand. A nil spec removes it.
 func (d *demand) record(j *job, spec *berthv1.Job) {
-	before, known := d.byJob[j.key]
+	before, ok := d.byJob[j.key]
 	finished := spec == nil || spec.GetStopped() || spec.GetStatus() == berthv1.Job_dead
-	if known && !finished && before.version == spec.GetVersion() {
+	if ok && !finished && before.version == spec.GetVersion() {
 		return
 	}
 	for _, w := range before.wanted {
@@ -47,9 +47,9 @@ func (d *demand) record(j *job, spec *berthv1.Job) {
 		return
 	}
 	if d.byJob == nil {
-		d.byJob = map[jobKey]wantedBy{}
+		d.byJob = map[jobKey]jobDemand{}
 	}
-	d.byJob[j.key] = wantedBy{spec.GetVersion(), wanted}
+	d.byJob[j.key] = jobDemand{spec.GetVersion(), wanted}
 }
 
 // publish updates the fleet if the demand has changed enough.
@@ -63,8 +63,8 @@ func (d *demand) publish(f *scheduler.Fleet) {
 
 func (d *demand) all() []scheduler.Wanted {
 	var all []scheduler.Wanted
-	for _, by := range d.byJob { // the order is irrelevant
-		all = append(all, by.wanted...)
+	for _, entry := range d.byJob { // the order is irrelevant
+		all = append(all, entry.wanted...)
 	}
 	return all
 }

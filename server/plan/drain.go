@@ -22,7 +22,7 @@ import (
 // checked again.
 type drains map[string]bool
 
-// track tracks a node's drain. n is nil if the node was removed.
+// track adds or removes a node according to its drain. n is nil if the node was removed.
 func (d drains) track(id string, n *berthv1.Node) {
 	if n.GetDrain() != nil && n.GetDrain().GetDoneTime() == nil {
 		d[id] = true
@@ -33,7 +33,7 @@ func (d drains) track(id string, n *berthv1.Node) {
 
 // allocEnded records that an allocation on a node has terminated.
 func (d drains) allocEnded(node string) {
-	if _, drained := d[node]; drained {
+	if _, draining := d[node]; draining {
 		d[node] = true
 	}
 }
@@ -52,9 +52,9 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 		}
 		l.drains[id] = false
 		drain := l.nodes[id].GetDrain()
-		rest, system := jobsOnNode(l.view, id)
+		others, system := jobsOnNode(l.view, id)
 		switch {
-		case len(rest) > 0:
+		case len(others) > 0:
 		case len(system) > 0 && !drain.GetIgnoreSystem():
 			for _, key := range system {
 				l.schedule(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
@@ -92,17 +92,17 @@ func (d drains) recheck(j *job) {
 // completeDrain proposes the completion of a drain. A failure is retried by the next check.
 func (l *Loop) completeDrain(ctx context.Context, now time.Time, id string, done *berthv1.Drain) {
 	l.inFlight++
-	f := &proposal{entry: &entry{}, drainedNode: id}
+	p := &proposal{entry: &entry{}, drainedNode: id}
 	go func() {
-		f.result, f.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+		p.result, p.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{id}, Drain: done}}
 		}))
-		l.deliver(ctx, f)
+		l.deliver(ctx, p)
 	}()
 }
 
 // jobsOnNode returns the jobs with live allocations on a node, with system jobs listed separately.
-func jobsOnNode(view *state.View, node string) (rest, system []jobKey) {
+func jobsOnNode(view *state.View, node string) (others, system []jobKey) {
 	for a := range view.AllocRowsByNode(node) {
 		if a.Terminal() {
 			continue
@@ -111,16 +111,16 @@ func jobsOnNode(view *state.View, node string) (rest, system []jobKey) {
 		if view.Job(key.namespace, key.name).GetType() == berthv1.Job_system {
 			system = append(system, key)
 		} else {
-			rest = append(rest, key)
+			others = append(others, key)
 		}
 	}
-	return rest, system
+	return others, system
 }
 
 // occupied returns the Input.Occupied function for a view.
 func occupied(view *state.View) func(node string) bool {
 	return func(node string) bool {
-		rest, _ := jobsOnNode(view, node)
-		return len(rest) > 0
+		others, _ := jobsOnNode(view, node)
+		return len(others) > 0
 	}
 }

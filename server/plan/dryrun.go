@@ -31,20 +31,20 @@ func (l *Loop) DryRun(ctx context.Context, spec *berthv1.Job) ([]*berthv1.GroupO
 func (l *Loop) copyHolds(d *dryRun, sets []*askSet, now time.Time) {
 	key := jobKey{d.spec.GetNamespace(), d.spec.GetName()}
 	j := &job{key: key, priority: d.spec.GetPriority(), maxRunTime: d.spec.GetMaxRunTime().AsDuration()}
-	known := l.jobs[key]
-	if known != nil {
-		j.seq = known.seq
+	existing := l.jobs[key]
+	if existing != nil {
+		j.seq = existing.seq
 	}
 	asks, _ := minimalAsks(sets[:1])
 	d.rank = l.rank(j, asks)
 	l.protectQueue(&d.rank, now)
 	access := l.access(j, asks, true)
-	access.job = known
+	access.job = existing
 	_, closed := l.partitionHolds(access)
 	for _, hold := range closed {
 		hold.CopyTo(d.fleet)
 	}
-	if h := l.quotaHoldIn(key.namespace); h.job != known {
+	if h := l.quotaHoldIn(key.namespace); h.job != existing {
 		d.quota = h
 	}
 }
@@ -185,18 +185,18 @@ func (d *dryRun) place(sets []*askSet, atomic bool) {
 
 // preempt lists the victims for asks that do not fit, or else completes their explanations.
 func (d *dryRun) preempt(rest []*askSet, atomic bool) {
-	var ways []preemption
+	var preemptions []preemption
 	if preempts(d.spec, d.config) {
-		ways = findPreemptions(d.trial, rest, d.spec.GetPriority(), maxDryRunPreemptions, atomic)
+		preemptions = findPreemptions(d.trial, rest, d.spec.GetPriority(), maxDryRunPreemptions, atomic)
 	}
-	if len(ways) == 0 {
+	if len(preemptions) == 0 {
 		// completeExplanations undoes its trial, so it needs a separate one.
 		completeExplanations(d.fleet, d.occupancy, d.occupancy.trial(d.fleet), d.spec, d.config, rest,
 			func(set *askSet) *berthv1.Explanation { return d.outcomes[set.name()].GetExplanation() }, atomic)
 	}
-	for _, way := range ways {
-		for _, v := range way.Victims {
-			addPreemption(d.outcomes[way.set.name()], v)
+	for _, p := range preemptions {
+		for _, v := range p.Victims {
+			addPreemption(d.outcomes[p.set.name()], v)
 		}
 	}
 }

@@ -92,12 +92,12 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 func (l *Loop) advance(j *job, b *batch, slice int) int {
 	w := j.work
 	if w.deployment != nil {
-		b.deployment(j, w.deployment)
+		b.addDeployment(j, w.deployment)
 		w.deployment = nil
 	}
 	n := min(len(w.changes), slice)
 	for _, c := range w.changes[:n] {
-		b.change(j, c)
+		b.addChange(j, c)
 	}
 	w.changes = w.changes[n:]
 	for n < slice && len(w.asks) > 0 {
@@ -119,10 +119,10 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 		}
 		switch {
 		case set.compileErr != nil:
-			l.blockedBy(j, set, &berthv1.Explanation{Remedies: []string{"fix the job: " + set.compileErr.Error()}})
+			l.block(j, set, &berthv1.Explanation{Remedies: []string{"fix the job: " + set.compileErr.Error()}})
 			w.asks = w.asks[1:]
 		case l.paused:
-			l.blockedBy(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})
+			l.block(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})
 			w.asks = w.asks[1:]
 		case w.spec.GetGang():
 			n += l.placeGang(j, b, w.asks)
@@ -145,8 +145,8 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 	return n
 }
 
-// blockedBy blocks asks for a reason that no node change can resolve.
-func (l *Loop) blockedBy(j *job, set *askSet, e *berthv1.Explanation) {
+// block blocks asks for a reason that no node change can resolve.
+func (l *Loop) block(j *job, set *askSet, e *berthv1.Explanation) {
 	j.work.markUnplaced(set, e)
 	l.wait(j, []*askSet{set}, nil)
 }

@@ -19,7 +19,8 @@ const (
 )
 
 // In a long queue, every explanation is old by the time that its job is retried. These limit the
-// refreshes of all jobs, per second and at once, so that the cost per job does not grow with the queue.
+// refreshes of all jobs, as a rate per second and a burst, so that the cost per job does not grow
+// with the queue.
 const (
 	refreshRate  = 10
 	refreshBurst = 32
@@ -40,15 +41,15 @@ const maxNamed = 2
 // completeExplanations adds to the explanations of unplaced asks: which allocations hold the
 // missing resources, and which priority would preempt them. t is a fresh trial on the fleet.
 func completeExplanations(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet,
-	explained func(*askSet) *berthv1.Explanation, atomic bool) {
+	explanationOf func(*askSet) *berthv1.Explanation, atomic bool) {
 	for _, set := range sets {
-		if e := explained(set); e != nil {
+		if e := explanationOf(set); e != nil {
 			scheduler.NameHolders(f, e, c.on)
 		}
 	}
 	remedy := priorityRemedy(t, spec, config, sets, atomic)
 	for _, set := range sets {
-		if e := explained(set); e != nil && remedy != "" {
+		if e := explanationOf(set); e != nil && remedy != "" {
 			e.Remedies = append([]string{remedy}, e.GetRemedies()...)
 		}
 		if !atomic {
@@ -60,27 +61,27 @@ func completeExplanations(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, 
 // priorityRemedy returns a remedy that names the priority needed, its victims and the number of instances
 // placed, or "".
 func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet, atomic bool) string {
-	left := 0
+	remaining := 0
 	for _, set := range sets {
-		left += set.remaining
+		remaining += set.remaining
 	}
-	ways := findPreemptions(t, sets, abovePriorities, maxExplained, atomic)
+	preemptions := findPreemptions(t, sets, abovePriorities, maxExplained, atomic)
 	defer t.Undo()
-	if len(ways) == 0 {
+	if len(preemptions) == 0 {
 		return ""
 	}
-	needed := highestOf(ways[0])
+	needed := highestVictimPriority(preemptions[0])
 	if atomic {
-		for _, way := range ways {
-			needed = max(needed, highestOf(way))
+		for _, p := range preemptions {
+			needed = max(needed, highestVictimPriority(p))
 		}
 	}
 	var victims []string
-	places := 0
-	for _, way := range ways {
-		if highestOf(way) <= needed {
-			places++
-			for _, v := range way.Victims {
+	placed := 0
+	for _, p := range preemptions {
+		if highestVictimPriority(p) <= needed {
+			placed++
+			for _, v := range p.Victims {
 				victims = append(victims, v.Alloc.Name())
 			}
 		}
@@ -88,12 +89,12 @@ func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.Sched
 	if len(victims) == 0 || needed >= 100 {
 		return ""
 	}
-	if more := len(victims) - maxNamed; more > 0 {
-		victims = append(victims[:maxNamed], fmt.Sprintf("%d more", more))
+	if omitted := len(victims) - maxNamed; omitted > 0 {
+		victims = append(victims[:maxNamed], fmt.Sprintf("%d more", omitted))
 	}
-	what := fmt.Sprintf("place %d", places)
-	if places >= left && left > 1 || atomic {
-		what = fmt.Sprintf("place all %d", left)
+	effect := fmt.Sprintf("place %d", placed)
+	if placed >= remaining && remaining > 1 || atomic {
+		effect = fmt.Sprintf("place all %d", remaining)
 	}
 	condition := fmt.Sprintf("priority %d or more", needed+1)
 	switch {
@@ -105,15 +106,15 @@ func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.Sched
 	default:
 		return "" // the job can already preempt them
 	}
-	return fmt.Sprintf("%s would preempt %s and %s", condition, strings.Join(victims, ", "), what)
+	return fmt.Sprintf("%s would preempt %s and %s", condition, strings.Join(victims, ", "), effect)
 }
 
 // abovePriorities is higher than any valid priority.
 const abovePriorities = 101
 
-// highestOf returns the highest priority among the victims.
-func highestOf(way preemption) (p uint32) {
-	for _, v := range way.Victims {
+// highestVictimPriority returns the highest priority among the victims.
+func highestVictimPriority(planned preemption) (p uint32) {
+	for _, v := range planned.Victims {
 		p = max(p, v.Priority)
 	}
 	return p
@@ -153,7 +154,7 @@ func explanationKey(spec *berthv1.Job, set *askSet) string {
 	return fmt.Sprint(set.remaining, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(set, dependsOnJob(spec, set)))
 }
 
-// cachedExplanation is a cached explanation.
+// cachedExplanation is an entry of Loop.explanations.
 type cachedExplanation struct {
 	at   time.Time
 	tick uint64 // valid until capacity is freed
@@ -165,8 +166,8 @@ const maxCachedExplanations = 256
 
 // lookupExplanation returns a copy of a valid cached explanation, or nil.
 func (l *Loop) lookupExplanation(key string, now time.Time) *berthv1.Explanation {
-	if s, ok := l.explanations[key]; ok && s.tick == l.tick && now.Sub(s.at) < explanationTTL {
-		return proto.Clone(s.e).(*berthv1.Explanation)
+	if cached, ok := l.explanations[key]; ok && cached.tick == l.tick && now.Sub(cached.at) < explanationTTL {
+		return proto.Clone(cached.e).(*berthv1.Explanation)
 	}
 	return nil
 }

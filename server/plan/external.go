@@ -48,8 +48,8 @@ func IsExternal(job *berthv1.Job) bool {
 // maxWanted bounds the entries of an offer.
 const maxWanted = 4096
 
-// offered is the loop's record of an offer.
-type offered struct {
+// jobOffer is the loop's record of an offer.
+type jobOffer struct {
 	evalID  string
 	spec    *berthv1.Job
 	asks    []*askSet
@@ -57,8 +57,8 @@ type offered struct {
 	trigger berthv1.Evaluation_Trigger
 }
 
-// left counts the instances that are still to be placed.
-func (o *offered) left() (n int) {
+// remaining counts the instances that are still to be placed.
+func (o *jobOffer) remaining() (n int) {
 	for _, set := range o.asks {
 		n += set.remaining
 	}
@@ -67,14 +67,14 @@ func (o *offered) left() (n int) {
 
 // find returns the ask set that contains an instance, and the index of its ask. The ask of a
 // system job must match the node.
-func (o *offered) find(p *berthv1.PlannedInstance) (*askSet, int) {
+func (o *jobOffer) find(p *berthv1.PlannedInstance) (*askSet, int) {
 	for _, set := range o.asks {
 		if set.remaining == 0 || set.name() != p.GetGroup() {
 			continue
 		}
 		for i, a := range set.asks {
-			in := p.GetIndex() >= a.Index && int64(p.GetIndex()) < int64(a.Index)+int64(a.Count)
-			if in && (a.Node == "" || a.Node == p.GetNodeId()) {
+			contains := p.GetIndex() >= a.Index && int64(p.GetIndex()) < int64(a.Index)+int64(a.Count)
+			if contains && (a.Node == "" || a.Node == p.GetNodeId()) {
 				return set, i
 			}
 		}
@@ -83,12 +83,12 @@ func (o *offered) find(p *berthv1.PlannedInstance) (*askSet, int) {
 }
 
 // pull removes one instance from the asks and returns its ask.
-func (i *askSet) pull(at int, index uint32) reconcile.Ask {
-	a := i.asks[at]
+func (s *askSet) pull(at int, index uint32) reconcile.Ask {
+	a := s.asks[at]
 	one := a
 	one.Index, one.Count = index, 1
-	i.remaining--
-	rest := i.asks[:at:at]
+	s.remaining--
+	rest := s.asks[:at:at]
 	if before := a; index > a.Index {
 		before.Count = int(index - a.Index)
 		rest = append(rest, before)
@@ -97,12 +97,12 @@ func (i *askSet) pull(at int, index uint32) reconcile.Ask {
 		after.Index, after.Count = index+1, int(int64(a.Index)+int64(a.Count)-int64(index)-1)
 		rest = append(rest, after)
 	}
-	i.asks = append(rest, i.asks[at+1:]...)
+	s.asks = append(rest, s.asks[at+1:]...)
 	return one
 }
 
 // wanted returns the unplaced instances in their API form, and whether the list is truncated.
-func (o *offered) wanted() (out []*berthv1.WantedInstances, more bool) {
+func (o *jobOffer) wanted() (out []*berthv1.WantedInstances, more bool) {
 	for _, set := range o.asks {
 		for _, a := range set.asks {
 			if len(out) == maxWanted {
@@ -139,17 +139,17 @@ func (l *Loop) offerToExternal(j *job, b *batch) bool {
 	if len(w.external) == 0 {
 		return false
 	}
-	l.jobStatus(j, b)
+	l.proposeJobStatus(j, b)
 	switch n := len(w.evals); {
 	case n > 0: // the newest stays pending
 		j.evals = append(slices.Clone(w.evals[n-1:]), j.evals...)
 		l.supersede(j, b, w.evals[n-1])
 		j.blockedEval = nil
 	case j.blockedEval == nil:
-		b.evaluation(j, &berthv1.Evaluation{Id: w.evalID, Namespace: j.key.namespace, Job: j.key.name,
+		b.addEvaluation(j, &berthv1.Evaluation{Id: w.evalID, Namespace: j.key.namespace, Job: j.key.name,
 			JobVersion: w.spec.GetVersion(), Trigger: w.trigger})
 	}
-	j.offer = &offered{evalID: w.evalID, spec: w.spec, asks: w.external, groups: w.result.Groups, trigger: w.trigger}
+	j.offer = &jobOffer{evalID: w.evalID, spec: w.spec, asks: w.external, groups: w.result.Groups, trigger: w.trigger}
 	l.offer(j)
 	return true
 }
@@ -162,7 +162,7 @@ func (l *Loop) offer(j *job) {
 	for _, g := range o.groups {
 		e.Groups = append(e.Groups, proto.CloneOf(g))
 	}
-	l.cfg.External.Offer(Offer{Scheduler: o.spec.GetScheduler(), Evaluation: e, Left: o.left()})
+	l.cfg.External.Offer(Offer{Scheduler: o.spec.GetScheduler(), Evaluation: e, Left: o.remaining()})
 }
 
 // noteFreedCapacity records a change that may free capacity for external schedulers.
@@ -213,8 +213,8 @@ func (l *Loop) Submit(ctx context.Context, namespace, job, evalID string, p *Pla
 }
 
 // Explain records why an offer is waiting.
-func (l *Loop) Explain(ctx context.Context, namespace, job, evalID string, why *Reason) error {
-	return l.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: why})
+func (l *Loop) Explain(ctx context.Context, namespace, job, evalID string, reason *Reason) error {
+	return l.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: reason})
 }
 
 // explain stores an external scheduler's explanation in the evaluation.
@@ -222,13 +222,13 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	o := j.offer
 	eval := &berthv1.Evaluation{Id: o.evalID, Namespace: j.key.namespace, Job: j.key.name, JobVersion: o.spec.GetVersion(),
 		Trigger: o.trigger, Status: berthv1.Evaluation_blocked, StatusReason: r.reason.Text}
-	left := map[string]bool{}
+	unplaced := map[string]bool{}
 	for _, set := range o.asks {
-		left[set.name()] = left[set.name()] || set.remaining > 0
+		unplaced[set.name()] = unplaced[set.name()] || set.remaining > 0
 	}
 	for _, g := range o.groups {
 		g = proto.CloneOf(g)
-		if left[g.GetGroup()] {
+		if unplaced[g.GetGroup()] {
 			g.Explanation = &berthv1.Explanation{Nodes: uint32(l.fleet.Len()), Remedies: r.reason.Remedies,
 				Failed: []*berthv1.FailedCheck{{Check: "scheduler", Detail: r.reason.Text, Nodes: uint32(l.fleet.Len())}}}
 		}
@@ -237,7 +237,7 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	fitEvaluation(eval)
 	j.evals = slices.DeleteFunc(j.evals, func(e *berthv1.Evaluation) bool { return e.GetId() == eval.GetId() })
 	if j.blockedEval == nil || !sameResult(eval, j.blockedEval) || eval.GetStatusReason() != j.blockedEval.GetStatusReason() {
-		b.evaluation(j, eval)
+		b.addEvaluation(j, eval)
 		j.blockedEval = eval
 	}
 	r.reply <- nil
@@ -251,11 +251,11 @@ func (noopExternal) Withdraw(string, string, string) {}
 func (noopExternal) Stirred()                        {}
 func (noopExternal) Reset()                          {}
 
-// gangOf returns the size of the gang that an ask set belongs to, or 0 if it is not in a gang.
-func (o *offered) gangOf(set *askSet) (n int) {
+// gangSize returns the size of the gang that an ask set belongs to, or 0 if it is not in a gang.
+func (o *jobOffer) gangSize(set *askSet) (n int) {
 	switch {
 	case o.spec.GetGang():
-		return o.left()
+		return o.remaining()
 	case set.asks[0].Group.GetGang():
 		for _, other := range o.asks {
 			if other.name() == set.name() {

@@ -15,7 +15,7 @@ import (
 type planExecutor struct {
 	l   *Loop
 	j   *job
-	o   *offered
+	o   *jobOffer
 	r   *request
 	out *berthv1.SubmitPlanResponse
 	// forGroup is the group that preemptions are attributed to: the first with unplaced instances.
@@ -52,11 +52,11 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 	j.evals, j.work = nil, w
 	l.protectQueue(new(l.rank(j, nil)), now)
 	access := l.access(j, nil, true)
-	l.withAccess(access, func() { c.placements(b) })
+	l.withAccess(access, func() { c.applyPlacements(b) })
 	for _, p := range c.out.GetPlacements() {
 		l.noteOvertaking(access, p.GetCommitted().GetNodeId())
 	}
-	c.stops(b)
+	c.applyStops(b)
 	if !w.proposed {
 		j.evals, j.work = w.evals, nil // nothing to propose
 		c.finish()
@@ -68,7 +68,7 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "everything is placed")
 		j.offer = nil
 	} else {
-		l.jobStatus(j, b)
+		l.proposeJobStatus(j, b)
 		j.evals = append(w.evals, j.evals...)
 		l.offer(j)
 	}
@@ -82,23 +82,23 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 
 // finish adds the remaining instances to the response.
 func (c *planExecutor) finish() {
-	c.out.Done = c.o.left() == 0
+	c.out.Done = c.o.remaining() == 0
 	c.out.Wanted, c.out.More = c.o.wanted()
 }
 
-func (c *planExecutor) conflict(at int, x *berthv1.PlanConflict) {
+func (c *planExecutor) setConflict(at int, x *berthv1.PlanConflict) {
 	c.out.Placements[at].Result = &berthv1.PlacementResult_Conflict{Conflict: x}
 }
 
-// placements processes the plan's placements, one atomic set at a time.
-func (c *planExecutor) placements(b *batch) {
+// applyPlacements processes the plan's placements, one atomic set at a time.
+func (c *planExecutor) applyPlacements(b *batch) {
 	sets, order := map[string][]int{}, []string{}
 	for at, p := range c.r.plan.Placements {
 		key := ""
 		switch set, _ := c.o.find(p); {
 		case c.r.plan.Atomic || c.o.spec.GetGang():
 			key = "all"
-		case set != nil && c.o.gangOf(set) > 0:
+		case set != nil && c.o.gangSize(set) > 0:
 			key = "group " + p.GetGroup()
 		default:
 			c.propose(b, c.try([]int{at}), false)
@@ -110,44 +110,44 @@ func (c *planExecutor) placements(b *batch) {
 		sets[key] = append(sets[key], at)
 	}
 	for _, key := range order {
-		if done := c.tryAtomic(sets[key]); done != nil {
+		if fitted := c.tryAtomic(sets[key]); fitted != nil {
 			b.flush()
-			c.propose(b, done, true)
+			c.propose(b, fitted, true)
 		}
 	}
 }
 
 // tryAtomic tries an atomic set of placements. It returns nil unless all of them fit.
-func (c *planExecutor) tryAtomic(set []int) []tentative {
-	done := c.try(set)
+func (c *planExecutor) tryAtomic(positions []int) []tentative {
+	fitted := c.try(positions)
 	missing := 0
-	if len(done) == len(set) {
-		in := map[*askSet]bool{}
-		for _, t := range done {
-			if gang := c.o.gangOf(t.set); !in[t.set] && gang > c.placedOf(t.set, done) {
+	if len(fitted) == len(positions) {
+		seen := map[*askSet]bool{}
+		for _, t := range fitted {
+			if gang := c.o.gangSize(t.set); !seen[t.set] && gang > c.countInGang(t.set, fitted) {
 				missing = gang
 			}
-			in[t.set] = true
+			seen[t.set] = true
 		}
 		if missing == 0 {
-			return done
+			return fitted
 		}
 	}
-	for _, t := range done {
+	for _, t := range fitted {
 		c.l.fleet.Undo(t.set.group, t.p)
 		if missing > 0 {
-			c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements",
-				"the plan has %d instances of a gang of %d", len(done), missing))
+			c.setConflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements",
+				"the plan has %d instances of a gang of %d", len(fitted), missing))
 			continue
 		}
-		c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements", "another placement of the same atomic set has a conflict"))
+		c.setConflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements", "another placement of the same atomic set has a conflict"))
 	}
 	return nil
 }
 
-// placedOf counts the tentative placements that belong to an ask set's gang.
-func (c *planExecutor) placedOf(set *askSet, done []tentative) (n int) {
-	for _, t := range done {
+// countInGang counts the tentative placements that belong to an ask set's gang.
+func (c *planExecutor) countInGang(set *askSet, fitted []tentative) (n int) {
+	for _, t := range fitted {
 		if c.o.spec.GetGang() || t.set.name() == set.name() {
 			n++
 		}
@@ -156,17 +156,17 @@ func (c *planExecutor) placedOf(set *askSet, done []tentative) (n int) {
 }
 
 // try adds a set of placements to the fleet, and records a conflict for each that does not fit.
-func (c *planExecutor) try(set []int) (done []tentative) {
-	for _, at := range set {
+func (c *planExecutor) try(positions []int) (fitted []tentative) {
+	for _, at := range positions {
 		p := c.r.plan.Placements[at]
 		set, i := c.o.find(p)
-		twice := false
-		for _, t := range done {
-			twice = twice || t.set == set && t.index == p.GetIndex() && t.ask.Node == set.asks[i].Node // set is not nil if it matches
+		duplicate := false
+		for _, t := range fitted {
+			duplicate = duplicate || t.set == set && t.index == p.GetIndex() && t.ask.Node == set.asks[i].Node // set is not nil if it matches
 		}
 		var x *berthv1.PlanConflict
 		switch {
-		case set == nil || twice:
+		case set == nil || duplicate:
 			x = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "placements", "%s[%d] is not wanted, or is already placed", p.GetGroup(), p.GetIndex())
 		case set.compileErr != nil:
 			x = conflict(berthv1.PlanConflict_not_allowed, problem.Conflict, "placements", "%s", set.compileErr)
@@ -176,17 +176,17 @@ func (c *planExecutor) try(set []int) (done []tentative) {
 			x = conflict(berthv1.PlanConflict_stale_revision, problem.Conflict, "revision", "the state is at revision %d: a snapshot was restored", c.l.view.Revision())
 		}
 		if x != nil {
-			c.conflict(at, x)
+			c.setConflict(at, x)
 			continue
 		}
 		placed, x := c.place(set, set.asks[i], p)
 		if x != nil {
-			c.conflict(at, x)
+			c.setConflict(at, x)
 			continue
 		}
-		done = append(done, tentative{at: at, set: set, ask: set.asks[i], index: p.GetIndex(), p: placed})
+		fitted = append(fitted, tentative{at: at, set: set, ask: set.asks[i], index: p.GetIndex(), p: placed})
 	}
-	return done
+	return fitted
 }
 
 // place places one instance. The built-in scheduler chooses the node and the grant if the plan
@@ -199,7 +199,7 @@ func (c *planExecutor) place(set *askSet, ask reconcile.Ask, p *berthv1.PlannedI
 	case p.GetNodeId() != "" && p.GetAssignment() != nil:
 		placed, err := f.PlaceExact(set.group, p.GetNodeId(), p.GetAssignment())
 		if err != nil {
-			return placed, c.misfit(err, p)
+			return placed, c.conflictFromError(err, p)
 		}
 		return placed, nil
 	}
@@ -207,7 +207,7 @@ func (c *planExecutor) place(set *askSet, ask reconcile.Ask, p *berthv1.PlannedI
 	switch {
 	case p.GetNodeId() != "":
 		if err := f.CheckNode(set.group, p.GetNodeId()); err != nil {
-			return scheduler.Placement{}, c.misfit(err, p)
+			return scheduler.Placement{}, c.conflictFromError(err, p)
 		}
 		one.Nodes = []string{p.GetNodeId()}
 	case ask.Node != "":
@@ -232,18 +232,18 @@ func (c *planExecutor) place(set *askSet, ask reconcile.Ask, p *berthv1.PlannedI
 				x.HeldBy = append(x.HeldBy, s.GetHeldBy()...)
 			}
 		}
-		return scheduler.Placement{}, c.stale(x, p)
+		return scheduler.Placement{}, c.markIfStale(x, p)
 	}
 	return placed[0], nil
 }
 
-// propose proposes tentative placements.
-func (c *planExecutor) propose(b *batch, done []tentative, atomic bool) {
+// propose adds tentative placements to the batch and to the response.
+func (c *planExecutor) propose(b *batch, fitted []tentative, atomic bool) {
 	started := 0
 	if atomic {
 		started = b.beginAtomic()
 	}
-	for _, t := range done {
+	for _, t := range fitted {
 		// Earlier placements may have split the asks.
 		p := c.r.plan.Placements[t.at]
 		set, i := c.o.find(p)
@@ -255,7 +255,7 @@ func (c *planExecutor) propose(b *batch, done []tentative, atomic bool) {
 			o.Placed++
 		}
 	}
-	if atomic && len(done) > 0 {
+	if atomic && len(fitted) > 0 {
 		b.endAtomic(started)
 	}
 	c.o.asks = slices.DeleteFunc(c.o.asks, func(set *askSet) bool { return set.remaining == 0 })
@@ -265,8 +265,8 @@ func conflict(reason berthv1.PlanConflict_Reason, kind problem.Kind, field, form
 	return &berthv1.PlanConflict{Reason: reason, Problem: problem.New(kind, field, format, args...).Proto()}
 }
 
-// misfit converts a scheduler error into a conflict.
-func (c *planExecutor) misfit(err error, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
+// conflictFromError converts a scheduler error into a conflict.
+func (c *planExecutor) conflictFromError(err error, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
 	reasons := map[scheduler.Why]berthv1.PlanConflict_Reason{
 		scheduler.NodeGone: berthv1.PlanConflict_node_gone, scheduler.NotAllowed: berthv1.PlanConflict_not_allowed,
 		scheduler.WrongGrant: berthv1.PlanConflict_wrong_grant, scheduler.Held: berthv1.PlanConflict_held,
@@ -283,11 +283,11 @@ func (c *planExecutor) misfit(err error, p *berthv1.PlannedInstance) *berthv1.Pl
 			x.HeldBy = c.holders(p)
 		}
 	}
-	return c.stale(x, p)
+	return c.markIfStale(x, p)
 }
 
-// stale marks a conflict as stale if its node has changed since the plan's revision.
-func (c *planExecutor) stale(x *berthv1.PlanConflict, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
+// markIfStale marks a conflict as stale if its node has changed since the plan's revision.
+func (c *planExecutor) markIfStale(x *berthv1.PlanConflict, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
 	n := c.l.nodes[p.GetNodeId()]
 	if c.r.plan.Revision > 0 && n.GetModifyRevision() > c.r.plan.Revision {
 		x.Reason = berthv1.PlanConflict_stale_revision
@@ -305,7 +305,7 @@ func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
 	if wanted.parse(p.GetAssignment()) != nil {
 		return nil
 	}
-	var near []string
+	var sameCell []string
 	for a := range c.l.allocsOn(p.GetNodeId()) {
 		if !a.HoldsGrant() || a.GetId() == "" {
 			continue
@@ -314,15 +314,15 @@ func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
 		if held.parse(a.GetAssignment()) != nil {
 			continue
 		}
-		switch exactly, cell := wanted.overlaps(&held); {
-		case exactly && len(ids) < maxHolders:
+		switch conflicts, sharesCell := wanted.overlaps(&held); {
+		case conflicts && len(ids) < maxHolders:
 			ids = append(ids, a.GetId())
-		case cell && len(near) < maxHolders:
-			near = append(near, a.GetId())
+		case sharesCell && len(sameCell) < maxHolders:
+			sameCell = append(sameCell, a.GetId())
 		}
 	}
 	if len(ids) == 0 {
-		return near
+		return sameCell
 	}
 	return ids
 }

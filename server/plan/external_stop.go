@@ -11,9 +11,9 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// stops processes the plan's stops. An allocation may be stopped if the job replaces it anyway, or
+// applyStops processes the plan's stops. An allocation may be stopped if the job replaces it anyway, or
 // if it has a lower priority.
-func (c *planExecutor) stops(b *batch) {
+func (c *planExecutor) applyStops(b *batch) {
 	for _, id := range c.r.plan.Stops {
 		result := &berthv1.StopResult{AllocId: id}
 		c.out.Stops = append(c.out.Stops, result)
@@ -26,11 +26,11 @@ func (c *planExecutor) stops(b *batch) {
 			result.Conflict = conflict(berthv1.PlanConflict_together, problem.Conflict, "stops",
 				"%s belongs to a gang: stop all of its allocations or none", a.Name())
 		case c.o.replaces(id):
-			b.change(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(c.o.spec)})
+			b.addChange(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(c.o.spec)})
 		default:
-			if result.Conflict = c.preemptable(a); result.Conflict == nil {
+			if result.Conflict = c.checkPreemptible(a); result.Conflict == nil {
 				by := c.j.key.namespace + "/" + c.j.key.name + "/" + c.forGroup
-				b.change(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_evict.Enum(), PreemptedBy: by,
+				b.addChange(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_evict.Enum(), PreemptedBy: by,
 					DesiredReason: fmt.Sprintf(reasonPreempted+", at the request of scheduler %s", by, c.o.spec.GetPriority(), c.r.plan.Scheduler)})
 			}
 		}
@@ -53,7 +53,7 @@ func (c *planExecutor) breaksGang(a *berthv1.Alloc) bool {
 }
 
 // replaces reports whether an offered instance replaces the allocation.
-func (o *offered) replaces(id string) bool {
+func (o *jobOffer) replaces(id string) bool {
 	for _, set := range o.asks {
 		for _, a := range set.asks {
 			if a.Replaces && a.Previous.GetId() == id {
@@ -64,27 +64,27 @@ func (o *offered) replaces(id string) bool {
 	return false
 }
 
-// preemptable returns why the job may not preempt an allocation, or nil.
-func (c *planExecutor) preemptable(a *berthv1.Alloc) *berthv1.PlanConflict {
+// checkPreemptible returns why the job may not preempt an allocation, or nil.
+func (c *planExecutor) checkPreemptible(a *berthv1.Alloc) *berthv1.PlanConflict {
 	victim, spec := c.l.occupancy.holder(a), c.o.spec
-	no := func(format string, args ...any) *berthv1.PlanConflict {
+	refuse := func(format string, args ...any) *berthv1.PlanConflict {
 		return conflict(berthv1.PlanConflict_not_preemptable, problem.Conflict, "stops", format, args...)
 	}
 	switch {
 	case spec.Preempt != nil && !spec.GetPreempt():
-		return no("job %q sets preempt = false", spec.GetName())
+		return refuse("job %q sets preempt = false", spec.GetName())
 	case c.l.view.SchedulerConfig().GetNoPreemption():
-		return no("preemption is disabled in the scheduler configuration")
+		return refuse("preemption is disabled in the scheduler configuration")
 	case c.l.paused:
 		return conflict(berthv1.PlanConflict_paused, problem.Conflict, "stops", "the scheduler is paused")
 	case victim.Ending: // another job's stop is in flight
 		return nil
 	case victim.Priority >= spec.GetPriority():
-		return no("%s has priority %d, and only a higher priority can preempt it", a.Name(), victim.Priority)
+		return refuse("%s has priority %d, and only a higher priority can preempt it", a.Name(), victim.Priority)
 	case victim.Fixed:
-		return no("the disruption budget of %s allows no disruption", a.Name())
+		return refuse("the disruption budget of %s allows no disruption", a.Name())
 	case victim.Bounded && victim.Up && c.l.occupancy.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) <= 0:
-		return no("%s has exhausted its disruption budget", a.Name())
+		return refuse("%s has exhausted its disruption budget", a.Name())
 	}
 	return nil
 }
@@ -92,27 +92,27 @@ func (c *planExecutor) preemptable(a *berthv1.Alloc) *berthv1.PlanConflict {
 // parsedGrant is a parsed assignment.
 type parsedGrant struct{ grant topology.Grant }
 
-func (t *parsedGrant) parse(a *berthv1.Assignment) error { return scheduler.GrantInto(&t.grant, a) }
+func (g *parsedGrant) parse(a *berthv1.Assignment) error { return scheduler.GrantInto(&g.grant, a) }
 
 // overlaps reports whether two grants conflict on a CPU, device, port or volume, and whether they
 // share a NUMA cell.
-func (t *parsedGrant) overlaps(o *parsedGrant) (exactly, cell bool) {
-	for i := range t.grant.Cells {
+func (g *parsedGrant) overlaps(o *parsedGrant) (conflicts, sharesCell bool) {
+	for i := range g.grant.Cells {
 		for k := range o.grant.Cells {
-			if a, b := &t.grant.Cells[i], &o.grant.Cells[k]; a.Cell == b.Cell {
-				cell = true
-				exactly = exactly || a.CPUs.Overlaps(b.CPUs)
+			if a, b := &g.grant.Cells[i], &o.grant.Cells[k]; a.Cell == b.Cell {
+				sharesCell = true
+				conflicts = conflicts || a.CPUs.Overlaps(b.CPUs)
 			}
 		}
 	}
-	for _, d := range t.grant.Devices {
-		exactly = exactly || slices.ContainsFunc(o.grant.Devices, func(x topology.DeviceGrant) bool { return x.ID == d.ID })
+	for _, d := range g.grant.Devices {
+		conflicts = conflicts || slices.ContainsFunc(o.grant.Devices, func(x topology.DeviceGrant) bool { return x.ID == d.ID })
 	}
-	for _, p := range t.grant.Ports {
-		exactly = exactly || slices.Contains(o.grant.Ports, p)
+	for _, p := range g.grant.Ports {
+		conflicts = conflicts || slices.Contains(o.grant.Ports, p)
 	}
-	for _, v := range t.grant.Volumes {
-		exactly = exactly || slices.ContainsFunc(o.grant.Volumes, v.Conflicts)
+	for _, v := range g.grant.Volumes {
+		conflicts = conflicts || slices.ContainsFunc(o.grant.Volumes, v.Conflicts)
 	}
-	return exactly, cell
+	return conflicts, sharesCell
 }

@@ -12,11 +12,11 @@ import (
 // stagedGang is a gang that spans several log entries. The FSM stages them until all have arrived, so
 // their result is known only with the last.
 type stagedGang struct {
-	name    string
-	entries []*entry
-	left    int
-	err     error // of any entry that failed
-	refused []fsm.Refusal
+	name      string
+	entries   []*entry
+	remaining int
+	err       error // of any entry that failed
+	refused   []fsm.Refusal
 }
 
 // beginAtomic starts an atomic section and returns the argument for endAtomic.
@@ -35,23 +35,23 @@ func (b *batch) endAtomic(started int) {
 	if len(entries) < 2 {
 		return
 	}
-	g := &stagedGang{name: b.loop.cfg.NewID(), entries: entries[:len(entries):len(entries)], left: len(entries)}
+	g := &stagedGang{name: b.loop.cfg.NewID(), entries: entries[:len(entries):len(entries)], remaining: len(entries)}
 	for _, e := range entries {
 		e.gang, e.plan.Gang, e.plan.GangParts = g, g.name, uint32(len(entries))
 	}
 }
 
 // finishPart records the result of one entry of a gang and reports whether it was the last. If so,
-// it sets f to the result of the whole gang.
-func (l *Loop) finishPart(g *stagedGang, f *proposal) bool {
-	if f.err != nil {
-		g.err = f.err
+// it sets p to the result of the whole gang.
+func (l *Loop) finishPart(g *stagedGang, p *proposal) bool {
+	if p.err != nil {
+		g.err = p.err
 	}
-	g.refused = append(g.refused, f.result.Refused...)
-	if g.left--; g.left > 0 {
+	g.refused = append(g.refused, p.result.Refused...)
+	if g.remaining--; g.remaining > 0 {
 		return false
 	}
-	f.err, f.result.Refused = g.err, g.refused
+	p.err, p.result.Refused = g.err, g.refused
 	if g.err != nil { // the staged entries can never commit
 		l.drop = append(l.drop, g.name)
 	}
@@ -104,10 +104,10 @@ func (l *Loop) dropGangs(ctx context.Context, now time.Time) {
 	l.drop = nil
 	l.inFlight++
 	go func() {
-		f := &proposal{entry: &entry{}, drops: names}
-		f.result, f.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+		p := &proposal{entry: &entry{}, drops: names}
+		p.result, p.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_GangsDropped{GangsDropped: &berthv1.GangsDropped{Gangs: names}}
 		}))
-		l.deliver(ctx, f)
+		l.deliver(ctx, p)
 	}()
 }

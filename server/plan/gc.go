@@ -44,12 +44,12 @@ func (l *Loop) collect(ctx context.Context, now time.Time) {
 	})
 }
 
-// deleteGarbage proposes deletions in the background, and then delivers f.
-func (l *Loop) deleteGarbage(ctx context.Context, now time.Time, f *proposal, find func() Garbage) {
+// deleteGarbage proposes deletions in the background, and then delivers p.
+func (l *Loop) deleteGarbage(ctx context.Context, now time.Time, p *proposal, find func() Garbage) {
 	l.inFlight++
 	go func() {
-		f.err = proposeGarbage(ctx, l.cfg.Proposer, now, find())
-		l.deliver(ctx, f)
+		p.err = proposeGarbage(ctx, l.cfg.Proposer, now, find())
+		l.deliver(ctx, p)
 	}()
 }
 

@@ -130,7 +130,7 @@ func (l *Loop) releaseHead() {
 	if h := l.head; h != nil {
 		h.hold.Release()
 		l.offerHeld()
-		l.quotaFreed(h.job.key.namespace)
+		l.markQuotaFreed(h.job.key.namespace)
 		l.head = nil
 	}
 }
@@ -138,7 +138,7 @@ func (l *Loop) releaseHead() {
 // offerHeld offers the nodes of the head's hold to the queue and to external schedulers.
 func (l *Loop) offerHeld() {
 	for _, node := range l.head.hold.Nodes() {
-		l.freed(node)
+		l.markNodeFreed(node)
 	}
 	l.notifyExternal, l.testsLeft = true, true
 }

@@ -53,9 +53,9 @@ type job struct {
 
 	// registering is the spec while the entry that registers and places it is in flight; see register.
 	registering *berthv1.Job
-	work        *work    // the evaluation in progress, or nil
-	inFlight    int      // entries in flight
-	offer       *offered // the offer to an external scheduler, or nil
+	work        *work     // the evaluation in progress, or nil
+	inFlight    int       // entries in flight
+	offer       *jobOffer // the offer to an external scheduler, or nil
 
 	spec   *berthv1.Job // the version that groups was compiled from
 	groups map[string]*scheduler.Group
@@ -129,9 +129,9 @@ func (l *Loop) push(j *job) {
 	l.ready.push(j)
 }
 
-// debounced returns when to evaluate a job after an allocation change. Larger jobs wait longer, to
+// debounceTime returns when to evaluate a job after an allocation change. Larger jobs wait longer, to
 // batch more changes.
-func (l *Loop) debounced(j *job, now time.Time) time.Time {
+func (l *Loop) debounceTime(j *job, now time.Time) time.Time {
 	return now.Add(min(maxDebounce, time.Duration(j.allocs)*l.cfg.Tuning.Debounce))
 }
 

@@ -30,17 +30,17 @@ func (l *Loop) load(view *state.View) {
 	l.loadQuotas(now)
 	for spec := range view.Jobs("", "") {
 		j := l.job(spec.GetNamespace(), spec.GetName())
-		if was := old[j.key]; was != nil {
-			j.inFlight = was.inFlight // finishProposal looks jobs up by key
+		if previous := old[j.key]; previous != nil {
+			j.inFlight = previous.inFlight // finishProposal looks jobs up by key
 		}
 		l.trackSpec(j, spec)
 		j.trigger = berthv1.Evaluation_node_changed
 		l.unvisited = append(l.unvisited, j)
 	}
-	for key, was := range old {
-		if was.registering != nil && l.jobs[key] == nil { // its registration is still in flight
+	for key, previous := range old {
+		if previous.registering != nil && l.jobs[key] == nil { // its registration is still in flight
 			j := l.job(key.namespace, key.name)
-			j.registering, j.inFlight = was.registering, was.inFlight
+			j.registering, j.inFlight = previous.registering, previous.inFlight
 			l.trackSpec(j, j.registering)
 		}
 	}
@@ -55,7 +55,7 @@ func (l *Loop) load(view *state.View) {
 	}
 	l.reapplyResizes()
 	for e := range view.Evaluations("") {
-		l.evaluation(e, now)
+		l.trackEvaluation(e, now)
 	}
 	l.restoreQueueOrder()
 	l.resumePreemptors(evicted, now)
@@ -88,7 +88,7 @@ func (l *Loop) loadAllocs(view *state.View) (evicted []*berthv1.Alloc) {
 		}
 	}
 	var j *job // the job of first
-	on := l.slotsOf()
+	slotOf := l.slotsOf()
 	for row := range view.AllocRowsAsStored() {
 		if !row.Kin(&first) {
 			flush()
@@ -97,7 +97,7 @@ func (l *Loop) loadAllocs(view *state.View) (evicted []*berthv1.Alloc) {
 		if j != nil {
 			j.allocs++
 		}
-		if slot := on(row); slot >= 0 {
+		if slot := slotOf(row); slot >= 0 {
 			run = append(run, scheduler.Instance{Slot: slot, Holds: row.HoldsGrant(), Counts: row.Wanted() && !row.Terminal()})
 		}
 		if len(l.pending) > 0 {
@@ -115,15 +115,15 @@ func (l *Loop) loadAllocs(view *state.View) (evicted []*berthv1.Alloc) {
 // slotsOf returns a function that maps a row's node to its slot in the fleet, or to -1. Results
 // are cached by node number.
 func (l *Loop) slotsOf() func(*state.AllocRow) int32 {
-	var known []int32 // slot + 2, or 0 if not cached
+	var slots []int32 // slot + 2, or 0 if not cached
 	return func(row *state.AllocRow) int32 {
 		n := row.NodeNumber()
-		if n >= len(known) {
-			known = append(known, make([]int32, n+1-len(known))...)
+		if n >= len(slots) {
+			slots = append(slots, make([]int32, n+1-len(slots))...)
 		}
-		if known[n] == 0 {
-			known[n] = l.fleet.Slot(row.NodeID()) + 2
+		if slots[n] == 0 {
+			slots[n] = l.fleet.Slot(row.NodeID()) + 2
 		}
-		return known[n] - 2
+		return slots[n] - 2
 	}
 }

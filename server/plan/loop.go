@@ -62,15 +62,15 @@ type Tuning struct {
 }
 
 func (t Tuning) withDefaults() Tuning {
-	def := func(v *int, d int) {
+	setDefault := func(v *int, d int) {
 		if *v == 0 {
 			*v = d
 		}
 	}
-	def(&t.Flying, 16)
-	def(&t.Slice, 64)
-	def(&t.Round, 1024)
-	def(&t.Aloft, 2048)
+	setDefault(&t.Flying, 16)
+	setDefault(&t.Slice, 64)
+	setDefault(&t.Round, 1024)
+	setDefault(&t.Aloft, 2048)
 	for _, d := range []struct {
 		v *time.Duration
 		d time.Duration
@@ -116,7 +116,7 @@ type Loop struct {
 	refreshes *rate.Limiter
 
 	// pending has the placements that the view does not show yet.
-	pending map[rows.ID]placed
+	pending map[rows.ID]pendingAlloc
 	// resizing has the new grants that the view does not show yet, by allocation ID.
 	resizing       map[string]*resize
 	inFlight       int
@@ -175,7 +175,7 @@ func New(cfg Config) *Loop {
 		cfg.External = noopExternal{}
 	}
 	return &Loop{
-		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, explanations: map[string]cachedExplanation{},
+		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]pendingAlloc{}, resizing: map[string]*resize{}, explanations: map[string]cachedExplanation{},
 		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), done: make(chan struct{}),
 		refreshes: rate.NewLimiter(refreshRate, refreshBurst),
 	}
@@ -230,8 +230,8 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer
 	case <-ctx.Done():
 	case <-watch.C:
 	case <-due:
-	case f := <-l.completed:
-		l.finishProposal(f)
+	case p := <-l.completed:
+		l.finishProposal(p)
 	case r := <-l.requests:
 		l.deferred = append(l.deferred, r)
 	case <-collect.C:
@@ -244,8 +244,8 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer
 func (l *Loop) catchUp(now time.Time) {
 	for more := true; more; {
 		select {
-		case f := <-l.completed:
-			l.finishProposal(f)
+		case p := <-l.completed:
+			l.finishProposal(p)
 		default:
 			more = false
 		}

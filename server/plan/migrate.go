@@ -14,7 +14,7 @@ import (
 
 const reasonMoved = "it was moved to another node"
 
-// migrateRequest is a Migrate request.
+// migrateRequest holds the arguments of Migrate.
 type migrateRequest struct {
 	alloc, node string
 	restart     bool // replace the allocation if it cannot migrate live
@@ -40,8 +40,8 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	spec, a := l.view.Job(r.namespace, r.job), l.view.Alloc(r.move.alloc)
 	g := spec.GroupNamed(a.GetGroup())
 	err := reconcile.MigrationObstacle(spec, g, a, l.nodes[a.GetNodeId()])
-	if why := reconcile.DriverObstacle(a); err == nil && why != nil {
-		err = why
+	if driverErr := reconcile.DriverObstacle(a); err == nil && driverErr != nil {
+		err = driverErr
 	}
 	restart := err != nil && r.move.restart
 	if restart {
@@ -61,17 +61,17 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	j.work = w
 	placed := l.propose(j, b, reconcile.Ask{Group: g, Index: a.GetIndex(), Count: 1, Previous: a, Incoming: !restart}, p)
 	if restart {
-		b.change(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonMoved})
+		b.addChange(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonMoved})
 	}
-	b.evaluation(j, &berthv1.Evaluation{
+	b.addEvaluation(j, &berthv1.Evaluation{
 		Id: w.evalID, Namespace: r.namespace, Job: r.job, JobVersion: spec.GetVersion(), Trigger: berthv1.Evaluation_requested,
 		Status: berthv1.Evaluation_complete, Groups: []*berthv1.GroupOutcome{{Group: g.GetName(), Wanted: 1, Placed: 1}},
 	})
 	j.work = nil
 	b.flush()
-	done := &berthv1.CommittedPlacement{AllocId: placed.String(), NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
-	r.outcome = &Outcome{allocs: map[string]int{done.GetAllocId(): 0}, Response: &berthv1.SubmitPlanResponse{
-		Placements: []*berthv1.PlacementResult{{Result: &berthv1.PlacementResult_Committed{Committed: done}}},
+	committed := &berthv1.CommittedPlacement{AllocId: placed.String(), NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
+	r.outcome = &Outcome{allocs: map[string]int{committed.GetAllocId(): 0}, Response: &berthv1.SubmitPlanResponse{
+		Placements: []*berthv1.PlacementResult{{Result: &berthv1.PlacementResult_Committed{Committed: committed}}},
 	}}
 	for _, e := range b.full[first:] {
 		e.request = r
@@ -81,9 +81,9 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 
 // restartObstacle returns why a running allocation must not be restarted on another node, or nil.
 func (l *Loop) restartObstacle(a *berthv1.Alloc) error {
-	m := movers{view: l.view, occupancy: l.occupancy, groups: map[scheduler.GroupKey]*mover{}}
-	if why := m.mover(a).Stays; why != "" {
-		return problem.New(problem.Conflict, "alloc_id", "%s stays on %s: %s", a.Name(), a.GetNodeName(), why)
+	m := movers{view: l.view, occupancy: l.occupancy, groups: map[scheduler.GroupKey]*movableGroup{}}
+	if reason := m.mover(a).Stays; reason != "" {
+		return problem.New(problem.Conflict, "alloc_id", "%s stays on %s: %s", a.Name(), a.GetNodeName(), reason)
 	}
 	return nil
 }
@@ -122,14 +122,14 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 
 // noCapacityError converts an explanation into the error for the caller of Migrate.
 func noCapacityError(a *berthv1.Alloc, x *berthv1.Explanation) error {
-	var why []string
+	var reasons []string
 	for _, f := range x.GetFailed() {
-		why = append(why, fmt.Sprintf("%s: %s", reconcile.Plural(int(f.GetNodes()), "node"), f.GetDetail()))
+		reasons = append(reasons, fmt.Sprintf("%s: %s", reconcile.Plural(int(f.GetNodes()), "node"), f.GetDetail()))
 	}
-	if len(why) == 0 {
-		why = []string{"there is no other node"}
+	if len(reasons) == 0 {
+		reasons = []string{"there is no other node"}
 	}
-	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and keeps running where it is (%s)", a.Name(), strings.Join(why, "; "))
+	p := problem.New(problem.Exhausted, "node_id", "%s fits on no other node and keeps running where it is (%s)", a.Name(), strings.Join(reasons, "; "))
 	if len(x.GetRemedies()) > 0 {
 		p = p.WithRemedy("%s", x.GetRemedies()[0])
 	}

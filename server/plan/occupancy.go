@@ -46,8 +46,8 @@ func (c *occupancy) markStopping(change *berthv1.AllocChange) {
 	}
 }
 
-// completed clears the stops of a proposal that has committed or failed.
-func (c *occupancy) completed(changes []*berthv1.AllocChange) {
+// clearStopping clears the stops of a proposal that has committed or failed.
+func (c *occupancy) clearStopping(changes []*berthv1.AllocChange) {
 	for _, change := range changes {
 		if !c.stopping[change.GetAllocId()] {
 			continue
@@ -61,8 +61,8 @@ func (c *occupancy) completed(changes []*berthv1.AllocChange) {
 
 // on returns the grant holders of a node.
 func (c *occupancy) on(node string) []scheduler.Holder {
-	holders, known := c.nodes[node]
-	if known {
+	holders, ok := c.nodes[node]
+	if ok {
 		return holders
 	}
 	for _, id := range c.holdingOn(node) {
@@ -75,8 +75,8 @@ func (c *occupancy) on(node string) []scheduler.Holder {
 }
 
 func (c *occupancy) holdingOn(node string) []string {
-	ids, known := c.holding[node]
-	if !known {
+	ids, ok := c.holding[node]
+	if !ok {
 		for row := range c.view().AllocRowsByNode(node) {
 			if row.HoldsGrant() {
 				ids = append(ids, row.ID().String())
@@ -88,12 +88,12 @@ func (c *occupancy) holdingOn(node string) []string {
 	return ids
 }
 
-// allocChanged records a change of an allocation, and whether it now holds its grant.
-func (c *occupancy) allocChanged(row *state.AllocRow, holds bool) {
+// recordAlloc records a change of an allocation, and whether it now holds its grant.
+func (c *occupancy) recordAlloc(row *state.AllocRow, holds bool) {
 	node := row.NodeID()
 	c.invalidate(node)
-	ids, known := c.holding[node]
-	if !known {
+	ids, ok := c.holding[node]
+	if !ok {
 		return
 	}
 	id := row.ID().String()

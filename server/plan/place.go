@@ -11,8 +11,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// placeSome places up to max instances. If one does not fit, the rest are blocked too.
-func (l *Loop) placeSome(j *job, b *batch, set *askSet, max int) int {
+// placeSome places up to limit instances. If one does not fit, the rest are blocked too.
+func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 	name, perNode := set.name(), set.asks[0].Node != ""
 	switch hold, blocks := l.heldQuota(j, []*askSet{set}); {
 	case blocks:
@@ -21,18 +21,18 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, max int) int {
 		l.waitForQuota(j, []*askSet{&rest}, hold)
 		return 1
 	case hold.isHead:
-		max = 1 // check each instance against the quota that the head needs
+		limit = 1 // check each instance against the quota that the head needs
 	}
-	at := l.placePreferred(j, b, set)
+	onPreferred := l.placePreferred(j, b, set)
 	if o := j.work.outcomes[name]; o != nil {
-		o.Placed += uint32(at)
+		o.Placed += uint32(onPreferred)
 	}
-	n := min(set.remaining, max)
+	n := min(set.remaining, limit)
 	if n == 0 {
-		return at
+		return onPreferred
 	}
-	recalled := l.cachedExplanationFor(j, set)
-	placements, unplaced := l.place(j, false, set.ask(n, j.work.silent || recalled != nil))
+	explanation := l.cachedExplanationFor(j, set)
+	placements, unplaced := l.place(j, false, set.ask(n, j.work.silent || explanation != nil))
 	for _, p := range placements {
 		l.propose(j, b, set.take(p), p)
 	}
@@ -52,10 +52,10 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, max int) int {
 		rest.asks, rest.remaining = set.asks, set.remaining
 		set.asks, set.remaining = nil, 0
 	}
-	if recalled == nil {
-		recalled = unplaced[0].Explanation
+	if explanation == nil {
+		explanation = unplaced[0].Explanation
 	}
-	j.work.markUnplaced(rest, recalled)
+	j.work.markUnplaced(rest, explanation)
 	l.handleUnplaced(j, b, []*askSet{rest}, false)
 	return n
 }

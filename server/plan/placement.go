@@ -9,26 +9,26 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// placed is an allocation that the fleet already has. It stays in Loop.pending until the view has
+// pendingAlloc is an allocation that the fleet already has. It stays in Loop.pending until the view has
 // it too.
-type placed struct {
-	id     rows.ID
-	entry  *entry
-	job    jobKey
-	group  string
-	index  uint32
-	node   string
-	assign *berthv1.Assignment
+type pendingAlloc struct {
+	id         rows.ID
+	entry      *entry
+	job        jobKey
+	group      string
+	index      uint32
+	node       string
+	assignment *berthv1.Assignment
 }
 
 // alloc returns the allocation with the fields that the fleet needs.
-func (p *placed) alloc() *berthv1.Alloc {
+func (p *pendingAlloc) alloc() *berthv1.Alloc {
 	return &berthv1.Alloc{Id: p.id.String(), Namespace: p.job.namespace, Job: p.job.name, Group: p.group,
-		Index: p.index, NodeId: p.node, Assignment: p.assign}
+		Index: p.index, NodeId: p.node, Assignment: p.assignment}
 }
 
 // place adds a placement to an entry.
-func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) placed {
+func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) pendingAlloc {
 	extra := (*berthv1.Alloc)(nil)
 	if ask.Previous != nil || len(ask.Reschedules) > 0 || ask.Canary || ask.Incoming {
 		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming}
@@ -47,7 +47,7 @@ func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) placed {
 	}
 	e.rows.Cohort(rows.Cohort{Namespace: j.key.namespace, Job: j.key.name, Group: ask.Group.GetName(), EvalID: w.evalID, JobVersion: spec.GetVersion()})
 	id := e.rows.Add(p.NodeID, ask.Index, p.Assignment, extra)
-	return placed{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assign: p.Assignment}
+	return pendingAlloc{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assignment: p.Assignment}
 }
 
 // rowsAbove reports whether one more row may take the entry above limit bytes.

@@ -73,11 +73,11 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 	if own := l.stoppingOwn(j); len(own) > 0 {
 		found = search(func(node string) []scheduler.Holder { return own[node] }, 0)
 	}
-	left := 0
+	remaining := 0
 	for _, set := range sets {
-		left += set.remaining
+		remaining += set.remaining
 	}
-	if len(found) == left {
+	if len(found) == remaining {
 		w.explainPredecessors(sets)
 	} else if evict && preempts(w.spec, l.view.SchedulerConfig()) {
 		found = search(l.occupancy.on, j.priority)
@@ -135,7 +135,7 @@ func (l *Loop) evict(j *job, b *batch, p preemption) {
 		if v.Priority >= j.priority {
 			reason = fmt.Sprintf(reasonReclaimed, by)
 		}
-		b.change(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})
+		b.addChange(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})
 		w.awaited++
 		addPreemption(outcome, v)
 	}

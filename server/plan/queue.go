@@ -120,8 +120,8 @@ func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.Qu
 	case !l.feasible(c):
 		return berthv1.QueuedJob_unschedulable, "cannot fit even in an empty cluster: " + mainObstacle(j.blockedEval)
 	}
-	if why := r.quotaObstacle(j, c); why != "" {
-		return berthv1.QueuedJob_quota, why
+	if reason := r.quotaObstacle(j, c); reason != "" {
+		return berthv1.QueuedJob_quota, reason
 	}
 	if r.blockedByHead(c) {
 		return berthv1.QueuedJob_behind, "the free capacity is held for a job ahead in the queue"
@@ -140,11 +140,11 @@ func (r *reporter) listNodes(out *berthv1.QueuedJob, hold *scheduler.Hold) {
 
 func (r *reporter) quotaObstacle(j *job, c *queue.Class) string {
 	l, namespace := r.l, j.key.namespace
-	if why := l.fleet.Quotas().OverUse(namespace, &c.Unit); why != "" {
-		return why
+	if reason := l.fleet.Quotas().OverUse(namespace, &c.Unit); reason != "" {
+		return reason
 	}
-	h, known := r.quotas[namespace]
-	if !known {
+	h, ok := r.quotas[namespace]
+	if !ok {
 		h = l.quotaHoldIn(namespace)
 		r.quotas[namespace] = h
 	}
@@ -157,8 +157,8 @@ func (r *reporter) quotaObstacle(j *job, c *queue.Class) string {
 // blockedByHead reports whether a class would fit if the head's hold were released.
 func (r *reporter) blockedByHead(c *queue.Class) bool {
 	l := r.l
-	behind, known := r.behind[c]
-	if known || l.head == nil {
+	behind, ok := r.behind[c]
+	if ok || l.head == nil {
 		return behind
 	}
 	l.head.hold.Suspend(func() {

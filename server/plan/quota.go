@@ -124,8 +124,8 @@ func (l *Loop) allocsIn(namespace string) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-// quotaFreed records that more may fit in a namespace's quota, and so in what others can borrow.
-func (l *Loop) quotaFreed(namespace string) {
+// markQuotaFreed records that more may fit in a namespace's quota, and so in what others can borrow.
+func (l *Loop) markQuotaFreed(namespace string) {
 	if l.blocked.Len() == 0 || !l.fleet.Quotas().Limited(namespace) {
 		return
 	}
@@ -195,8 +195,8 @@ func (l *Loop) attainable(namespace string, need scheduler.Use) bool {
 	if ledger.OverUse(namespace, &need) == "" {
 		return true
 	}
-	permanent, known := l.quotas.permanent[namespace]
-	if !known {
+	permanent, ok := l.quotas.permanent[namespace]
+	if !ok {
 		for spec := range l.view.Jobs(namespace, "") {
 			if !endless(spec) {
 				continue
@@ -214,7 +214,7 @@ func (l *Loop) attainable(namespace string, need scheduler.Use) bool {
 }
 
 // blocks reports whether the hold keeps a job of the same namespace from using need. It does not if
-// the job leaves alone the resources that the holder is short of.
+// the job needs none of the resources that the holder lacks.
 func (h quotaHold) blocks(ledger *scheduler.Ledger, rank queuepolicy.Job, need *scheduler.Use) bool {
 	if rank.Borrows = false; h.job == nil || (queuepolicy.Policy{}).Compare(h.rank, rank) >= 0 {
 		return false

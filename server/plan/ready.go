@@ -11,25 +11,26 @@ type readyQueue struct {
 // maxOvertakes is the number of fresh jobs served before a started job continues.
 const maxOvertakes = 8
 
-func (t *readyQueue) len() int { return len(t.fresh) + len(t.started) }
+func (q *readyQueue) len() int { return len(q.fresh) + len(q.started) }
 
-func (t *readyQueue) push(j *job) {
+func (q *readyQueue) push(j *job) {
 	if j.work == nil {
-		t.fresh = append(t.fresh, j)
+		q.fresh = append(q.fresh, j)
 	} else {
-		t.started = append(t.started, j)
+		q.started = append(q.started, j)
 	}
 }
 
-// next removes and returns the next job, or nil. It returns a started job only if more is set.
-func (t *readyQueue) next(more bool) *job {
-	queue := &t.fresh
+// next removes and returns the next job, or nil. It returns a started job only if allowStarted
+// is set.
+func (q *readyQueue) next(allowStarted bool) *job {
+	queue := &q.fresh
 	switch {
-	case !more:
-	case len(t.fresh) == 0 || len(t.started) > 0 && t.overtakes >= maxOvertakes:
-		queue, t.overtakes = &t.started, 0
+	case !allowStarted:
+	case len(q.fresh) == 0 || len(q.started) > 0 && q.overtakes >= maxOvertakes:
+		queue, q.overtakes = &q.started, 0
 	default:
-		t.overtakes++
+		q.overtakes++
 	}
 	if len(*queue) == 0 {
 		return nil

@@ -18,7 +18,7 @@ func Rebalance(view *state.View, q *berthv1.PlanRebalanceRequest, now time.Time)
 	if limit == 0 {
 		limit = defaultMoves
 	}
-	m := movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*mover{}}
+	m := movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*movableGroup{}}
 	return scheduler.Rebalance(fleetOf(view, now), m.on, q.GetNodePool(), limit)
 }
 
@@ -26,11 +26,11 @@ func Rebalance(view *state.View, q *berthv1.PlanRebalanceRequest, now time.Time)
 type movers struct {
 	view      *state.View
 	occupancy *occupancy
-	groups    map[scheduler.GroupKey]*mover
+	groups    map[scheduler.GroupKey]*movableGroup
 }
 
-// mover is a compiled group, with the reason if its instances cannot be moved.
-type mover struct {
+// movableGroup is a compiled group, with the reason if its instances cannot be moved.
+type movableGroup struct {
 	group        *scheduler.Group
 	pinnedReason string
 }
@@ -46,8 +46,8 @@ func (m *movers) on(node string) (list []scheduler.Mover) {
 }
 
 func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
-	of := m.of(a)
-	mover := scheduler.Mover{Alloc: a, Group: of.group, Stays: of.pinnedReason}
+	info := m.groupOf(a)
+	mover := scheduler.Mover{Alloc: a, Group: info.group, Stays: info.pinnedReason}
 	switch {
 	case mover.Stays != "":
 	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running:
@@ -58,39 +58,39 @@ func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
 	return mover
 }
 
-func (m *movers) of(a *berthv1.Alloc) *mover {
+func (m *movers) groupOf(a *berthv1.Alloc) *movableGroup {
 	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
-	if known := m.groups[key]; known != nil {
-		return known
+	if cached := m.groups[key]; cached != nil {
+		return cached
 	}
 	job := m.view.Job(key.Namespace, key.Job)
 	g := job.GroupNamed(key.Group)
-	found := &mover{}
-	m.groups[key] = found
+	info := &movableGroup{}
+	m.groups[key] = info
 	switch t := job.GetType(); {
 	case g == nil || job.GetStopped():
-		found.pinnedReason = "one of its allocations is stopping"
+		info.pinnedReason = "one of its allocations is stopping"
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
-		found.pinnedReason = "a system job runs on it"
+		info.pinnedReason = "a system job runs on it"
 	case t == berthv1.Job_batch:
-		found.pinnedReason = "a batch job runs on it, and would restart"
+		info.pinnedReason = "a batch job runs on it, and would restart"
 	case g.GetStateful() != nil:
-		found.pinnedReason = "a stateful instance runs on it"
+		info.pinnedReason = "a stateful instance runs on it"
 	case len(g.GetVolumes()) > 0:
-		found.pinnedReason = "an allocation uses one of its volumes"
+		info.pinnedReason = "an allocation uses one of its volumes"
 	case g.GetWholeNode():
-		found.pinnedReason = "a job has the whole node"
+		info.pinnedReason = "a job has the whole node"
 	case job.GetGang() || g.GetGang():
-		found.pinnedReason = "a gang runs on it"
+		info.pinnedReason = "a gang runs on it"
 	case m.occupancy.budget(key) < 1:
-		found.pinnedReason = "a disruption budget protects one of its allocations"
+		info.pinnedReason = "a disruption budget protects one of its allocations"
 	}
 	if g == nil {
-		return found
+		return info
 	}
 	var err error
-	if found.group, err = scheduler.Compile(job, g); err != nil && found.pinnedReason == "" {
-		found.pinnedReason = "a job on it has an invalid spec"
+	if info.group, err = scheduler.Compile(job, g); err != nil && info.pinnedReason == "" {
+		info.pinnedReason = "a job on it has an invalid spec"
 	}
-	return found
+	return info
 }

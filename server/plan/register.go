@@ -76,16 +76,16 @@ func (l *Loop) registerPlaced(ctx context.Context, command *berthv1.JobRegistere
 }
 
 // isSimpleJob reports whether a job is new, small, not a gang and placed by the built-in scheduler.
-func isSimpleJob(f *berthv1.JobRegistered) bool {
-	job, count := f.GetJob(), uint64(0)
+func isSimpleJob(command *berthv1.JobRegistered) bool {
+	job, count := command.GetJob(), uint64(0)
 	for _, g := range job.GetGroups() {
 		if count += uint64(g.GetCount()); g.GetGang() {
 			return false
 		}
 	}
-	return job.GetVersion() == 1 && f.GetEvaluation() != nil && !job.GetGang() && !IsExternal(job) &&
+	return job.GetVersion() == 1 && command.GetEvaluation() != nil && !job.GetGang() && !IsExternal(job) &&
 		(job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch) &&
-		count <= registerMaxInstances && proto.Size(f) <= registerSize
+		count <= registerMaxInstances && proto.Size(command) <= registerSize
 }
 
 // register plans a job that the view does not have, and adds its registration to the entry with
@@ -104,7 +104,7 @@ func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time
 	l.trackSpec(j, spec)
 	if j.work = l.evaluate(j, now); !l.fitsNow(j) {
 		j.work = nil
-		l.unregistered(j)
+		l.dropRegistration(j)
 		r.answer(errRegisterSeparately)
 		return
 	}
@@ -142,15 +142,15 @@ func (l *Loop) fitsNow(j *job) bool {
 	return len(unplaced) == 0 && size <= registerSize
 }
 
-// unregistered drops the loop's state for a registration that did not happen.
-func (l *Loop) unregistered(j *job) {
+// dropRegistration drops the loop's state for a registration that did not happen.
+func (l *Loop) dropRegistration(j *job) {
 	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
 		l.trackSpec(j, stored) // registered by another request
 		return
 	}
 	spec := j.registering
 	j.registering = nil
-	l.jobChanged(spec, nil, time.Now())
+	l.applyJobChange(spec, nil, time.Now())
 }
 
 // specOf returns the newest version of a job, from the view or from a registration in flight.

@@ -92,17 +92,17 @@ func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
 	l.deferred = waiting
 }
 
-// completed records the result of one of a request's entries, and answers the request after the last.
-func (r *request) completed(f *proposal) {
+// finishEntry records the result of one of a request's entries, and answers the request after the last.
+func (r *request) finishEntry(p *proposal) {
 	r.entries--
-	if f.err != nil {
-		r.answer(f.err)
+	if p.err != nil {
+		r.answer(p.err)
 		return
 	}
-	r.outcome.Response.Revision = max(r.outcome.Response.Revision, f.result.Revision)
-	for _, refused := range f.result.Refused {
-		at, ours := r.outcome.allocs[refused.AllocID]
-		if !ours {
+	r.outcome.Response.Revision = max(r.outcome.Response.Revision, p.result.Revision)
+	for _, refused := range p.result.Refused {
+		at, ok := r.outcome.allocs[refused.AllocID]
+		if !ok {
 			continue
 		}
 		x := &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(refused.Reason).Proto()}

@@ -9,25 +9,25 @@ import (
 )
 
 // activeReservations returns the active reservations and the time of the next change, or zero.
-func activeReservations(view *state.View, now time.Time) (hold []*berthv1.Reservation, next time.Time) {
+func activeReservations(view *state.View, now time.Time) (active []*berthv1.Reservation, next time.Time) {
 	for r := range view.Reservations() {
 		if scheduler.ReservationHolds(r, now) {
-			hold = append(hold, r)
+			active = append(active, r)
 		}
 		if at := scheduler.ReservationChange(r, now); !at.IsZero() && (next.IsZero() || at.Before(next)) {
 			next = at
 		}
 	}
-	return hold, next
+	return active, next
 }
 
 // reserve updates the fleet's reservations and wakes the jobs that may fit the affected nodes.
 func (l *Loop) reserve(now time.Time) {
-	hold, next := activeReservations(l.view, now)
+	active, next := activeReservations(l.view, now)
 	l.reserveAt = next
-	changed := l.fleet.Reserve(hold)
+	changed := l.fleet.Reserve(active)
 	for _, node := range changed {
-		l.freed(node)
+		l.markNodeFreed(node)
 	}
 	if len(changed) > 0 {
 		l.epoch++

@@ -30,26 +30,26 @@ func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 	n, rest := min(len(set.asks), limit), []reconcile.Ask(nil)
 	for _, ask := range set.asks[:n] {
-		now := l.view.Alloc(ask.Previous.GetId())
-		if now == nil || !now.Wanted() || now.Terminal() {
+		current := l.view.Alloc(ask.Previous.GetId())
+		if current == nil || !current.Wanted() || current.Terminal() {
 			continue // that change triggers another evaluation
 		}
-		if l.resizing[now.GetId()] != nil {
+		if l.resizing[current.GetId()] != nil {
 			continue
 		}
-		to, err := l.fleet.Resize(set.group, now)
+		to, err := l.fleet.Resize(set.group, current)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
 		}
-		change := &berthv1.AllocChange{AllocId: now.GetId(), JobVersion: j.work.spec.GetVersion()}
-		if !proto.Equal(to, now.GetAssignment()) {
+		change := &berthv1.AllocChange{AllocId: current.GetId(), JobVersion: j.work.spec.GetVersion()}
+		if !proto.Equal(to, current.GetAssignment()) {
 			change.Assignment = to
 		}
-		e := b.change(j, change)
+		e := b.addChange(j, change)
 		if change.Assignment != nil {
-			l.resizing[now.GetId()] = &resize{e, to}
-			l.occupancy.invalidate(now.GetNodeId())
+			l.resizing[current.GetId()] = &resize{e, to}
+			l.occupancy.invalidate(current.GetNodeId())
 		}
 		if o := j.work.outcomes[set.name()]; o != nil {
 			o.Updated, o.Wanted = o.Updated+1, o.Wanted-1
@@ -63,8 +63,8 @@ func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 }
 
 // replacing returns a copy of the set for asks that could not be resized.
-func (i *askSet) replacing(asks []reconcile.Ask) *askSet {
-	rest := *i
+func (s *askSet) replacing(asks []reconcile.Ask) *askSet {
+	rest := *s
 	rest.asks, rest.remaining, rest.resizes = asks, len(asks), false
 	return &rest
 }
@@ -92,21 +92,21 @@ func (l *Loop) rollBackResize(id string) {
 		return
 	}
 	delete(l.resizing, id)
-	if now := l.view.Alloc(id); now != nil {
-		l.fleet.ChangeAlloc(s.resized(now), now)
-		l.occupancy.invalidate(now.GetNodeId())
-		l.freed(now.GetNodeId())
+	if current := l.view.Alloc(id); current != nil {
+		l.fleet.ChangeAlloc(s.resized(current), current)
+		l.occupancy.invalidate(current.GetNodeId())
+		l.markNodeFreed(current.GetNodeId())
 	}
 }
 
 // reapplyResizes applies the resizes in flight to a rebuilt fleet.
 func (l *Loop) reapplyResizes() {
 	for id, s := range l.resizing {
-		now := l.view.Alloc(id)
-		if now == nil || !now.HoldsGrant() || s.entry.completed || proto.Equal(now.GetAssignment(), s.to) {
+		current := l.view.Alloc(id)
+		if current == nil || !current.HoldsGrant() || s.entry.completed || proto.Equal(current.GetAssignment(), s.to) {
 			delete(l.resizing, id)
 			continue
 		}
-		l.fleet.ChangeAlloc(now, s.resized(now))
+		l.fleet.ChangeAlloc(current, s.resized(current))
 	}
 }

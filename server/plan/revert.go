@@ -32,13 +32,13 @@ func (l *Loop) revert(ctx context.Context, j *job, failed, to *berthv1.Job, now 
 	j.inFlight++
 	l.inFlight++
 	go func() {
-		f := &proposal{entry: &entry{jobs: map[jobKey]struct{}{j.key: {}}}}
-		f.result, f.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+		p := &proposal{entry: &entry{jobs: map[jobKey]struct{}{j.key: {}}}}
+		p.result, p.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: command}
 		}))
-		if f.err == nil {
-			f.err = f.result.Err
+		if p.err == nil {
+			p.err = p.result.Err
 		}
-		l.deliver(ctx, f)
+		l.deliver(ctx, p)
 	}()
 }

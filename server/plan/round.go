@@ -74,14 +74,14 @@ func (l *Loop) admitsFresh(done int) bool {
 
 // next returns the job to process after done instances in this round, or nil.
 func (l *Loop) next(done int) *job {
-	more := l.admitsStarted()
+	allowStarted := l.admitsStarted()
 	if l.admitsFresh(done) {
-		if j := l.ready.next(more); j != nil {
+		if j := l.ready.next(allowStarted); j != nil {
 			j.queued = false
 			return j
 		}
 	}
-	for more && len(l.unvisited) > 0 {
+	for allowStarted && len(l.unvisited) > 0 {
 		j := l.unvisited[0]
 		l.unvisited = l.unvisited[1:]
 		if !j.busy() && !j.queued && l.jobs[j.key] == j { // the others are evaluated anyway
@@ -110,7 +110,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 		j.evals = append(w.evals, j.evals...) // still pending
 		j.work, j.requeue = nil, true
 		j.ageClaims()
-		l.evaluated(j)
+		l.finishEvaluation(j)
 		l.repeatIfDue(j, b)
 		return n
 	case len(w.changes)+len(w.asks) > 0:
@@ -123,12 +123,12 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 		l.recordResult(j, b, now)
 	}
 	j.work = nil
-	l.evaluated(j)
+	l.finishEvaluation(j)
 	l.releaseClaims(j)
 	l.updateHead(j, w)
 	if j.holdsQuota && (w.unplaced == 0 || w.placed > 0 || len(w.evals) > 0) {
 		j.holdsQuota = false
-		l.quotaFreed(j.key.namespace) // the jobs behind it may use the rest
+		l.markQuotaFreed(j.key.namespace) // the jobs behind it may use the rest
 	}
 	if w.unplaced == 0 {
 		j.seq = 0
@@ -157,10 +157,10 @@ func (l *Loop) repeatIfDue(j *job, b *batch) {
 // one, or in a new one if the job changed without either.
 func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	w := j.work
-	l.jobStatus(j, b)
+	l.proposeJobStatus(j, b)
 	wasBlocked := j.blockedEval
-	asked := len(w.evals) > 0 || w.proposed || (w.unplaced > 0) != (wasBlocked != nil) || w.unplaced > 0 && !w.silent
-	if !asked || w.spec == nil || w.evalID == "" {
+	shouldRecord := len(w.evals) > 0 || w.proposed || (w.unplaced > 0) != (wasBlocked != nil) || w.unplaced > 0 && !w.silent
+	if !shouldRecord || w.spec == nil || w.evalID == "" {
 		return
 	}
 	eval := &berthv1.Evaluation{Id: w.evalID, Namespace: j.key.namespace, Job: j.key.name, JobVersion: w.spec.GetVersion(),
@@ -180,7 +180,7 @@ func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 		}
 	}
 	fitEvaluation(eval)
-	b.evaluation(j, eval)
+	b.addEvaluation(j, eval)
 	l.supersede(j, b, eval)
 	j.blockedEval = nil
 	if w.unplaced > 0 {
@@ -200,7 +200,7 @@ func (l *Loop) supersede(j *job, b *batch, answer *berthv1.Evaluation) {
 		}
 		c := proto.Clone(e).(*berthv1.Evaluation)
 		c.Status, c.StatusReason = berthv1.Evaluation_superseded, "evaluation "+answer.GetId()+" took over"
-		b.evaluation(j, c)
+		b.addEvaluation(j, c)
 	}
 }
 
@@ -219,8 +219,8 @@ func sameResult(a, b *berthv1.Evaluation) bool {
 		return false
 	}
 	for i, g := range a.GetGroups() {
-		was := b.GetGroups()[i]
-		if !sameExplanation(g.GetExplanation(), was.GetExplanation()) || len(g.GetPreemptions()) != len(was.GetPreemptions()) {
+		previous := b.GetGroups()[i]
+		if !sameExplanation(g.GetExplanation(), previous.GetExplanation()) || len(g.GetPreemptions()) != len(previous.GetPreemptions()) {
 			return false
 		}
 	}
@@ -252,8 +252,8 @@ func (l *Loop) addQueuePosition(j *job, groups []*berthv1.GroupOutcome) {
 	}
 }
 
-// jobStatus proposes the job's status if it has changed.
-func (l *Loop) jobStatus(j *job, b *batch) {
+// proposeJobStatus proposes the job's status if it has changed.
+func (l *Loop) proposeJobStatus(j *job, b *batch) {
 	w := j.work
 	stored := l.specOf(j)
 	if w.spec == nil || stored == nil || stored.GetVersion() != w.spec.GetVersion() || stored.GetStopped() != w.spec.GetStopped() {
@@ -266,5 +266,5 @@ func (l *Loop) jobStatus(j *job, b *batch) {
 	if s.Status == stored.GetStatus() && s.Reason == stored.GetStatusReason() {
 		return
 	}
-	b.status(j, &berthv1.JobStatusChange{Namespace: j.key.namespace, Job: j.key.name, Status: s.Status, Reason: s.Reason, SpecRevision: w.spec.GetSpecRevision()})
+	b.addStatus(j, &berthv1.JobStatusChange{Namespace: j.key.namespace, Job: j.key.name, Status: s.Status, Reason: s.Reason, SpecRevision: w.spec.GetSpecRevision()})
 }

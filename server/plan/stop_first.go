@@ -11,7 +11,7 @@ import (
 // stopFirst handles instances that can be placed only after their predecessors have exited. It
 // stops each predecessor whose successor would then fit, and returns the other asks. The exit
 // triggers the evaluation that places the successor.
-func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []reconcile.Ask, why *scheduler.Unplaced) {
+func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []reconcile.Ask, failure *scheduler.Unplaced) {
 	var undo []func()
 	one := *set
 	for _, ask := range set.asks {
@@ -25,7 +25,7 @@ func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []rec
 		if len(placements) == 0 {
 			l.fleet.ChangeAlloc(nil, old)
 			rest = append(rest, ask)
-			why = &unplaced[0]
+			failure = &unplaced[0]
 			continue
 		}
 		undo = append(undo, func() {
@@ -37,23 +37,23 @@ func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []rec
 	for _, revert := range slices.Backward(undo) {
 		revert()
 	}
-	return rest, why
+	return rest, failure
 }
 
 // stopAhead stops the allocations that must exit before their successors are placed. An allocation
 // whose successor would not fit keeps running, and the job is blocked.
 func (l *Loop) stopAhead(j *job, b *batch, set *askSet) int {
 	n := set.remaining
-	recalled := l.cachedExplanationFor(j, set)
-	rest, why := l.stopFirst(j, b, set, j.work.silent || recalled != nil)
+	explanation := l.cachedExplanationFor(j, set)
+	rest, failure := l.stopFirst(j, b, set, j.work.silent || explanation != nil)
 	if len(rest) == 0 {
 		return n
 	}
-	set.asks, set.remaining, set.overQuota = rest, len(rest), why.OverQuota
-	if recalled == nil {
-		recalled = why.Explanation
+	set.asks, set.remaining, set.overQuota = rest, len(rest), failure.OverQuota
+	if explanation == nil {
+		explanation = failure.Explanation
 	}
-	j.work.markUnplaced(set, recalled)
+	j.work.markUnplaced(set, explanation)
 	l.wait(j, []*askSet{set}, map[*askSet]int{set: set.remaining})
 	return n
 }
@@ -75,7 +75,7 @@ func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
 
 // stopReplaced stops the allocation that an ask replaces.
 func (l *Loop) stopReplaced(j *job, b *batch, ask reconcile.Ask) {
-	b.change(j, &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)})
+	b.addChange(j, &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)})
 	if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
 		o.Stopped++
 	}
@@ -90,9 +90,9 @@ func (l *Loop) stopPredecessors(j *job, b *batch, set *askSet) bool {
 		if !a.Replaces {
 			continue
 		}
-		if now := l.view.Alloc(a.Previous.GetId()); now != nil && now.HoldsGrant() && now.Wanted() {
-			held = append(held, now)
-			l.fleet.ChangeAlloc(now, nil)
+		if current := l.view.Alloc(a.Previous.GetId()); current != nil && current.HoldsGrant() && current.Wanted() {
+			held = append(held, current)
+			l.fleet.ChangeAlloc(current, nil)
 		}
 	}
 	if len(held) == 0 {
@@ -110,7 +110,7 @@ func (l *Loop) stopPredecessors(j *job, b *batch, set *askSet) bool {
 		l.fleet.ChangeAlloc(nil, a)
 	}
 	for _, a := range held[:min(len(held), len(placements))] {
-		b.change(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(j.work.spec)})
+		b.addChange(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(j.work.spec)})
 		if o := j.work.outcomes[a.GetGroup()]; o != nil {
 			o.Stopped++
 		}

@@ -15,8 +15,8 @@ import (
 //   - Capacity was freed on a node, or the node changed. The node is offered to the first job in the
 //     queue that passes a test of that node alone.
 //   - Quota was freed or raised. It is offered to the first job of the namespace that it covers.
-//   - One of the job's own allocations changed (allocChanged), or one in its placement group
-//     (placementGroupChanged).
+//   - One of the job's own allocations changed (applyAllocChange), or one in its placement
+//     group (wakePlacementGroups).
 //   - An allocation that the job waits for has exited (wakeClaimants, maintainHead).
 //   - The scheduler's configuration changed.
 //
@@ -31,8 +31,8 @@ type change struct {
 	evaluations uint64
 }
 
-// freed records that more may fit on a node than before.
-func (l *Loop) freed(node string) { l.markDirty(l.dirtyNodes, node) }
+// markNodeFreed records that more may fit on a node than before.
+func (l *Loop) markNodeFreed(node string) { l.markDirty(l.dirtyNodes, node) }
 
 func (l *Loop) markDirty(dirty map[string]*change, key string) {
 	l.tick++
@@ -42,8 +42,9 @@ func (l *Loop) markDirty(dirty map[string]*change, key string) {
 	dirty[key].since = l.tick
 }
 
-// evaluated records the end of an evaluation. What was offered to the job goes to the next.
-func (l *Loop) evaluated(j *job) {
+// finishEvaluation records the end of an evaluation. Capacity that was offered to the job can then
+// be offered to the next one.
+func (l *Loop) finishEvaluation(j *job) {
 	j.evaluations++
 	l.testsLeft = l.testsLeft || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.yielded) > 0
 }
@@ -108,7 +109,7 @@ func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since
 		c.offeredTo, c.evaluations = j, j.evaluations
 		l.blocked.Offer(w)
 		l.wakeInOrder(j)
-		l.schedule(j, l.debounced(j, m.now), berthv1.Evaluation_capacity_freed)
+		l.schedule(j, l.debounceTime(j, m.now), berthv1.Evaluation_capacity_freed)
 	}
 }
 
@@ -240,9 +241,9 @@ func (l *Loop) wakeWhere(now time.Time, namespace string, match func(*job) bool)
 	}
 }
 
-// placementGroupChanged retries the blocked jobs that share a placement group with j, because a
+// wakePlacementGroups retries the blocked jobs that share a placement group with j, because a
 // change of its instances may open an attribute value to them.
-func (l *Loop) placementGroupChanged(j *job, now time.Time) {
+func (l *Loop) wakePlacementGroups(j *job, now time.Time) {
 	if len(j.placementGroups) == 0 || l.blocked.Len() == 0 {
 		return
 	}
@@ -256,14 +257,14 @@ func (l *Loop) preemptible(j *job) bool {
 	return l.blocked.MayPreempt(j.priority) || l.quotas.borrowers[j.key.namespace] && l.blocked.MayPreempt(0)
 }
 
-// evictable records that more of a job's allocations may be preempted than before.
-func (l *Loop) evictable(j *job) {
+// markEvictable records that more of a job's allocations may be preempted than before.
+func (l *Loop) markEvictable(j *job) {
 	if !l.preemptible(j) {
 		return
 	}
 	for a := range l.view.AllocRowsByJob(j.key.namespace, j.key.name) {
 		if a.HoldsGrant() {
-			l.freed(a.NodeID())
+			l.markNodeFreed(a.NodeID())
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// whyRequest is a Why request.
+// whyRequest holds the progress and the result of a call of Why.
 type whyRequest struct {
 	evaluated bool                // the job has been re-evaluated for this request
 	answer    *berthv1.Evaluation // nil if the job is not blocked

@@ -39,9 +39,9 @@ func (r *decoder) byte() byte {
 	return c
 }
 
-// uint reads a number of at most max.
-func (r *decoder) uint(max uint64) uint64 {
-	if len(r.b) > 0 && r.b[0] < 0x80 && uint64(r.b[0]) <= max { // the common case
+// uint reads a number of at most limit.
+func (r *decoder) uint(limit uint64) uint64 {
+	if len(r.b) > 0 && r.b[0] < 0x80 && uint64(r.b[0]) <= limit { // the common case
 		v := uint64(r.b[0])
 		r.b = r.b[1:]
 		return v
@@ -51,8 +51,8 @@ func (r *decoder) uint(max uint64) uint64 {
 	case n == 0:
 		r.fail("%w", errShort)
 		return 0
-	case n < 0 || v > max:
-		r.fail("a number exceeds %d", max)
+	case n < 0 || v > limit:
+		r.fail("a number exceeds %d", limit)
 		return 0
 	}
 	r.b = r.b[n:]

@@ -141,8 +141,8 @@ func (w *PlacementWriter) node(id string) uint64 {
 	if id == w.lastNode && len(w.nodes) > 0 {
 		return w.nodeNum
 	}
-	number, known := w.nodes[id]
-	if !known {
+	number, ok := w.nodes[id]
+	if !ok {
 		w.flush()
 		number = uint64(len(w.nodes))
 		w.nodes[id] = number
@@ -160,8 +160,8 @@ func (w *PlacementWriter) grant(a *berthv1.Assignment) uint64 {
 		}
 	}
 	w.scratch, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(w.scratch[:0], a) // it fails only on invalid UTF-8
-	number, known := w.grants[string(w.scratch)]
-	if !known {
+	number, ok := w.grants[string(w.scratch)]
+	if !ok {
 		w.flush()
 		number = uint64(len(w.grants))
 		if w.grants == nil {

@@ -41,8 +41,8 @@ const maxGrantCacheBytes = 128 << 10
 
 func (p *PlacementReader) grant(r *decoder) decodedGrant {
 	wire := r.bytes()
-	g, known := p.grants[string(wire)]
-	if known || r.err != nil {
+	g, ok := p.grants[string(wire)]
+	if ok || r.err != nil {
 		return g
 	}
 	g = decodedGrant{&berthv1.Assignment{}, string(wire)}
@@ -63,7 +63,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 	version := r.version(PlacementVersion)
 	ids := idsForFormat(version, r.id())
 	next, rows, nodes, grants, cohort := uint64(0), 0, uint64(0), uint64(0), false
-	place := func() (node, grant, index uint64) {
+	readPosition := func() (node, grant, index uint64) {
 		node = r.uint(math.MaxUint32)
 		index = next + uint64(r.int())
 		grant = r.uint(math.MaxUint32)
@@ -92,7 +92,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 				to.Grant(g.message, g.wire)
 			}
 		case recordRun:
-			node, grant, index := place()
+			node, grant, index := readPosition()
 			count := r.uint(uint64(MaxRows - rows))
 			if r.err == nil && (count == 0 || index+count > math.MaxUint32+1) {
 				r.fail("invalid run of %d rows from index %d", count, index)
@@ -102,7 +102,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 				rows, next = rows+int(count), index+count
 			}
 		case recordRow:
-			node, grant, index := place()
+			node, grant, index := readPosition()
 			extra := &berthv1.Alloc{}
 			unmarshal(&r, extra)
 			if rows == MaxRows {

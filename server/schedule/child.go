@@ -55,10 +55,10 @@ func newChild(parent *berthv1.Job, name string) *berthv1.Job {
 
 // NewEvaluation returns a pending evaluation for a job.
 func NewEvaluation(job *berthv1.Job, id string, at time.Time) *berthv1.Evaluation {
-	now := timestamppb.New(at)
+	timestamp := timestamppb.New(at)
 	return &berthv1.Evaluation{
 		Id: id, Namespace: job.GetNamespace(), Job: job.GetName(), JobVersion: job.GetVersion(),
-		Trigger: berthv1.Evaluation_job_changed, Status: berthv1.Evaluation_pending, CreateTime: now, ModifyTime: now,
+		Trigger: berthv1.Evaluation_job_changed, Status: berthv1.Evaluation_pending, CreateTime: timestamp, ModifyTime: timestamp,
 	}
 }
 
@@ -69,12 +69,12 @@ const stopsPerEntry = 150
 func StopFacts(children []*berthv1.Job, newID func() string, at time.Time) []*berthv1.ScheduleRun {
 	var commands []*berthv1.ScheduleRun
 	for chunk := range slices.Chunk(children, stopsPerEntry) {
-		f := &berthv1.ScheduleRun{Namespace: chunk[0].GetNamespace(), Job: chunk[0].GetParent()}
+		command := &berthv1.ScheduleRun{Namespace: chunk[0].GetNamespace(), Job: chunk[0].GetParent()}
 		for _, child := range chunk {
-			f.Replaced = append(f.Replaced, child.GetName())
-			f.ReplacedEvaluations = append(f.ReplacedEvaluations, NewEvaluation(child, newID(), at))
+			command.Replaced = append(command.Replaced, child.GetName())
+			command.ReplacedEvaluations = append(command.ReplacedEvaluations, NewEvaluation(child, newID(), at))
 		}
-		commands = append(commands, f)
+		commands = append(commands, command)
 	}
 	return commands
 }

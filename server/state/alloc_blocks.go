@@ -15,7 +15,7 @@ import (
 // Rows are ordered by cohort, index and ID, so equal states have equal blocks.
 
 // blockVersion is the newest block format. In format 1, each cohort has its own node table and
-// rows have no marks.
+// rows have no flags.
 const blockVersion = 2
 
 // blockRows and blockBytes limit a block, because a reader holds one in memory.
@@ -30,7 +30,7 @@ func (t *allocTable) blocks() iter.Seq[[]byte] {
 		w := blockWriter{t: t}
 		for _, slots := range t.byCohort() {
 			for len(slots) > 0 {
-				slots = slots[w.cohort(slots):]
+				slots = slots[w.writeCohort(slots):]
 				if (w.rows >= blockRows || len(w.buf) >= blockBytes) && !yield(w.take()) {
 					return
 				}
@@ -92,9 +92,9 @@ func (w *blockWriter) take() []byte {
 	return b
 }
 
-// cohort writes as many of a cohort's rows as fit in the block, at least one, and returns the
+// writeCohort writes as many of a cohort's rows as fit in the block, at least one, and returns the
 // count.
-func (w *blockWriter) cohort(slots []uint32) int {
+func (w *blockWriter) writeCohort(slots []uint32) int {
 	t := w.t
 	if len(w.buf) == 0 {
 		w.buf = append(w.buf, blockVersion)
@@ -113,7 +113,7 @@ func (w *blockWriter) cohort(slots []uint32) int {
 	for ; n < len(slots) && w.rows < blockRows && len(w.buf)+len(w.body) < blockBytes; n++ {
 		r := t.row(slots[n])
 		w.body = append(w.body, keyBytes(r.fixed.key)...)
-		w.node(r.node)
+		w.writeNode(r.node)
 		w.body = binary.AppendUvarint(w.body, uint64(r.fixed.index-index))
 		w.body = binary.AppendUvarint(w.body, w.grant(&grants, &r))
 		w.body = appendHot(w.body, r.hot, c)
@@ -127,10 +127,10 @@ func (w *blockWriter) cohort(slots []uint32) int {
 	return n
 }
 
-// node writes a node's number, and its names on first use.
-func (w *blockWriter) node(n *allocNode) {
-	if more := int(n.number) + 1 - len(w.nodes); more > 0 {
-		w.nodes = append(w.nodes, make([]uint64, more)...)
+// writeNode writes a node's number, and its names on first use.
+func (w *blockWriter) writeNode(n *allocNode) {
+	if missing := int(n.number) + 1 - len(w.nodes); missing > 0 {
+		w.nodes = append(w.nodes, make([]uint64, missing)...)
 	}
 	number := &w.nodes[n.number]
 	if *number != 0 {
@@ -194,8 +194,8 @@ type grantTable struct {
 }
 
 func (t *grantTable) number(grant string) uint64 {
-	n, known := t.numbers[grant]
-	if !known {
+	n, ok := t.numbers[grant]
+	if !ok {
 		if t.numbers == nil {
 			t.numbers = map[string]uint64{}
 		}

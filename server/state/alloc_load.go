@@ -74,7 +74,7 @@ func newLoadState() *loadState {
 // loadAllocs loads a block of allocations from a snapshot.
 func (tx *Tx) loadAllocs(block []byte) error {
 	err := tx.allocs.load(block, tx.revision)
-	tx.allocRevised()
+	tx.markAllocsRevised()
 	return err
 }
 

@@ -17,7 +17,7 @@ type fixedRow struct {
 	cohort uint32
 	node   uint32
 	index  uint32
-	grant  uint16 // index into Cohort.grants, or noGrant
+	grant  uint16 // index into cohort.grants, or noGrant
 }
 
 const noGrant = 0xffff

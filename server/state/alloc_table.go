@@ -251,11 +251,11 @@ func (t *allocTable) remove(key allocKey) (r AllocRow) {
 // sweep drops removed slots from a list. A slot that is in no list can be reused.
 func (t *allocTable) sweep(lists, other *slotLists, number uint32) {
 	lists.sweep(number, func(slot uint32) bool {
-		gone := !t.occupied(slot)
-		if gone && !other.contains(slot) {
+		removed := !t.occupied(slot)
+		if removed && !other.contains(slot) {
 			t.w.slots.release(slot)
 		}
-		return gone
+		return removed
 	})
 }
 

@@ -65,7 +65,7 @@ func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *b
 		t.pruneNode(node)
 		return false
 	}
-	tx.allocChanged(&AllocRow{}, &row)
+	tx.recordAllocChange(&AllocRow{}, &row)
 	return true
 }
 
@@ -94,5 +94,5 @@ func (tx *Tx) SetStatus(row *AllocRow, status berthv1.Alloc_Status, at int64, no
 		after.cold = encodeCold(rest, "")
 	}
 	tx.allocs.update(row.slot, after.hot, after.cold)
-	tx.allocChanged(row, &after)
+	tx.recordAllocChange(row, &after)
 }

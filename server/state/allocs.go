@@ -36,7 +36,7 @@ func (t *tables) AllocsByJob(namespace, job string) iter.Seq[*berthv1.Alloc] {
 	return t.AllocsByJobFrom(namespace, job, "")
 }
 
-// AllocsByJobFrom is AllocsByJob from the ID start.
+// AllocsByJobFrom is like AllocsByJob, but skips the IDs below start.
 func (t *tables) AllocsByJobFrom(namespace, job, start string) iter.Seq[*berthv1.Alloc] {
 	return messages(start, t.rows(t.allocs.sorted(t.allocs.slotsByJob(namespace, job), lowerBound(start))))
 }
@@ -67,8 +67,9 @@ func (t *tables) AllocsByEval(evalID string) iter.Seq[*berthv1.Alloc] {
 // AllocRows iterates over all allocations by ID.
 func (t *tables) AllocRows() iter.Seq[*AllocRow] { return t.rows(t.allocs.from(allocKey{})) }
 
-// AllocRowsAsStored iterates over all allocations in memory order, in which Kin are usually
-// adjacent. For a million allocations, it is several times faster than AllocRows.
+// AllocRowsAsStored iterates over all allocations in memory order, in which rows that were placed
+// together (see Kin) are usually adjacent. For a million allocations, it is several times faster
+// than AllocRows.
 func (t *tables) AllocRowsAsStored() iter.Seq[*AllocRow] { return t.rows(t.allocs.all()) }
 
 // AllocRowsByJob iterates over a job's allocations in unspecified order. Each row is valid until
@@ -124,19 +125,19 @@ func messages(start string, rows iter.Seq[*AllocRow]) iter.Seq[*berthv1.Alloc] {
 // PutAlloc stores an allocation. Its ID must be a canonical UUID.
 func (tx *Tx) PutAlloc(alloc *berthv1.Alloc) {
 	before, after := tx.allocs.put(alloc)
-	tx.allocChanged(&before, &after)
+	tx.recordAllocChange(&before, &after)
 }
 
 // DeleteAlloc deletes an allocation.
 func (tx *Tx) DeleteAlloc(id string) {
 	if key, ok := ParseAllocID(id); ok {
 		if before := tx.allocs.remove(keyOf(key)); before.Exists() {
-			tx.allocChanged(&before, &AllocRow{})
+			tx.recordAllocChange(&before, &AllocRow{})
 		}
 	}
 }
 
-func (tx *Tx) allocChanged(before, after *AllocRow) {
+func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 	row := after
 	if !after.Exists() {
 		row = before
@@ -150,7 +151,7 @@ func (tx *Tx) allocChanged(before, after *AllocRow) {
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
 	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
 	c.key, c.item, c.before = "", nil, nil
-	tx.store.watchers.allocChanged(row)
+	tx.store.watchers.markAlloc(row)
 	tx.syncServices(before, after)
 }
 
@@ -158,7 +159,7 @@ func (tx *Tx) allocChanged(before, after *AllocRow) {
 func (tx *Tx) markRevised(r *AllocRow) {
 	if job := &r.cohort.job.revised; job.Load() != tx.revision {
 		job.Store(tx.revision)
-		tx.allocRevised()
+		tx.markAllocsRevised()
 	}
 	if node := &r.node.revised; node.Load() != tx.revision {
 		node.Store(tx.revision)

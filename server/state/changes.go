@@ -95,8 +95,8 @@ func (tx *Tx) recordChange(c change) {
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,
 	}
-	tx.revised.changed(tx.revision, c)
-	tx.store.watchers.changed(c)
+	tx.revised.record(tx.revision, c)
+	tx.store.watchers.markChange(c)
 }
 
 func kindOf(before, after bool) Kind {
@@ -109,21 +109,21 @@ func kindOf(before, after bool) Kind {
 	return Updated
 }
 
-// Changes returns the changes after a revision, oldest first. It returns about max of them, but
+// Changes returns the changes after a revision, oldest first. It returns about limit of them, but
 // never part of a revision. If it returns false, the history is too short: read a new View and
 // continue from its Revision.
-func (s *Store) Changes(after uint64, max int) ([]Change, bool) {
+func (s *Store) Changes(after uint64, limit int) ([]Change, bool) {
 	var changes []Change
-	ok := s.EachChange(after, max, func(c *Change) { changes = append(changes, *c) })
+	ok := s.EachChange(after, limit, func(c *Change) { changes = append(changes, *c) })
 	return changes, ok
 }
 
-// EachChange is like Changes but avoids copying. The store is locked during the calls, so see must
+// EachChange is like Changes but avoids copying. The store is locked during the calls, so visit must
 // not block, call the store or keep the pointer.
-func (s *Store) EachChange(after uint64, max int, visit func(*Change)) bool {
+func (s *Store) EachChange(after uint64, limit int, visit func(*Change)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.history.since(after, max, visit)
+	return s.history.since(after, limit, visit)
 }
 
 // OldestChange returns the earliest revision that Changes accepts.
@@ -184,12 +184,12 @@ func (h *history) at(i int) *Change {
 }
 
 // since visits the changes after a revision.
-func (h *history) since(after uint64, max int, visit func(*Change)) bool {
+func (h *history) since(after uint64, limit int, visit func(*Change)) bool {
 	if after < h.floor {
 		return false
 	}
 	first := sort.Search(h.len, func(i int) bool { return h.at(i).Revision > after }) // revisions never decrease
-	for i := first; i < h.len && (i-first < max || h.at(i).Revision == h.at(i-1).Revision); i++ {
+	for i := first; i < h.len && (i-first < limit || h.at(i).Revision == h.at(i-1).Revision); i++ {
 		visit(h.at(i))
 	}
 	return true

@@ -57,13 +57,13 @@ func (t *tables) ServicesAt(address string) iter.Seq[*berthv1.ServiceInstance] {
 
 // SetServices replaces an allocation's instances and takes ownership of the messages. It fills in
 // their owner and readiness.
-func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
+func (tx *Tx) SetServices(alloc string, instances []*berthv1.ServiceInstance) {
 	row := tx.AllocRow(alloc)
 	if !row.Exists() || !canServe(&row) {
-		offered = nil
+		instances = nil
 	}
 	kept := map[string]bool{}
-	for _, i := range offered {
+	for _, i := range instances {
 		i.Namespace, i.AllocId, i.Job, i.Group = row.Namespace(), alloc, row.Job(), row.Group()
 		i.Index, i.NodeId, i.NodeName, i.JobVersion = row.fixed.index, row.node.id, row.node.name, row.JobVersion()
 		i.ReportedReady, i.ReportedReason = i.GetReady(), i.GetReason()

@@ -33,8 +33,8 @@ type record struct {
 	data   []byte
 }
 
-// The batch size in bytes, and how many batches a loader can lag. The allocations follow all
-// nodes.
+// The batch size in bytes, and how many batches a loader can lag. Allocations come after all nodes
+// in a snapshot, so the loaders overlap only if the queue is long.
 const (
 	batchBytes       = 256 << 10
 	maxQueuedBatches = 1024
@@ -53,7 +53,7 @@ func Read(r io.Reader) (*Store, error) {
 	s := New()
 	s.live.allocs.w.loading = newLoadState()
 	sr := &snapshotReader{store: s, src: bufio.NewReaderSize(r, 1<<20), sum: recordHasher{h: sha256.New()}}
-	version, err := sr.header()
+	version, err := sr.readHeader()
 	if err != nil {
 		return nil, err
 	}
@@ -67,8 +67,8 @@ func Read(r io.Reader) (*Store, error) {
 		return s.live.allocs.finishLoad()
 	})
 	err = sr.distribute(ctx, rest, allocs)
-	if failed := group.Wait(); failed != nil {
-		return nil, failed
+	if loadErr := group.Wait(); loadErr != nil {
+		return nil, loadErr
 	}
 	if err != nil {
 		return nil, err
@@ -108,8 +108,8 @@ func (sr *snapshotReader) next() ([]byte, error) {
 	return data, nil
 }
 
-// header reads the first record and returns the version.
-func (sr *snapshotReader) header() (uint32, error) {
+// readHeader reads the first record and returns the version.
+func (sr *snapshotReader) readHeader() (uint32, error) {
 	data, err := sr.next()
 	if err != nil {
 		return 0, err
@@ -162,13 +162,13 @@ func (sr *snapshotReader) distribute(ctx context.Context, rest, allocs *loader) 
 }
 
 // flush sends the batch if it is full or the last. It returns false if the loader has stopped.
-func (t *loader) flush(ctx context.Context, last bool) bool {
-	if t.size < batchBytes && !last {
+func (l *loader) flush(ctx context.Context, last bool) bool {
+	if l.size < batchBytes && !last {
 		return true
 	}
 	select {
-	case t.records <- t.batch:
-		t.batch, t.size = nil, 0
+	case l.records <- l.batch:
+		l.batch, l.size = nil, 0
 		return true
 	case <-ctx.Done():
 		return false
@@ -190,10 +190,10 @@ func (sr *snapshotReader) finish(data []byte) error {
 }
 
 // load applies the records that a loader receives.
-func (s *Store) load(t *loader, version uint32) error {
+func (s *Store) load(l *loader, version uint32) error {
 	tx := &Tx{tables: &s.live, store: s, revision: s.live.revision}
 	nodes := nodeReader{shared: map[string]*berthv1.Hardware{}}
-	for batch := range t.records {
+	for batch := range l.records {
 		for _, r := range batch {
 			if err := tx.loadRecord(r.data, version, &nodes); err != nil {
 				return fmt.Errorf("reading record %d of the snapshot: %w", r.number, err)

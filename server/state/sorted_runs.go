@@ -64,8 +64,8 @@ func (r *sortedRuns[E]) sorted() [][]E {
 	}
 	r.cache.mu.Lock()
 	defer r.cache.mu.Unlock()
-	sealed, known := r.cache.sealed[len(r.buffer)]
-	if !known {
+	sealed, ok := r.cache.sealed[len(r.buffer)]
+	if !ok {
 		sealed = r.sortAll()
 		r.cache.sealed[len(r.buffer)] = sealed
 	}
@@ -94,23 +94,23 @@ func (r *sortedRuns[E]) sortAll() [][]E {
 
 // mostlyGarbage reports whether most entries are tombstones or removed keys.
 func mostlyGarbage[E any](sealed [][]E, live int) bool {
-	all := 0
+	total := 0
 	for _, run := range sealed {
-		all += len(run)
+		total += len(run)
 	}
-	return all > 2*live+maxBuffered
+	return total > 2*live+maxBuffered
 }
 
 // compact merges adjacent runs until each is at least twice as long as the next, or all of them if
 // they are mostly garbage.
 func compact[E runEntry[E]](sealed [][]E, live int) [][]E {
-	all := mostlyGarbage(sealed, live)
+	mergeAll := mostlyGarbage(sealed, live)
 	for merged := true; merged; {
 		var out [][]E
 		merged = false
 		for i := 0; i < len(sealed); i++ {
 			run := sealed[i]
-			if i+1 < len(sealed) && (all || len(run) < 2*len(sealed[i+1])) {
+			if i+1 < len(sealed) && (mergeAll || len(run) < 2*len(sealed[i+1])) {
 				run, merged = merge(run, sealed[i+1], i == 0), true
 				i++
 			}
@@ -245,16 +245,16 @@ func (r *sortedRuns[E]) from(key E) iter.Seq[E] {
 					next = h[0] // the newer entry wins
 				}
 			}
-			left := heads[:0]
+			remaining := heads[:0]
 			for _, h := range heads {
 				if !next.before(h[0]) {
 					h = h[1:]
 				}
 				if len(h) > 0 {
-					left = append(left, h)
+					remaining = append(remaining, h)
 				}
 			}
-			if heads = left; !next.tombstone() && !yield(next) {
+			if heads = remaining; !next.tombstone() && !yield(next) {
 				return
 			}
 		}

@@ -118,7 +118,7 @@ func (t *tree[T]) from(pivot T) iter.Seq[T] {
 	}
 }
 
-// sameGroup is false for an item of another group with the same hash.
+// sameGroup reports whether two items are in the same group, which equal hashes do not guarantee.
 func (t *tree[T]) sameGroup(a, b T) bool {
 	if t.group == nil {
 		return true

@@ -103,7 +103,7 @@ func (ws *watchers) add(w *Watch) {
 			set = map[*Watch]struct{}{}
 			ws.byTopic[t] = set
 		}
-		if _, again := set[w]; !again && t.Key != "" {
+		if _, exists := set[w]; !exists && t.Key != "" {
 			ws.keyed[t.Table]++
 		}
 		set[w] = struct{}{}
@@ -126,8 +126,8 @@ func (ws *watchers) remove(w *Watch) {
 	}
 }
 
-// changed marks the watches of a change as due. It builds keys only for tables with keyed watches.
-func (ws *watchers) changed(c change) {
+// markChange marks the watches of a change as due. It builds keys only for tables with keyed watches.
+func (ws *watchers) markChange(c change) {
 	if len(ws.byTopic) == 0 {
 		return
 	}
@@ -145,8 +145,8 @@ func (ws *watchers) changed(c change) {
 	}
 }
 
-// allocChanged is changed for an allocation.
-func (ws *watchers) allocChanged(r *AllocRow) {
+// markAlloc is like markChange for an allocation.
+func (ws *watchers) markAlloc(r *AllocRow) {
 	if len(ws.byTopic) == 0 {
 		return
 	}
@@ -212,7 +212,7 @@ func newRevisions() *revisions {
 	return &revisions{byJob: map[jobTableKey]uint64{}}
 }
 
-func (r *revisions) changed(revision uint64, c change) {
+func (r *revisions) record(revision uint64, c change) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.tables[TableAny] = revision
@@ -226,8 +226,9 @@ func (r *revisions) changed(revision uint64, c change) {
 	}
 }
 
-// allocRevised is revisions.changed for an allocation, excluding its job and node.
-func (tx *Tx) allocRevised() {
+// markAllocsRevised records the revision of the allocation table. See markRevised for an
+// allocation's job and node.
+func (tx *Tx) markAllocsRevised() {
 	tx.revised.mu.Lock()
 	tx.revised.tables[TableAny], tx.revised.tables[TableAllocs] = tx.revision, tx.revision
 	tx.revised.mu.Unlock()

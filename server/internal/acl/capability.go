@@ -56,7 +56,8 @@ func (c Capability) Names() (names []string) {
 // String returns the comma-separated names.
 func (c Capability) String() string { return strings.Join(c.Names(), ", ") }
 
-// parse ignores unknown names, which a newer server may have stored.
+// parse returns the named capabilities. It ignores unknown names, which a newer server may have
+// stored.
 func parse(names ...string) (c Capability) {
 	for _, name := range names {
 		if i := slices.Index(capabilityNames, name); i >= 0 {

@@ -75,8 +75,8 @@ func GroupNeeds(g *berthv1.Group) (needs []Need) {
 		need := func(c Capability, field string) {
 			needs = append(needs, Need{c, group + ".tasks[" + t.GetName() + "]." + field})
 		}
-		rule, known := driverRules[t.GetDriver()]
-		if !known {
+		rule, builtin := driverRules[t.GetDriver()]
+		if !builtin {
 			need(Privileged, "driver")
 		}
 		if rule.hostUsers && !slices.Contains([]string{"", "nobody", "65534", "65534:65534"}, t.GetUser()) {
@@ -109,7 +109,8 @@ func (s setting) usedIn(v *structpb.Value, path string) bool {
 // variableFunction matches the template functions that read variables, but not "/var".
 var variableFunction = regexp.MustCompile(`(^|[^/a-zA-Z])(var|tryVar)\b`)
 
-// mayReadVariables errs towards true: servers cannot see a template that is read from a file.
+// mayReadVariables reports whether a template may read variables. It is conservative, because
+// servers cannot see a template that is read from a file.
 func mayReadVariables(t *berthv1.Template) bool {
 	data := t.GetData()
 	if cmp.Or(t.GetLeftDelimiter(), "{{") != "{{" {

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// machineLabel is part of the stored format.
+// machineLabel returns the label of a machine's password. It is part of the stored format.
 func machineLabel(m *berthv1.Machine) string { return "BMC password " + m.GetId() }
 
 // SealBMCPassword returns a machine's password in its stored form. Like variables, it is stored in

@@ -15,7 +15,7 @@ import (
 const (
 	reconcileInterval = 10 * time.Second
 	retryInterval     = time.Second
-	maxInFlight       = 32 // re-encryptions, which then share log syncs
+	maxInFlight       = 32 // concurrent re-encryptions, which share log syncs
 )
 
 // Run enables encryption, completes rotations and deletes unused keys until ctx is cancelled. It

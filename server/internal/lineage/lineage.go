@@ -24,7 +24,7 @@ const (
 
 // Later returns whichever of two allocations of an instance has the more current disks. a may be nil.
 func Later(a, b *berthv1.Alloc) *berthv1.Alloc {
-	if why := b.GetDesiredReason(); b.GetCanary() || why == ReasonDuplicate || why == ReasonKeptOld {
+	if reason := b.GetDesiredReason(); b.GetCanary() || reason == ReasonDuplicate || reason == ReasonKeptOld {
 		return a
 	}
 	if a != nil && cmp.Or(slices.Compare(rank(a), rank(b)), cmp.Compare(a.GetId(), b.GetId())) > 0 {
@@ -88,17 +88,17 @@ func heads(view *state.View, job *berthv1.Job) map[instance]*berthv1.Alloc {
 	if job == nil || !slices.ContainsFunc(view.JobVersions(job.GetNamespace(), job.GetName()), KeepsDisks) {
 		return nil
 	}
-	found := map[instance]*berthv1.Alloc{}
+	latest := map[instance]*berthv1.Alloc{}
 	for a := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
 		if a.GetIncoming() && !a.Ran() && view.Alloc(a.GetPreviousAlloc()).MovedTo() != a.GetId() {
 			continue // the target of an unfinished migration
 		}
 		key := instance{a.GetGroup(), a.GetIndex()}
-		if head := Later(found[key], a); head != nil {
-			found[key] = head
+		if head := Later(latest[key], a); head != nil {
+			latest[key] = head
 		}
 	}
-	return found
+	return latest
 }
 
 // KeepsDisks reports whether any group of the job has persistent disks.
@@ -106,11 +106,11 @@ func KeepsDisks(job *berthv1.Job) bool {
 	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return job.KeepsDisks(g.GetName()) })
 }
 
-// claimOf returns the claim of the instance whose latest allocation is head, of job version ran.
-func claimOf(job, ran *berthv1.Job, head *berthv1.Alloc) (Claim, bool) {
+// claimOf returns the claim of the instance whose latest allocation is head, which runs headVersion.
+func claimOf(job, headVersion *berthv1.Job, head *berthv1.Alloc) (Claim, bool) {
 	group := head.GetGroup()
-	retention, explicit := ran.GroupNamed(group).DiskRetention()
-	if !ran.KeepsDisks(group) || job.GetDiscarded() || job.GetPurge() && !explicit {
+	retention, explicit := headVersion.GroupNamed(group).DiskRetention()
+	if !headVersion.KeepsDisks(group) || job.GetDiscarded() || job.GetPurge() && !explicit {
 		return Claim{}, false
 	}
 	inSpec := job.KeepsDisks(group) && int64(head.GetIndex()) < int64(scheduler.GroupCount(job.GroupNamed(group)))

@@ -18,7 +18,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 		head := claim.Head
 		existing[instance{head.GetGroup(), head.GetIndex()}] = true
 		if !hasInstance(stored, head.GetGroup(), head.GetIndex()) && !hasInstance(next, head.GetGroup(), head.GetIndex()) {
-			continue // already in the bin
+			continue // already in the recycle bin
 		}
 		for _, w := range instanceWarnings(versionOf(view, head), next, head) {
 			warnings = append(warnings, fmt.Sprintf("group %q: %s", head.GetGroup(), w))
@@ -46,10 +46,10 @@ func hasInstance(job *berthv1.Job, group string, index uint32) bool {
 	return job.KeepsDisks(group) && int64(index) < int64(scheduler.GroupCount(job.GroupNamed(group)))
 }
 
-func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc) (warnings []string) {
+func instanceWarnings(headVersion, next *berthv1.Job, head *berthv1.Alloc) (warnings []string) {
 	g := next.GroupNamed(head.GetGroup())
 	switch {
-	case ran.GroupNamed(head.GetGroup()).MetalTask() != nil: // see metal.Warnings
+	case headVersion.GroupNamed(head.GetGroup()).MetalTask() != nil: // see metal.Warnings
 		return nil
 	case g == nil:
 		return []string{"the group is removed; its disks go to the recycle bin"}
@@ -62,7 +62,7 @@ func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc) (warnings []s
 	if canary := strings.TrimSuffix(g.GetUpdate().GetCanary(), "%"); canary != "" && canary != "0" {
 		warnings = append(warnings, "canaries start with new disks; on promotion, the disks of the instances they replace go to the recycle bin")
 	}
-	for _, d := range ran.GroupNamed(g.GetName()).PersistentDisks() {
+	for _, d := range headVersion.GroupNamed(g.GetName()).PersistentDisks() {
 		if w := diskWarning(d, g.PersistentDisks(), sticky); w != "" {
 			warnings = append(warnings, fmt.Sprintf("disk %q of task %q %s", d.Name, d.Task, w))
 		}

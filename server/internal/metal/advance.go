@@ -20,7 +20,7 @@ func (c *change) advance() {
 	}
 	c.claim()
 	if m.GetOperation() == nil && !halted(m) && m.GetPhase() != berthv1.Machine_rescue {
-		c.next()
+		c.startNext()
 	}
 	if m.GetRestored() && m.GetOperation().Destructive() && m.GetQuarantine() == nil {
 		c.quarantine(stageRestore, errRestored(m))
@@ -35,8 +35,8 @@ func awaitsJob(m *berthv1.Machine) bool {
 	return m.GetInstallation().GetAdopted() && m.GetInstallation().GetImage() == ""
 }
 
-// next starts the operation that an idle machine needs, if any.
-func (c *change) next() {
+// startNext starts the operation that an idle machine needs, if any.
+func (c *change) startNext() {
 	switch m := c.m; {
 	case m.GetAllocId() != "":
 		if m.GetPhase() != berthv1.Machine_active {
@@ -82,15 +82,15 @@ func (c *change) claim() {
 			continue
 		}
 		owner := &berthv1.MachineOwner{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex()}
-		why := unavailable(m)
+		reason := unavailable(m)
 		if m.GetAllocId() != "" || m.GetOwner() != nil && m.GetOwner().Key() != owner.Key() {
-			why = "belongs to another instance"
+			reason = "belongs to another instance"
 		}
 		switch {
 		case !a.Wanted():
 			c.endAlloc(a, berthv1.Alloc_complete, "stopped before it started")
-		case why != "":
-			c.endAlloc(a, berthv1.Alloc_failed, "machine "+m.GetName()+" "+why)
+		case reason != "":
+			c.endAlloc(a, berthv1.Alloc_failed, "machine "+m.GetName()+" "+reason)
 		default:
 			m.AllocId, m.Owner = a.GetId(), owner
 		}
@@ -137,7 +137,7 @@ func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 	if len(disks) == 0 {
 		c.recordCleaning(op)
 		c.m.Operation = nil
-		c.next()
+		c.startNext()
 	}
 }
 

@@ -24,7 +24,7 @@ import (
 const (
 	passInterval = time.Second            // detects expired leases, lost hosts and health deadlines
 	passGap      = 100 * time.Millisecond // between passes that allocations trigger
-	maxInFlight  = 32                     // changes, which then share log syncs
+	maxInFlight  = 32                     // concurrent changes, which share log syncs
 	maxConflicts = 16                     // retries of a change that lost a race
 )
 
@@ -122,7 +122,7 @@ func (c *Controller) reconcileAll(ctx context.Context, since time.Time) {
 // update applies edit and everything that follows from it to a machine, and returns the result.
 // edit may be called again if the machine changed concurrently.
 func (c *Controller) update(ctx context.Context, id string, edit func(*change) error) (*berthv1.Machine, error) {
-	for try := 0; ; try++ {
+	for attempt := 0; ; attempt++ {
 		view := c.cfg.Store.View()
 		stored := view.Machine(id)
 		if stored == nil {
@@ -136,7 +136,7 @@ func (c *Controller) update(ctx context.Context, id string, edit func(*change) e
 		if !problem.Is(err, problem.Conflict) {
 			return m, err
 		}
-		if try == maxConflicts { // not a Conflict error, which would make a conductor stop
+		if attempt == maxConflicts { // not a Conflict error, which would make a conductor stop
 			return nil, problem.New(problem.Unavailable, "machine", "machine %s keeps changing concurrently", stored.GetName()).WithRemedy("try again")
 		}
 	}

@@ -59,7 +59,8 @@ func planDisks(m *berthv1.Machine, config *berthv1.MetalConfig, image *berthv1.I
 	return actions, nil
 }
 
-// rootDisk prefers the current root disk, so that adding a disk never redirects a reinstallation.
+// rootDisk selects the disk to install on. It prefers the current root disk, so that adding a disk
+// never redirects a reinstallation.
 func rootDisk(m *berthv1.Machine, config *berthv1.MetalConfig) (*berthv1.MachineDisk, error) {
 	if m.GetInventory() == nil {
 		return nil, errNotInspected(m)

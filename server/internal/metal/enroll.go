@@ -78,54 +78,54 @@ func checkEnrollment(q *berthv1.EnrollMachineRequest) (*berthv1.MachineSpec, err
 	spec := proto.CloneOf(cmp.Or(q.GetSpec(), &berthv1.MachineSpec{}))
 	spec.Zone, spec.Pool = cmp.Or(spec.GetZone(), defaultZone), cmp.Or(spec.GetPool(), "default")
 	var problems []*problem.Error
-	bad := func(field, remedy, format string, args ...any) {
+	addProblem := func(field, remedy, format string, args ...any) {
 		problems = append(problems, problem.New(problem.Invalid, field, format, args...).WithRemedy("%s", remedy))
 	}
 	for _, f := range [][2]string{{"name", q.GetName()}, {"zone", spec.GetZone()}, {"pool", spec.GetPool()}, {"rack", spec.GetRack()},
 		{"class", spec.GetClass()}, {"host_node", spec.GetHostNode()}} {
 		if (f[1] != "" || f[0] == "name") && !namePattern.MatchString(f[1]) {
-			bad(f[0], `use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`, "invalid %s %q", f[0], f[1])
+			addProblem(f[0], `use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`, "invalid %s %q", f[0], f[1])
 		}
 	}
 	for _, f := range [][]string{{"mode", q.GetMode(), "keep", "clean", "adopt"}, {"firmware", spec.GetFirmware(), "bios", "uefi"},
 		{"arch", spec.GetArch(), "amd64", "arm64"}, {"clean_method", spec.GetCleanMethod(), "metadata", "discard", "secure-erase"}} {
 		if f[1] != "" && !slices.Contains(f[2:], f[1]) {
-			bad(f[0], "use one of: "+strings.Join(f[2:], ", "), "invalid %s %q", f[0], f[1])
+			addProblem(f[0], "use one of: "+strings.Join(f[2:], ", "), "invalid %s %q", f[0], f[1])
 		}
 	}
 	for key, value := range spec.GetMeta() {
 		if !namePattern.MatchString(key) || strings.ContainsFunc(value, unicode.IsControl) {
-			bad("meta", "use a name as key, and text without control characters as value", "invalid meta entry %q", key)
+			addProblem("meta", "use a name as key, and text without control characters as value", "invalid meta entry %q", key)
 		}
 	}
-	if address, why := canonicalBMC(spec.GetBmc()); why != "" {
-		bad("bmc", "use ipmi://HOST[:PORT] or redfish://HOST[:PORT][/redfish/v1/Systems/ID]", "invalid BMC address: %s", why)
+	if address, reason := canonicalBMC(spec.GetBmc()); reason != "" {
+		addProblem("bmc", "use ipmi://HOST[:PORT] or redfish://HOST[:PORT][/redfish/v1/Systems/ID]", "invalid BMC address: %s", reason)
 	} else {
 		spec.Bmc = address
 	}
 	if spec.GetCipherSuite() > 19 {
-		bad("cipher_suite", "most BMCs support 3 or 17", "invalid IPMI cipher suite %d", spec.GetCipherSuite())
+		addProblem("cipher_suite", "most BMCs support 3 or 17", "invalid IPMI cipher suite %d", spec.GetCipherSuite())
 	}
 	if mac, err := net.ParseMAC(spec.GetBootMac()); err == nil && len(mac) == 6 && mac[0]&1 == 0 {
 		spec.BootMac = mac.String()
 	} else if spec.GetBootMac() != "" || q.GetMode() != "adopt" && !q.GetUpdate() {
-		bad("boot_mac", "pass the address of the interface that netboots, such as 3c:ec:ef:01:02:03", "invalid boot MAC address %q", spec.GetBootMac())
+		addProblem("boot_mac", "pass the address of the interface that netboots, such as 3c:ec:ef:01:02:03", "invalid boot MAC address %q", spec.GetBootMac())
 	}
 	return spec, problem.Join(problem.Invalid, "the machine has several problems", problems)
 }
 
 // canonicalBMC returns an address without a default port, or why it is invalid. The reason never
 // repeats the address, which may contain a password.
-func canonicalBMC(address string) (canonical, why string) {
+func canonicalBMC(address string) (canonical, reason string) {
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" {
 		return "", "not a URL with a host"
 	}
-	defaultPort, known := map[string]string{"ipmi": "623", "redfish": "443", "redfish+http": "80"}[u.Scheme]
+	defaultPort, ok := map[string]string{"ipmi": "623", "redfish": "443", "redfish+http": "80"}[u.Scheme]
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), "1"), 10, 16)
 	u.Path = strings.TrimSuffix(u.Path, "/")
 	switch {
-	case !known:
+	case !ok:
 		return "", "unknown scheme"
 	case u.User != nil:
 		return "", "it contains credentials, which would be shown to every reader"

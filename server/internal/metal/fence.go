@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxBudget     = 1000
-	releasedBatch = 200 // allocations per log entry
+	maxBudget        = 1000
+	releaseBatchSize = 200 // allocations per log entry
 )
 
 // Policy returns the fencing policy with defaults applied.
@@ -147,7 +147,7 @@ func (c *Controller) releaseHost(ctx context.Context, m *berthv1.Machine, h *hos
 				Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason, Status: berthv1.Alloc_failed.Enum(), StatusReason: reason})
 		}
 	}
-	for batch := range slices.Chunk(changes, releasedBatch) {
+	for batch := range slices.Chunk(changes, releaseBatchSize) {
 		if err := c.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: batch}} }); err != nil {
 			return err
 		}

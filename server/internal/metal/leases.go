@@ -26,9 +26,9 @@ func keyOf(l *berthv1.MachineLease) holderKey { return holderKey{l.GetNodeId(), 
 
 // conductor is the leader's record of a conductor process.
 type conductor struct {
-	lease *berthv1.MachineLease
-	zone  string // empty: it has not synced with this leader
-	seen  time.Time
+	lease    *berthv1.MachineLease
+	zone     string // empty: it has not synced with this leader
+	lastSync time.Time
 	// expired is final while a machine names the conductor, because a reassignment may be in flight.
 	expired bool
 }
@@ -52,12 +52,12 @@ func (l *leases) reset() {
 func (l *leases) renew(lease *berthv1.MachineLease, zone string, now time.Time) (ok, isNew bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	known := l.all[keyOf(lease)]
-	if known != nil && known.expired {
+	existing := l.all[keyOf(lease)]
+	if existing != nil && existing.expired {
 		return false, false
 	}
-	l.all[keyOf(lease)] = &conductor{lease: lease, zone: zone, seen: now}
-	return true, known == nil || known.zone != zone
+	l.all[keyOf(lease)] = &conductor{lease: lease, zone: zone, lastSync: now}
+	return true, existing == nil || existing.zone != zone
 }
 
 // release ends the lease of a conductor that has stopped acting.
@@ -79,11 +79,11 @@ func (l *leases) expire(view *state.View, now time.Time) {
 	defer l.mu.Unlock()
 	for key := range holders {
 		if l.all[key] == nil {
-			l.all[key] = &conductor{seen: now}
+			l.all[key] = &conductor{lastSync: now}
 		}
 	}
 	for key, c := range l.all {
-		if c.expired = c.expired || now.Sub(c.seen) > takeoverAfter; c.expired && !holders[key] {
+		if c.expired = c.expired || now.Sub(c.lastSync) > takeoverAfter; c.expired && !holders[key] {
 			delete(l.all, key)
 		}
 	}
@@ -98,7 +98,7 @@ func (l *leases) holderOf(m *berthv1.Machine) *berthv1.MachineLease {
 		switch c := l.all[keyOf(holder)]; {
 		case c != nil && c.expired:
 		case c != nil && c.zone != "" && !c.serves(m):
-			return revoked(m)
+			return revokedLease(m)
 		default:
 			return holder
 		}
@@ -122,8 +122,8 @@ func (c *conductor) serves(m *berthv1.Machine) bool {
 		(len(allowed) == 0 || slices.Contains(allowed, c.lease.GetNodeId()) || slices.Contains(allowed, c.lease.GetNodeName()))
 }
 
-// revoked returns a holder that never syncs. It takes a machine from its conductor immediately, and
+// revokedLease returns a holder that never syncs. It takes a machine from its conductor immediately, and
 // keeps the next one waiting until the lease must have expired.
-func revoked(m *berthv1.Machine) *berthv1.MachineLease {
+func revokedLease(m *berthv1.Machine) *berthv1.MachineLease {
 	return &berthv1.MachineLease{InstanceId: fmt.Sprintf("revoked/%s/%d", m.GetId(), m.GetEpoch())}
 }

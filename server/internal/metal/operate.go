@@ -39,8 +39,8 @@ var actions = map[string]action{
 
 // Operate applies an operator's action to a machine.
 func (c *Controller) Operate(ctx context.Context, id string, q *berthv1.OperateMachineRequest) (*berthv1.Machine, error) {
-	a, known := actions[q.GetAction()]
-	if !known {
+	a, ok := actions[q.GetAction()]
+	if !ok {
 		return nil, problem.New(problem.Invalid, "action", "unknown action %q", q.GetAction()).
 			WithRemedy("use one of: %s", strings.Join(slices.Sorted(maps.Keys(actions)), ", "))
 	}
@@ -69,8 +69,8 @@ func (c *change) inspectAction(*berthv1.OperateMachineRequest) error {
 
 func (c *change) cleanAction(q *berthv1.OperateMachineRequest) error {
 	m := c.m
-	switch _, known := cleanActions[q.GetMethod()]; {
-	case q.GetMethod() != "" && !known:
+	switch _, ok := cleanActions[q.GetMethod()]; {
+	case q.GetMethod() != "" && !ok:
 		return problem.New(problem.Invalid, "method", "unknown cleaning method %q", q.GetMethod()).WithRemedy("use metadata, discard or secure-erase")
 	case m.GetAllocId() != "" && (m.GetQuarantine() == nil || len(q.GetDisks()) == 0):
 		return errInUse(m).WithRemedy("stop its job first")
@@ -166,18 +166,18 @@ func (c *change) retryAction(*berthv1.OperateMachineRequest) error {
 func (c *change) restart() {
 	m, op := c.m, c.m.GetOperation()
 	m.Quarantine = nil
-	runs := op.GetKind() == berthv1.MachineOperation_deploy || op.GetKind() == berthv1.MachineOperation_boot && !awaitsJob(m)
+	startsJob := op.GetKind() == berthv1.MachineOperation_deploy || op.GetKind() == berthv1.MachineOperation_boot && !awaitsJob(m)
 	switch {
 	case op == nil:
-	case m.GetAllocId() == "" && (runs || m.GetPhase() == berthv1.Machine_active):
+	case m.GetAllocId() == "" && (startsJob || m.GetPhase() == berthv1.Machine_active):
 		c.powerOff("its allocation was stopped")
 	case op.GetKind() == berthv1.MachineOperation_deploy:
 		c.deploy(op.GetReason())
 	case op.GetKind() == berthv1.MachineOperation_fence:
 		m.Operation = nil // fenced again if the host is still lost and the budget allows it
 	default:
-		again := c.start(m.GetPhase(), op.GetKind(), op.GetReason())
-		again.Disks, again.Restart, again.Grace = op.GetDisks(), op.GetRestart(), op.GetGrace()
+		retry := c.start(m.GetPhase(), op.GetKind(), op.GetReason())
+		retry.Disks, retry.Restart, retry.Grace = op.GetDisks(), op.GetRestart(), op.GetGrace()
 	}
 }
 

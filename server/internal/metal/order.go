@@ -41,7 +41,7 @@ func deployOrder(view *state.View, m *berthv1.Machine, task *berthv1.Task) (*ber
 			r.fail("correct netboot.cmdline or the machine's meta", "the kernel command line contains a control character")
 		}
 	}
-	r.network(config.GetNetwork())
+	r.resolveNetwork(config.GetNetwork())
 	return order, r.err
 }
 
@@ -84,21 +84,21 @@ var reference = regexp.MustCompile(`\$\{((?:node\.|meta\.|BERTH_)[^}]*)\}`)
 func (r *resolver) expand(text string) string {
 	return reference.ReplaceAllStringFunc(text, func(ref string) string {
 		name := ref[2 : len(ref)-1]
-		value, known := map[string]string{
+		value, ok := map[string]string{
 			"node.name": r.m.GetName(), "node.rack": r.m.GetSpec().GetRack(),
 			"BERTH_ALLOC_INDEX": strconv.Itoa(int(r.m.GetOwner().GetIndex())),
 		}[name]
 		if key, isMeta := strings.CutPrefix(name, "meta."); isMeta {
-			value, known = r.m.GetSpec().GetMeta()[key]
+			value, ok = r.m.GetSpec().GetMeta()[key]
 		}
-		if !known {
+		if !ok {
 			r.fail("correct the job, or set the value with berth machine enroll -update -meta", "%s is not defined for this machine", ref)
 		}
 		return value
 	})
 }
 
-func (r *resolver) network(n *berthv1.MetalNetwork) {
+func (r *resolver) resolveNetwork(n *berthv1.MetalNetwork) {
 	used := map[string]string{}
 	for _, link := range n.GetInterfaces() {
 		link.Mac = r.mac(link)
@@ -106,14 +106,14 @@ func (r *resolver) network(n *berthv1.MetalNetwork) {
 			r.fail("make the selectors distinct", "interfaces %q and %q both select %s", other, link.GetName(), link.GetMac())
 		}
 		used[link.GetMac()] = link.GetName()
-		r.addresses(link.GetIp())
+		r.resolveAddresses(link.GetIp())
 	}
 	for _, bond := range n.GetBonds() {
 		bond.Mode = cmp.Or(bond.GetMode(), "802.3ad")
-		r.addresses(bond.GetIp())
+		r.resolveAddresses(bond.GetIp())
 	}
 	for _, vlan := range n.GetVlans() {
-		r.addresses(vlan.GetIp())
+		r.resolveAddresses(vlan.GetIp())
 	}
 }
 
@@ -143,7 +143,7 @@ func (r *resolver) mac(link *berthv1.MetalInterface) string {
 	return matches[0].GetMac()
 }
 
-func (r *resolver) addresses(ip *berthv1.MetalAddressing) {
+func (r *resolver) resolveAddresses(ip *berthv1.MetalAddressing) {
 	for i, address := range ip.GetAddresses() {
 		ip.Addresses[i] = r.expand(address)
 		if _, err := netip.ParsePrefix(ip.GetAddresses()[i]); err != nil {

@@ -32,7 +32,7 @@ func Distrust(store *state.Store) bool {
 func (c *change) distrust() {
 	m := c.m
 	m.Restored, m.OrderRevision = true, 0
-	c.assign(&berthv1.MachineLease{InstanceId: "restored/" + uuid.NewString()}) // see revoked
+	c.assign(&berthv1.MachineLease{InstanceId: "restored/" + uuid.NewString()}) // see revokedLease
 	if m.GetQuarantine() != nil {
 		return
 	}

@@ -78,21 +78,21 @@ func (c *Controller) renew(ctx context.Context, q *berthv1.SyncMachinesRequest) 
 	return lease, nil
 }
 
-func (c *Controller) changes(ctx context.Context, holder holderKey, known map[string]uint64) (*berthv1.SyncMachinesResponse, error) {
+func (c *Controller) changes(ctx context.Context, holder holderKey, revisions map[string]uint64) (*berthv1.SyncMachinesResponse, error) {
 	view, size := c.cfg.Store.View(), 0
 	resp := &berthv1.SyncMachinesResponse{Lease: durationpb.New(leaseDuration)}
-	for id := range known {
+	for id := range revisions {
 		if keyOf(view.Machine(id).GetConductor()) != holder {
 			resp.Removed = append(resp.Removed, id)
 		}
 	}
 	for m := range view.Machines("") {
-		revision, has := known[m.GetId()]
-		if keyOf(m.GetConductor()) != holder || has && revision == m.GetOrderRevision() {
+		revision, ok := revisions[m.GetId()]
+		if keyOf(m.GetConductor()) != holder || ok && revision == m.GetOrderRevision() {
 			continue
 		}
 		if size > maxSyncBytes {
-			if has { // the renewed lease must not cover an outdated order
+			if ok { // the renewed lease must not cover an outdated order
 				resp.Removed = append(resp.Removed, m.GetId())
 			}
 			continue

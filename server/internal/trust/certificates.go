@@ -74,26 +74,26 @@ func certificates(view *state.View) []*berthv1.NodeCertificate {
 }
 
 // findNode resolves a name, an ID or an ID prefix. It also finds nodes that were removed.
-func findNode(view *state.View, given string) (string, error) {
+func findNode(view *state.View, ref string) (string, error) {
 	const minPrefix = 8
 	var ids []string
 	for _, c := range certificates(view) {
 		id := c.GetNodeId()
-		if id == given {
+		if id == ref {
 			return id, nil
 		}
-		if c.GetNodeName() == given || len(given) >= minPrefix && strings.HasPrefix(id, given) {
+		if c.GetNodeName() == ref || len(ref) >= minPrefix && strings.HasPrefix(id, ref) {
 			ids = append(ids, id)
 		}
 	}
 	switch len(ids) {
 	case 0:
-		return "", problem.New(problem.NotFound, "node", "node %q not found", given).
+		return "", problem.New(problem.NotFound, "node", "node %q not found", ref).
 			WithRemedy("see `berth cluster cert list`; a node that is not listed joins with an ordinary agent token")
 	case 1:
 		return ids[0], nil
 	}
-	return "", problem.New(problem.Invalid, "node", "%q matches several nodes: %s", given, strings.Join(ids, ", ")).WithRemedy("use the full ID")
+	return "", problem.New(problem.Invalid, "node", "%q matches several nodes: %s", ref, strings.Join(ids, ", ")).WithRemedy("use the full ID")
 }
 
 // RevokeCertificate implements berthv1.ClusterServiceServer.

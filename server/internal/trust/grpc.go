@@ -45,17 +45,17 @@ func (t *Transport) legacyFor(serverName string) *tls.Config {
 	return nil
 }
 
-// rejected marks a connection with an invalid certificate. A TLS alert cannot explain the cause, so
+// rejectedAuth marks a connection with an invalid certificate. A TLS alert cannot explain the cause, so
 // the handshake completes and every call fails instead.
-type rejected struct{ err error }
+type rejectedAuth struct{ err error }
 
 // AuthType implements credentials.AuthInfo.
-func (rejected) AuthType() string { return "rejected" }
+func (rejectedAuth) AuthType() string { return "rejected" }
 
 func (t *Transport) checkConnection(ctx context.Context, method string) error {
 	p, _ := peer.FromContext(ctx)
 	switch info := p.AuthInfo.(type) {
-	case rejected:
+	case rejectedAuth:
 		return problem.Wire(info.err)
 	case credentials.TLSInfo:
 		// Permissive mode must not open a port that required a certificate before.
@@ -102,7 +102,7 @@ func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.
 	if info.State.VerifiedChains, err = t.admit(tracked, info.State.PeerCertificates); err != nil {
 		t.Log.Warn("rejected a client certificate", "peer", raw.RemoteAddr(), "error", err)
 		tracked.closeSoon()
-		return conn, rejected{err}, nil
+		return conn, rejectedAuth{err}, nil
 	}
 	return conn, info, nil
 }

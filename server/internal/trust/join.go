@@ -73,7 +73,7 @@ func (s *Service) enrollment(view *state.View, token *berthv1.JoinToken, req *be
 	return change, nil
 }
 
-// nextJoinTime is later than the previous join even if the leader's clock is behind.
+// nextJoinTime returns a time after the previous join, even if the leader's clock is behind.
 func nextJoinTime(previous *berthv1.NodeCertificate) *timestamppb.Timestamp {
 	return timestamppb.New(time.Unix(0, max(time.Now().UnixNano(), previous.GetJoinTime().AsTime().UnixNano()+1)))
 }

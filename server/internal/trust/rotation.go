@@ -106,8 +106,8 @@ func (s *Service) checkRenewed(ctx context.Context, ca *pki.CA) error {
 	if len(hosts) == 0 {
 		return nil
 	}
-	if more := len(hosts) - maxListed; more > 0 {
-		hosts = append(hosts[:maxListed], fmt.Sprintf("and %d more", more))
+	if omitted := len(hosts) - maxListed; omitted > 0 {
+		hosts = append(hosts[:maxListed], fmt.Sprintf("and %d more", omitted))
 	}
 	return problem.New(problem.Conflict, "", "retiring the previous CA would lock out %s", strings.Join(hosts, ", ")).
 		WithRemedy("wait until they are online and have renewed, or add -force and join them again later")

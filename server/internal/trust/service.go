@@ -77,10 +77,10 @@ func (s *Service) currentCALocked(ctx context.Context) (*pki.CA, error) {
 }
 
 // addresses returns one address of each live server.
-func (s *Service) addresses(of func(*berthv1.Member) string) (all []string) {
+func (s *Service) addresses(addressOf func(*berthv1.Member) string) (all []string) {
 	for _, m := range s.Cluster.Members() {
 		if m.GetState() == "alive" {
-			all = append(all, of(m))
+			all = append(all, addressOf(m))
 		}
 	}
 	return all

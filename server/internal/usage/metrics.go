@@ -15,7 +15,8 @@ var (
 	failingMetric = prometheus.NewDesc("berth_jobs_failing", "Jobs with failed or unreachable instances that have not been replaced.", nil, nil)
 )
 
-// Collector exports the report that it returns. Followers return nil, so that each series has one source.
+// Collector is a prometheus.Collector for the report that the function returns. On followers it
+// returns nil, so that each series has one source.
 type Collector func() *Report
 
 // Describe implements prometheus.Collector.

@@ -11,9 +11,9 @@ func capacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
 	for _, cell := range hw.GetCells() {
 		var threads topology.CPUSet
 		for _, core := range cell.GetCores() {
-			threads.AddAll(cpus(core))
+			threads.AddAll(parseCPUs(core))
 		}
-		t.CpuMilli += 1000 * uint64(threads.Minus(cpus(cell.GetReservedCpus())).Count())
+		t.CpuMilli += 1000 * uint64(threads.Minus(parseCPUs(cell.GetReservedCpus())).Count())
 		t.MemoryMib += cell.GetMemoryMib() - min(cell.GetMemoryMib(), cell.GetReservedMemoryMib()) + hugepagesMiB(cell.GetHugepages())
 	}
 	for _, d := range hw.GetDevices() {
@@ -27,7 +27,7 @@ func totalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
 	t := &berthv1.ResourceTotals{}
 	for _, task := range a.GetTasks() {
 		for _, cell := range task.GetCells() {
-			t.CpuMilli += uint64(cell.GetCpuMilli()) + 1000*uint64(cpus(cell.GetCpus()).Count())
+			t.CpuMilli += uint64(cell.GetCpuMilli()) + 1000*uint64(parseCPUs(cell.GetCpus()).Count())
 			t.MemoryMib += cell.GetMemoryMib() + hugepagesMiB(cell.GetHugepages())
 		}
 		for _, d := range task.GetDevices() {
@@ -37,8 +37,8 @@ func totalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
 	return t
 }
 
-// cpus treats an invalid list as empty: the scheduler grants nothing from it either.
-func cpus(list string) topology.CPUSet {
+// parseCPUs parses a CPU list. An invalid list is empty: the scheduler grants nothing from it either.
+func parseCPUs(list string) topology.CPUSet {
 	set, _ := topology.ParseCPUSet(list)
 	return set
 }

@@ -25,16 +25,16 @@ func childrenToKeep(parent *berthv1.Job) int {
 // expiredChildren is the set of names of a job's expired children.
 type expiredChildren map[string]bool
 
-// expired reports whether a child has expired: enough newer children have the same result, or its
+// childExpired reports whether a child has expired: enough newer children have the same result, or its
 // parent is gone. Age alone never expires a child.
-func (f *finder) expired(child *berthv1.Job) bool {
+func (f *finder) childExpired(child *berthv1.Job) bool {
 	if child.GetPurge() {
 		return true
 	}
 	key := [2]string{child.GetNamespace(), child.GetParent()}
-	expired, known := f.families[key]
-	if !known {
-		expired = f.family(key[0], key[1])
+	expired, ok := f.families[key]
+	if !ok {
+		expired = f.findExpiredChildren(key[0], key[1])
 		if f.families == nil {
 			f.families = map[[2]string]expiredChildren{}
 		}
@@ -43,7 +43,7 @@ func (f *finder) expired(child *berthv1.Job) bool {
 	return expired[child.GetName()]
 }
 
-func (f *finder) family(namespace, parent string) expiredChildren {
+func (f *finder) findExpiredChildren(namespace, parent string) expiredChildren {
 	keep := 0
 	if spec := f.view.Job(namespace, parent); spec != nil {
 		keep = childrenToKeep(spec)

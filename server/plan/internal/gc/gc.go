@@ -53,10 +53,10 @@ type Garbage struct {
 func Find(view *state.View, now time.Time, keep Keep) Garbage {
 	f := finder{view: view, now: now, keep: keep, claims: lineage.NewIndex(view)}
 	for j := range view.Jobs("", "") {
-		f.job(j)
+		f.collectJob(j)
 	}
 	for e := range view.Evaluations("") {
-		f.evaluation(e)
+		f.collectEvaluation(e)
 	}
 	for namespace, name := range view.JobsOfAllocs() {
 		if view.Job(namespace, name) != nil {
@@ -70,7 +70,7 @@ func Find(view *state.View, now time.Time, keep Keep) Garbage {
 	}
 	slices.Sort(f.out.Allocs) // rows are unordered
 	for n := range view.Nodes("") {
-		f.node(n)
+		f.collectNode(n)
 	}
 	return f.out
 }
@@ -87,17 +87,17 @@ type finder struct {
 	families map[[2]string]expiredChildren
 }
 
-func (f *finder) old(at time.Time, keep time.Duration) bool { return f.now.Sub(at) > keep }
+func (f *finder) olderThan(at time.Time, keep time.Duration) bool { return f.now.Sub(at) > keep }
 
 func (f *finder) collectable(r *state.AllocRow) bool {
 	return r.Collectable(func() bool { return f.view.Node(r.NodeID()) != nil })
 }
 
-// job collects a dead job once none of its allocations can return. For other jobs, it collects
+// collectJob collects a dead job once none of its allocations can return. For other jobs, it collects
 // replaced allocations and unused versions.
-func (f *finder) job(j *berthv1.Job) {
+func (f *finder) collectJob(j *berthv1.Job) {
 	var terminal, replaced []string
-	all, newest := true, j.GetSubmitTime().AsTime()
+	allCollectable, newest := true, j.GetSubmitTime().AsTime()
 	used := map[uint64]bool{}
 	for r := range f.view.AllocRowsByJob(j.GetNamespace(), j.GetName()) {
 		at := r.ModifyTime()
@@ -105,23 +105,23 @@ func (f *finder) job(j *berthv1.Job) {
 			newest = at
 		}
 		if !f.collectable(r) { // the common case, in jobs of up to a million
-			all, used[r.JobVersion()] = false, true
+			allCollectable, used[r.JobVersion()] = false, true
 			continue
 		}
 		a := r.Alloc()
 		if f.claims.Claim(a).Holds(f.now) {
-			all, used[r.JobVersion()] = false, true
+			allCollectable, used[r.JobVersion()] = false, true
 			continue
 		}
 		terminal = append(terminal, a.GetId())
 		// An allocation that timed out is the only record that its instance has failed.
-		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut()) && f.old(at, f.keep.Alloc) {
+		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut()) && f.olderThan(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
 		} else {
 			used[a.GetJobVersion()] = true
 		}
 	}
-	if j.GetStatus() == berthv1.Job_dead && all && f.jobExpired(j, newest) {
+	if j.GetStatus() == berthv1.Job_dead && allCollectable && f.jobExpired(j, newest) {
 		f.out.Allocs = append(f.out.Allocs, terminal...)
 		f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), SpecRevision: j.GetSpecRevision()})
 		if f.dead == nil {
@@ -142,27 +142,27 @@ func (f *finder) job(j *berthv1.Job) {
 // jobExpired reports whether a dead job has expired. newest is the time of its last change.
 func (f *finder) jobExpired(j *berthv1.Job, newest time.Time) bool {
 	if j.GetParent() != "" {
-		return f.expired(j)
+		return f.childExpired(j)
 	}
-	return j.GetPurge() || f.old(newest, f.keep.Job)
+	return j.GetPurge() || f.olderThan(newest, f.keep.Job)
 }
 
-func (f *finder) evaluation(e *berthv1.Evaluation) {
+func (f *finder) collectEvaluation(e *berthv1.Evaluation) {
 	job := f.dead[[2]string{e.GetNamespace(), e.GetJob()}]
 	if job.GetParent() != "" { // children can be very numerous
 		f.out.Evaluations = append(f.out.Evaluations, e.GetId())
 		return
 	}
 	gone := job != nil || f.view.Job(e.GetNamespace(), e.GetJob()) == nil
-	answered := e.GetStatus() == berthv1.Evaluation_complete || e.GetStatus() == berthv1.Evaluation_superseded
-	if (gone || answered) && f.old(e.GetModifyTime().AsTime(), f.keep.Evaluation) {
+	finished := e.GetStatus() == berthv1.Evaluation_complete || e.GetStatus() == berthv1.Evaluation_superseded
+	if (gone || finished) && f.olderThan(e.GetModifyTime().AsTime(), f.keep.Evaluation) {
 		f.out.Evaluations = append(f.out.Evaluations, e.GetId())
 	}
 }
 
-// node collects an expired down node, unless an allocation may still be running on it.
-func (f *finder) node(n *berthv1.Node) {
-	if n.GetStatus() != berthv1.Node_down || !f.old(n.GetStatusTime().AsTime(), f.keep.Node) {
+// collectNode collects an expired down node, unless an allocation may still be running on it.
+func (f *finder) collectNode(n *berthv1.Node) {
+	if n.GetStatus() != berthv1.Node_down || !f.olderThan(n.GetStatusTime().AsTime(), f.keep.Node) {
 		return
 	}
 	for a := range f.view.AllocsByNode(n.GetId()) {

@@ -10,8 +10,8 @@ func Minus(a, b scheduler.Use) scheduler.Use {
 		Allocs: sub(a.Allocs, b.Allocs), DevicesMilli: map[string]uint64{},
 	}
 	for kind, n := range a.DevicesMilli {
-		if left := sub(n, b.DevicesMilli[kind]); left > 0 {
-			rest.DevicesMilli[kind] = left
+		if diff := sub(n, b.DevicesMilli[kind]); diff > 0 {
+			rest.DevicesMilli[kind] = diff
 		}
 	}
 	return rest

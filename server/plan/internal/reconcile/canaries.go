@@ -25,24 +25,24 @@ func (r *reconciler) canariesFor(g *group) int {
 	if n == 0 || r.Job.GetRevertedTo() != 0 || g.spec.GetStateful() != nil || r.perNode() {
 		return 0
 	}
-	old := false
+	hasOld := false
 	for _, a := range g.live {
 		switch {
 		case a.GetCanary():
 		case r.updatesWithoutDisruption(g, a):
 			return 0
 		default:
-			old = true
+			hasOld = true
 		}
 	}
-	if !old {
+	if !hasOld {
 		return 0
 	}
 	return n
 }
 
-// canaries reconciles a group's canaries and removes them from the lists of ordinary instances.
-func (r *reconciler) canaries(g *group) {
+// reconcileCanaries reconciles a group's canaries and removes them from the lists of ordinary instances.
+func (r *reconciler) reconcileCanaries(g *group) {
 	wanted := g.rollout.canaries()
 	if !g.canary && wanted == 0 {
 		return

@@ -127,11 +127,11 @@ func (r *reconciler) baseOf(g *group) *berthv1.Job {
 func (r *reconciler) countHealth(g *group) {
 	ro, count := g.rollout, r.size(g)
 	healthyAt := make([]bool, count)
-	var placed, canaries, healthy, unhealthy, old, whole int
+	var placed, canaries, healthy, unhealthy, old, healthyIndexes int
 	for _, a := range g.live {
-		position, has := r.position(g, a)
+		position, ok := r.position(g, a)
 		if a.GetJobVersion() != r.Job.GetVersion() {
-			if has || !r.perNode() { // an instance on an ineligible node is not updated
+			if ok || !r.perNode() { // an instance on an ineligible node is not updated
 				old++
 			}
 			continue
@@ -145,9 +145,9 @@ func (r *reconciler) countHealth(g *group) {
 			healthy++
 			if a.GetCanary() {
 				canaries++
-			} else if has && !healthyAt[position] {
+			} else if ok && !healthyAt[position] {
 				healthyAt[position] = true
-				whole++
+				healthyIndexes++
 			}
 		}
 	}
@@ -161,12 +161,12 @@ func (r *reconciler) countHealth(g *group) {
 	progress := healthy > int(state.GetHealthy())
 	state.Desired, state.Placed, state.Healthy, state.Unhealthy = uint32(count), uint32(placed), uint32(healthy), uint32(unhealthy)
 	ready := ro.canaries() > 0 && canaries >= ro.canaries()
-	ro.complete = ro.canaries() == 0 && whole == count && old == 0
+	ro.complete = ro.canaries() == 0 && healthyIndexes == count && old == 0
 	if r.deployment.GetStatus() == berthv1.Deployment_paused {
 		return
 	}
 	r.autoPromote(g, ready)
-	r.deadline(g, progress, ro.complete || ready && !state.GetPromoted())
+	r.updateProgressDeadline(g, progress, ro.complete || ready && !state.GetPromoted())
 }
 
 // isHealthy reports whether an instance is running and healthy.
@@ -186,9 +186,9 @@ func (r *reconciler) missedDeadline(g *group, a *berthv1.Alloc) bool {
 	if g.rollout.strategy.GetHealth() != "manual" || a.GetHealth() != berthv1.Alloc_undecided || a.GetCreateTime() == nil {
 		return false
 	}
-	by := undecidedSince(a).Add(durationOr(g.rollout.strategy.GetHealthyDeadline(), defaultHealthyDeadline))
-	if r.Now.Before(by) {
-		r.wake(by)
+	deadline := undecidedSince(a).Add(durationOr(g.rollout.strategy.GetHealthyDeadline(), defaultHealthyDeadline))
+	if r.Now.Before(deadline) {
+		r.wake(deadline)
 		return false
 	}
 	return true
@@ -217,17 +217,17 @@ func (r *reconciler) autoPromote(g *group, ready bool) {
 	state.Promoted = true
 }
 
-// deadline updates the progress deadline. There is none while the rollout only waits for an
+// updateProgressDeadline updates the progress deadline. There is none while the rollout only waits for an
 // operator.
-func (r *reconciler) deadline(g *group, progress, idle bool) {
+func (r *reconciler) updateProgressDeadline(g *group, progress, idle bool) {
 	state := g.rollout.state
-	most := durationOr(g.rollout.strategy.GetProgressDeadline(), defaultProgressDeadline)
+	timeout := durationOr(g.rollout.strategy.GetProgressDeadline(), defaultProgressDeadline)
 	switch {
-	case idle || most <= 0:
+	case idle || timeout <= 0:
 		state.ProgressBy = nil
 		return
 	case progress || state.GetProgressBy() == nil:
-		state.ProgressBy = timestamppb.New(r.Now.Add(most))
+		state.ProgressBy = timestamppb.New(r.Now.Add(timeout))
 	}
 	if r.Now.Before(state.GetProgressBy().AsTime()) {
 		r.wake(state.GetProgressBy().AsTime())
@@ -272,15 +272,15 @@ func (r *reconciler) updateDeploymentStatus() {
 // failure returns why a group's rollout has failed, or "".
 func (r *reconciler) failure(g *group) string {
 	ro := g.rollout
-	most := durationOr(ro.strategy.GetProgressDeadline(), defaultProgressDeadline)
+	timeout := durationOr(ro.strategy.GetProgressDeadline(), defaultProgressDeadline)
 	switch {
-	case most <= 0 && ro.unhealthy != nil:
+	case timeout <= 0 && ro.unhealthy != nil:
 		if r.perNode() {
 			return fmt.Sprintf("%s on %s is unhealthy", g.spec.GetName(), cmp.Or(ro.unhealthy.GetNodeName(), ro.unhealthy.GetNodeId()))
 		}
 		return fmt.Sprintf("%s[%d] is unhealthy", g.spec.GetName(), ro.unhealthy.GetIndex())
 	case ro.state.GetProgressBy() != nil && !r.Now.Before(ro.state.GetProgressBy().AsTime()):
-		return fmt.Sprintf("no instance of %s became healthy for %s", g.spec.GetName(), most)
+		return fmt.Sprintf("no instance of %s became healthy for %s", g.spec.GetName(), timeout)
 	}
 	return ""
 }

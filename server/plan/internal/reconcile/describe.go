@@ -40,25 +40,25 @@ func Describe(in Input, resize func(*berthv1.Group, *berthv1.Alloc) error) (line
 // resize resizes an allocation on its node, or returns why the new size does not fit.
 func (r *reconciler) describeChanges(g *group, resize func(*berthv1.Alloc) error) string {
 	count := r.size(g)
-	have := make([]bool, count)
-	var there, stay, other, recreated int
+	seen := make([]bool, count)
+	var existing, updated, resizable, recreated int
 	var reason string
-	how := "resized in place"
+	resizeLabel := "resized in place"
 	for _, a := range g.live {
-		position, has := r.position(g, a)
-		if a.GetCanary() || !has || have[position] {
+		position, ok := r.position(g, a)
+		if a.GetCanary() || !ok || seen[position] {
 			continue
 		}
-		have[position] = true
-		there++
+		seen[position] = true
+		existing++
 		switch r.updateOf(g, a) {
 		case inPlace:
-			stay++
+			updated++
 		case resized:
 			if err := resize(a); err == nil {
-				other++
+				resizable++
 				if changes := r.step(g, a.GetJobVersion()).changes; len(changes) > 0 {
-					how = "in place (" + strings.Join(changes, ", ") + ")"
+					resizeLabel = "in place (" + strings.Join(changes, ", ") + ")"
 				}
 				break
 			} else if p := (*problem.Error)(nil); errors.As(err, &p) {
@@ -79,53 +79,53 @@ func (r *reconciler) describeChanges(g *group, resize func(*berthv1.Alloc) error
 	}
 	var parts []string
 	for _, part := range []struct {
-		n    int
-		what string
-	}{{stay, "in place"}, {other, how}, {recreated, "replaced" + reason}, {count - there, "new"}} {
+		n     int
+		label string
+	}{{updated, "in place"}, {resizable, resizeLabel}, {recreated, "replaced" + reason}, {count - existing, "new"}} {
 		if part.n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", part.n, part.what))
+			parts = append(parts, fmt.Sprintf("%d %s", part.n, part.label))
 		}
 	}
-	if other+recreated > 0 && g.rollout == nil {
+	if resizable+recreated > 0 && g.rollout == nil {
 		parts = append(parts, "a quarter at a time")
 	}
 	return strings.Join(parts, ", ")
 }
 
 // describeStrategy describes a group's update strategy.
-func (r *reconciler) describeStrategy(g *group) (parts string) {
+func (r *reconciler) describeStrategy(g *group) (text string) {
 	u, count := g.rollout.strategy, r.size(g)
-	old := false
+	hasOld := false
 	for _, a := range g.live {
-		old = old || !r.updatesWithoutDisruption(g, a)
+		hasOld = hasOld || !r.updatesWithoutDisruption(g, a)
 	}
-	if old {
-		parts = ", " + strconv.Itoa(max(1, scheduler.Share(u.GetMaxParallel(), count, 1))) + " at a time"
+	if hasOld {
+		text = ", " + strconv.Itoa(max(1, scheduler.Share(u.GetMaxParallel(), count, 1))) + " at a time"
 		if d := u.GetStagger().AsDuration(); d > 0 {
-			parts += ", " + formatDuration(d) + " apart"
+			text += ", " + formatDuration(d) + " apart"
 		}
 	}
 	switch {
 	case u.GetHealth() == "manual":
-		parts += ", each once it is marked healthy"
+		text += ", each once it is marked healthy"
 	default:
-		parts += ", each healthy for " + formatDuration(durationOr(u.GetMinHealthyTime(), defaultMinHealthy))
+		text += ", each healthy for " + formatDuration(durationOr(u.GetMinHealthyTime(), defaultMinHealthy))
 	}
 	if n := g.rollout.canaries(); n > 0 {
-		parts += "; " + Plural(n, "canary") + " first, promoted "
+		text += "; " + Plural(n, "canary") + " first, promoted "
 		if n > 1 {
-			parts = strings.Replace(parts, "canarys", "canaries", 1)
+			text = strings.Replace(text, "canarys", "canaries", 1)
 		}
 		switch d := u.GetPromoteAfter().AsDuration(); {
 		case u.GetPromote() != "healthy":
-			parts += "manually"
+			text += "manually"
 		case d > 0:
-			parts += "when healthy for " + formatDuration(d)
+			text += "when healthy for " + formatDuration(d)
 		default:
-			parts += "when healthy"
+			text += "when healthy"
 		}
 	}
-	return parts
+	return text
 }
 
 // defaultMinHealthy matches the default in the schema.
@@ -135,12 +135,12 @@ const defaultMinHealthy = 10 * time.Second
 func formatDuration(d time.Duration) string {
 	var parts []string
 	for _, unit := range []struct {
-		of   time.Duration
+		size time.Duration
 		name string
 	}{{time.Hour, "h"}, {time.Minute, "min"}} {
-		if n := d / unit.of; n > 0 {
+		if n := d / unit.size; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, unit.name))
-			d %= unit.of
+			d %= unit.size
 		}
 	}
 	if d > 0 || len(parts) == 0 {
@@ -150,9 +150,9 @@ func formatDuration(d time.Duration) string {
 }
 
 // Plural returns a count with its noun, such as "1 node" or "2 nodes".
-func Plural(n int, what string) string {
+func Plural(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -92,9 +92,9 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 // disruptable returns how many available instances a drain may stop now. Instances that are
 // unavailable for any other reason count against the budget.
 func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int {
-	most := max(1, count/drainShare)
+	maxUnavailable := max(1, count/drainShare)
 	if g.spec.GetDisruption() != nil {
-		most = scheduler.MaxUnavailable(g.spec, count)
+		maxUnavailable = scheduler.MaxUnavailable(g.spec, count)
 	}
 	up := 0
 	for _, a := range live {
@@ -102,7 +102,7 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 			up++
 		}
 	}
-	return most - max(0, count-up)
+	return maxUnavailable - max(0, count-up)
 }
 
 // available reports whether an instance is available: it runs, is not being stopped and, with an

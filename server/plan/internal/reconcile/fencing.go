@@ -37,15 +37,15 @@ func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
 // running. If so, the instance waits, and continues if the node returns.
 func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 	node := r.Node(a.GetNodeId())
-	over, known := r.fencedAt(g, a)
-	if node != nil && known {
-		over = latest(over, node.GetStatusTime().AsTime().Add(g.spec.GetOnDisconnect().GetLostAfter().AsDuration()))
+	deadline, ok := r.fencedAt(g, a)
+	if node != nil && ok {
+		deadline = latest(deadline, node.GetStatusTime().AsTime().Add(g.spec.GetOnDisconnect().GetLostAfter().AsDuration()))
 	}
 	if node == nil {
 		r.lose(g, a)
 		return false
 	}
-	if !r.waitUntil(over, known) {
+	if !r.waitUntil(deadline, ok) {
 		r.change(a, lost(unreachableReason(g.spec)))
 		g.outcome.Stopped++
 		return false
@@ -53,18 +53,18 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 	r.live++
 	if a.GetStatus() != berthv1.Alloc_unknown {
 		reason := reasonMayRun
-		if known {
-			reason = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", over.UTC().Format(time.RFC3339), describeFence(g.spec))
+		if ok {
+			reason = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", deadline.UTC().Format(time.RFC3339), describeFence(g.spec))
 		}
 		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reason})
 	}
 	return true
 }
 
-// waitUntil reports whether at is in the future, and if so schedules an evaluation for it. An
-// unknown time never arrives.
-func (r *reconciler) waitUntil(at time.Time, known bool) bool {
-	if !known {
+// waitUntil reports whether at is in the future, and if so schedules an evaluation for it.
+// Without a deadline, it always returns true.
+func (r *reconciler) waitUntil(at time.Time, hasDeadline bool) bool {
+	if !hasDeadline {
 		return true
 	}
 	if r.Now.Before(at) {
@@ -77,19 +77,19 @@ func (r *reconciler) waitUntil(at time.Time, known bool) bool {
 // fencedAt returns the time by which the agent of an unreachable node has stopped an allocation. It
 // returns false if the agent does not stop it.
 func (r *reconciler) fencedAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
-	ran := r.Version(a.GetJobVersion()).GroupNamed(a.GetGroup())
-	if ran == nil {
-		ran = g.spec
+	spec := r.Version(a.GetJobVersion()).GroupNamed(a.GetGroup())
+	if spec == nil {
+		spec = g.spec
 	}
-	after := ran.GetOnDisconnect().GetStopAfter().AsDuration()
+	after := spec.GetOnDisconnect().GetStopAfter().AsDuration()
 	down := r.Node(a.GetNodeId()).GetStatusTime().AsTime()
-	if ran.Leased() {
+	if spec.Leased() {
 		return down.Add(disconnectMargin), true // a node whose agent only restarts is back by then
 	}
 	if after <= 0 {
 		return time.Time{}, false
 	}
-	return down.Add(after + maxStopTime(ran) + disconnectMargin), true
+	return down.Add(after + maxStopTime(spec) + disconnectMargin), true
 }
 
 // describeFence describes the event that ends the wait for an instance on an unreachable node.
@@ -132,13 +132,13 @@ func (r *reconciler) explainHeld(g *group, holder *berthv1.Alloc) *berthv1.Expla
 			g.spec.GetName(), holder.GetIndex(), holder.GetId(), name, node.GetStatus()),
 		Remedies: []string{fmt.Sprintf("reconnect %s, so that its agent reports the allocation's status", name)},
 	}
-	if at, known := r.fencedAt(g, holder); known {
+	if at, ok := r.fencedAt(g, holder); ok {
 		x.Remedies = append(x.Remedies, fmt.Sprintf("wait until %s: by then %s", at.UTC().Format(time.RFC3339), describeFence(g.spec)))
 	}
 	x.Remedies = append(x.Remedies,
 		fmt.Sprintf("if the node is permanently gone: berth node remove %s", name),
 		fmt.Sprintf("if the allocation has certainly stopped: berth alloc stop -force %s", holder.GetId()))
-	if _, known := r.fencedAt(g, holder); !known {
+	if _, ok := r.fencedAt(g, holder); !ok {
 		x.Remedies = append(x.Remedies, "set on_disconnect.stop_after, so that a disconnected agent stops the instance")
 	}
 	return x

@@ -7,19 +7,19 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// instances reconciles a group of a service or batch job: instances 0 to count-1.
-func (r *reconciler) instances(g *group) {
+// reconcileInstances reconciles a group of a service or batch job: instances 0 to count-1.
+func (r *reconciler) reconcileInstances(g *group) {
 	count := scheduler.GroupCount(g.spec)
-	r.canaries(g)
+	r.reconcileCanaries(g)
 	if g.spec.GetStateful() != nil {
-		r.stateful(g)
+		r.reconcileStateful(g)
 		return
 	}
 	indexes := indexSet{taken: make([]bool, count)}
-	live, unreported := r.reconnected(g)
+	live, unreported := r.resolveReconnected(g)
 	live = r.stopExcess(g, live, unreported, &indexes)
 	live = r.drain(g, live, count)
-	r.disconnected(g, &indexes)
+	r.handleDisconnected(g, &indexes)
 	r.handleExited(g, &indexes)
 	for index := range count {
 		if !indexes.taken[index] {
@@ -37,21 +37,21 @@ func (r *reconciler) instances(g *group) {
 type indexSet struct{ taken []bool }
 
 // take marks an index. It returns false if the index is taken or out of range.
-func (p *indexSet) take(index uint32) bool {
-	if int64(index) >= int64(len(p.taken)) || p.taken[index] {
+func (s *indexSet) take(index uint32) bool {
+	if int64(index) >= int64(len(s.taken)) || s.taken[index] {
 		return false
 	}
-	p.taken[index] = true
+	s.taken[index] = true
 	return true
 }
 
-func (p *indexSet) free(index uint32) bool {
-	return int64(index) < int64(len(p.taken)) && !p.taken[index]
+func (s *indexSet) free(index uint32) bool {
+	return int64(index) < int64(len(s.taken)) && !s.taken[index]
 }
 
-// reconnected chooses between a replaced allocation whose node has reconnected and its successor.
+// resolveReconnected chooses between a replaced allocation whose node has reconnected and its successor.
 // unreported has the allocations that their agents have not reported yet, by successor ID.
-func (r *reconciler) reconnected(g *group) (live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc) {
+func (r *reconciler) resolveReconnected(g *group) (live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc) {
 	replaced := map[string]*berthv1.Alloc{}
 	for _, a := range g.live {
 		if a.GetNextAlloc() != "" {
@@ -105,7 +105,7 @@ func (r *reconciler) followSuccessors(g *group, replaced map[string]*berthv1.All
 			}
 			id = next[id]
 		}
-		if now := live[id]; now != nil && now != old && now.GetIndex() == old.GetIndex() && replaced[id] == nil {
+		if successor := live[id]; successor != nil && successor != old && successor.GetIndex() == old.GetIndex() && replaced[id] == nil {
 			replaced[id] = old
 		}
 	}
@@ -127,7 +127,7 @@ func keepsOld(policy string, old, successor *berthv1.Alloc) bool {
 // An unreported allocation waits next to its successor if that stays.
 func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc, indexes *indexSet) []*berthv1.Alloc {
 	kept := live[:0:0]
-	position := func(a *berthv1.Alloc) {
+	keepOrStop := func(a *berthv1.Alloc) {
 		switch {
 		case indexes.take(a.GetIndex()):
 			kept = append(kept, a)
@@ -138,7 +138,7 @@ func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[
 		}
 	}
 	for _, a := range live {
-		position(a)
+		keepOrStop(a)
 	}
 	if len(unreported) == 0 {
 		return kept
@@ -152,16 +152,16 @@ func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[
 	for _, a := range g.live {
 		for _, old := range unreported {
 			if a == old {
-				position(a)
+				keepOrStop(a)
 			}
 		}
 	}
 	return kept
 }
 
-// disconnected handles allocations on unreachable nodes. Each is marked lost, immediately or after
+// handleDisconnected handles allocations on unreachable nodes. Each is marked lost, immediately or after
 // lost_after. Until then it gets a replacement if the policy asks for one.
-func (r *reconciler) disconnected(g *group, indexes *indexSet) {
+func (r *reconciler) handleDisconnected(g *group, indexes *indexSet) {
 	policy := g.onDisconnect()
 	for _, a := range g.unreachable {
 		until := r.Node(a.GetNodeId()).GetStatusTime().AsTime().Add(policy.GetLostAfter().AsDuration())
@@ -233,7 +233,7 @@ func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
 			r.change(a, &berthv1.AllocChange{JobVersion: r.Job.GetVersion()})
 			g.outcome.Updated++
 		case resized, replaced:
-			if _, has := r.position(g, a); r.perNode() && !has {
+			if _, ok := r.position(g, a); r.perNode() && !ok {
 				continue // the node accepts no new allocations
 			}
 			if budget <= 0 {

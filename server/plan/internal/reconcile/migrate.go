@@ -52,17 +52,17 @@ func (r *reconciler) classifyIncoming() {
 		return
 	}
 	r.incoming.current, r.incoming.failed = map[string]*berthv1.Alloc{}, map[string]failures{}
-	before := map[string]*berthv1.Alloc{}
+	sources := map[string]*berthv1.Alloc{}
 	for _, a := range r.incoming.list {
-		before[a.GetPreviousAlloc()] = nil
+		sources[a.GetPreviousAlloc()] = nil
 	}
 	for a := range r.Allocs {
-		if _, wanted := before[a.GetId()]; wanted {
-			before[a.GetId()] = a
+		if _, wanted := sources[a.GetId()]; wanted {
+			sources[a.GetId()] = a
 		}
 	}
 	for _, a := range r.incoming.list {
-		old := before[a.GetPreviousAlloc()]
+		old := sources[a.GetPreviousAlloc()]
 		stays := old != nil && old.Wanted() && !old.Terminal()
 		switch {
 		case old.MovedTo() == a.GetId():
@@ -153,7 +153,7 @@ func DriverObstacle(a *berthv1.Alloc) *problem.Error {
 // MigrationObstacle returns why the spec, the status or the node rules out live migration, or nil.
 // DriverObstacle covers the reasons that only the driver knows.
 func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node *berthv1.Node) error {
-	unable := func(kind problem.Kind, format string, args ...any) *problem.Error {
+	obstacle := func(kind problem.Kind, format string, args ...any) *problem.Error {
 		return problem.New(kind, "alloc_id", a.Name()+" cannot migrate live: "+format, args...).
 			WithRemedy("restart it on another node with berth alloc stop -reschedule")
 	}
@@ -165,20 +165,20 @@ func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, nod
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
 		return problem.New(problem.Unsupported, "alloc_id", "%s belongs to a %s job, which has one instance on every node", a.Name(), t)
 	case a.GetJobVersion() != job.GetVersion():
-		return unable(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion())
+		return obstacle(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion())
 	case g.GetGang() || job.GetGang():
-		return unable(problem.Unsupported, "it belongs to a gang")
+		return obstacle(problem.Unsupported, "it belongs to a gang")
 	case len(g.GetTasks()) > 1 && g.GetStateful() != nil:
-		return unable(problem.Unsupported, "its group is stateful, and its other tasks would run on both nodes for a moment")
+		return obstacle(problem.Unsupported, "its group is stateful, and its other tasks would run on both nodes for a moment")
 	}
 	vms := migratableTasks(g, node)
 	switch len(vms) {
 	case 0:
-		return unable(problem.Unsupported, "no driver of its tasks on %s supports live migration", node.GetName())
+		return obstacle(problem.Unsupported, "no driver of its tasks on %s supports live migration", node.GetName())
 	case 1:
 		return nil
 	}
-	return unable(problem.Unsupported, "its group has several VMs (%s), which cannot switch over together", strings.Join(vms, ", ")).
+	return obstacle(problem.Unsupported, "its group has several VMs (%s), which cannot switch over together", strings.Join(vms, ", ")).
 		WithRemedy("put each VM in its own group, or restart them on another node with berth alloc stop -reschedule")
 }
 

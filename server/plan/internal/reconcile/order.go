@@ -7,11 +7,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// order sorts a group's allocations by index, then by creation, so that the result does not depend
+// sortAllocs sorts a group's allocations by index, then by creation, so that the result does not depend
 // on the order of the input.
-func (g *group) order() {
+func (g *group) sortAllocs() {
 	for _, list := range [][]*berthv1.Alloc{g.live, g.unreachable, g.exited} {
-		if byIndex(list) {
+		if sortByIndex(list) {
 			continue
 		}
 		slices.SortFunc(list, byIndexAndAge)
@@ -23,9 +23,9 @@ func byIndexAndAge(a, b *berthv1.Alloc) int {
 	return cmp.Or(cmp.Compare(a.GetIndex(), b.GetIndex()), cmp.Compare(a.GetCreateRevision(), b.GetCreateRevision()), cmp.Compare(a.GetId(), b.GetId()))
 }
 
-// byIndex sorts a list in linear time, because large jobs are evaluated often. It returns false if
+// sortByIndex sorts a list in linear time, because large jobs are evaluated often. It returns false if
 // indexes repeat or are sparse.
-func byIndex(list []*berthv1.Alloc) bool {
+func sortByIndex(list []*berthv1.Alloc) bool {
 	top := uint32(0)
 	for _, a := range list {
 		top = max(top, a.GetIndex())

@@ -145,9 +145,9 @@ func Reconcile(in Input) Result {
 		switch g := r.groups[spec.GetName()]; {
 		case deferred[spec.GetName()]:
 		case r.perNode():
-			r.system(g)
+			r.reconcileSystem(g)
 		default:
-			r.instances(g)
+			r.reconcileInstances(g)
 		}
 	}
 	r.recordDeployment()
@@ -174,7 +174,7 @@ func newReconciler(in Input) *reconciler {
 	}
 	r.classifyIncoming()
 	for _, g := range r.groups {
-		g.order()
+		g.sortAllocs()
 	}
 	return r
 }

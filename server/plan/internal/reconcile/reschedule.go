@@ -39,8 +39,8 @@ func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time)
 		return verdictComplete, time.Time{}
 	}
 	p := policyOf(g.spec.GetReschedule(), r.toCompletion())
-	before := p.attemptsInInterval(a.GetReschedules(), r.Now)
-	if !p.unlimited && before >= p.attempts {
+	attempts := p.attemptsInInterval(a.GetReschedules(), r.Now)
+	if !p.unlimited && attempts >= p.attempts {
 		if at := p.nextAttempt(a.GetReschedules(), r.Now); !r.toCompletion() && !at.IsZero() {
 			r.wake(at)
 		}
@@ -48,7 +48,7 @@ func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time)
 	}
 	at := a.GetRescheduleAfter().AsTime()
 	if a.GetRescheduleAfter() == nil {
-		if at = r.Now.Add(p.delayFor(before)); at.After(r.Now) {
+		if at = r.Now.Add(p.delayFor(attempts)); at.After(r.Now) {
 			r.change(a, &berthv1.AllocChange{RescheduleAfter: timestamppb.New(at)})
 		}
 	}

@@ -15,11 +15,11 @@ import (
 // capabilityPrefetch is the driver capability to fetch an image while the old task runs.
 const capabilityPrefetch = "prefetch"
 
-// restartable reports whether a change from old to now is applied by restarting the task.
-func restartable(job *berthv1.Job, old, now *berthv1.Task) bool {
+// restartable reports whether a change from old to next is applied by restarting the task.
+func restartable(job *berthv1.Job, old, next *berthv1.Task) bool {
 	longRunning := (job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system) &&
-		(now.GetLifecycle() == nil || now.GetLifecycle().GetSidecar())
-	return longRunning && now.NeedsRestart(old)
+		(next.GetLifecycle() == nil || next.GetLifecycle().GetSidecar())
+	return longRunning && next.NeedsRestart(old)
 }
 
 // ignoreRestarts copies the fields that a restart applies from after to before, and describes
@@ -28,17 +28,17 @@ func ignoreRestarts(job *berthv1.Job, before, after *berthv1.Group) (changes []s
 	if len(before.GetTasks()) != len(after.GetTasks()) {
 		return nil
 	}
-	for i, now := range after.GetTasks() {
+	for i, next := range after.GetTasks() {
 		old := before.GetTasks()[i]
-		if !restartable(job, old, now) {
+		if !restartable(job, old, next) {
 			continue
 		}
-		old.Config = now.GetConfig()
+		old.Config = next.GetConfig()
 		// Artifacts and templates can depend on the environment, and outlive a restart.
-		if len(now.GetArtifacts())+len(now.GetTemplates()) == 0 {
-			old.Env = now.GetEnv()
+		if len(next.GetArtifacts())+len(next.GetTemplates()) == 0 {
+			old.Env = next.GetEnv()
 		}
-		changes = append(changes, fmt.Sprintf("task %s restarts", now.GetName()))
+		changes = append(changes, fmt.Sprintf("task %s restarts", next.GetName()))
 	}
 	return changes
 }

@@ -41,7 +41,7 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 			down = append(down, a)
 		}
 	}
-	if len(down)+len(up) == 0 || !r.staggered(g) {
+	if len(down)+len(up) == 0 || !r.staggerElapsed(g) {
 		return
 	}
 	for _, a := range down {
@@ -58,8 +58,8 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 	}
 }
 
-// staggered reports whether the stagger delay allows replacements now.
-func (r *reconciler) staggered(g *group) bool {
+// staggerElapsed reports whether the stagger delay allows replacements now.
+func (r *reconciler) staggerElapsed(g *group) bool {
 	if g.rollout == nil {
 		return true
 	}

@@ -25,8 +25,8 @@ type ordinal struct {
 	ready   bool           // current is available
 }
 
-// stateful reconciles a stateful group.
-func (r *reconciler) stateful(g *group) {
+// reconcileStateful reconciles a stateful group.
+func (r *reconciler) reconcileStateful(g *group) {
 	slices.SortFunc(g.all, byIndexAndAge)
 	ordinals := r.ordinals(g, scheduler.GroupCount(g.spec))
 	r.start(g, ordinals)
@@ -113,7 +113,7 @@ func (r *reconciler) start(g *group, list []ordinal) {
 		switch {
 		case o.current != nil:
 		case o.holder != nil:
-			r.held(g, o.holder)
+			r.recordHeld(g, o.holder)
 		default:
 			r.startOne(g, uint32(i), o)
 		}
@@ -176,35 +176,35 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 		}
 	}
 	budget := r.replaceable(g, list, settled && len(down) == 0)
-	now := len(down)+len(up) > 0 && r.staggered(g)
+	mayUpdate := len(down)+len(up) > 0 && r.staggerElapsed(g)
 	for _, a := range slices.Backward(down) {
 		if inOrder(g.spec) && !settled {
 			r.result.Rolling = true
 			break
 		}
-		if !r.draining(a) && !now {
+		if !r.draining(a) && !mayUpdate {
 			continue
 		}
-		r.ask(g, r.stoppedFirst(g, a))
+		r.ask(g, r.stopFirstAsk(g, a))
 		if inOrder(g.spec) {
 			break
 		}
 	}
 	for _, a := range slices.Backward(up) {
-		most := budget.update
+		allowed := budget.update
 		switch {
 		case r.draining(a):
-			most = budget.move
-		case !now:
+			allowed = budget.move
+		case !mayUpdate:
 			continue
 		}
-		if most <= 0 {
+		if allowed <= 0 {
 			r.result.Rolling = true
 			continue
 		}
 		budget.update--
 		budget.move--
-		r.ask(g, r.stoppedFirst(g, a))
+		r.ask(g, r.stopFirstAsk(g, a))
 	}
 }
 
@@ -225,8 +225,8 @@ func (r *reconciler) needsReplacement(g *group, a *berthv1.Alloc) bool {
 	return false
 }
 
-// stoppedFirst returns the ask for a successor that is placed after its predecessor has exited.
-func (r *reconciler) stoppedFirst(g *group, a *berthv1.Alloc) Ask {
+// stopFirstAsk returns the ask for a successor that is placed after its predecessor has exited.
+func (r *reconciler) stopFirstAsk(g *group, a *berthv1.Alloc) Ask {
 	ask := r.successor(g, a)
 	ask.StopsFirst, ask.Moves = true, r.draining(a)
 	if ask.Moves {
@@ -258,17 +258,17 @@ func (r *reconciler) replaceable(g *group, list []ordinal, settled bool) disrupt
 	}
 	out.update -= missing
 	if inOrder(g.spec) {
-		most := 0
+		limit := 0
 		if settled {
-			most = 1
+			limit = 1
 		}
-		out.update, out.move = min(out.update, most), min(out.move, most)
+		out.update, out.move = min(out.update, limit), min(out.move, limit)
 	}
 	return out
 }
 
-// held records that an instance waits for a predecessor that may still be running.
-func (r *reconciler) held(g *group, holder *berthv1.Alloc) {
+// recordHeld records that an instance waits for a predecessor that may still be running.
+func (r *reconciler) recordHeld(g *group, holder *berthv1.Alloc) {
 	r.waiting++
 	if r.nodeUp(holder) {
 		return // its agent is stopping it

@@ -5,9 +5,9 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// system reconciles a group that runs one instance on every feasible node. An instance on a node
+// reconcileSystem reconciles a group that runs one instance on every feasible node. An instance on a node
 // that is no longer feasible stays until it exits.
-func (r *reconciler) system(g *group) {
+func (r *reconciler) reconcileSystem(g *group) {
 	r.size(g)
 	covered := make(map[string]bool, len(g.nodes))
 	kept := g.live[:0:0]
@@ -24,7 +24,7 @@ func (r *reconciler) system(g *group) {
 	}
 	for i := len(g.exited) - 1; i >= 0; i-- {
 		a := g.exited[i]
-		if _, has := r.position(g, a); !has || covered[a.GetNodeId()] || r.outdated(g, a) {
+		if _, ok := r.position(g, a); !ok || covered[a.GetNodeId()] || r.outdated(g, a) {
 			continue
 		}
 		covered[a.GetNodeId()] = true
@@ -53,7 +53,7 @@ func (r *reconciler) system(g *group) {
 func (r *reconciler) updateSystem(g *group, live []*berthv1.Alloc) {
 	first := len(r.result.Asks)
 	if g.rollout != nil {
-		instances := extract(&live, func(a *berthv1.Alloc) bool { _, has := r.position(g, a); return has })
+		instances := extract(&live, func(a *berthv1.Alloc) bool { _, ok := r.position(g, a); return ok })
 		r.live += len(live)
 		r.roll(g, instances, len(g.nodes))
 	} else {
@@ -83,8 +83,8 @@ func (r *reconciler) size(g *group) int {
 // position returns an instance's position in its group, from 0, or false if it has none.
 func (r *reconciler) position(g *group, a *berthv1.Alloc) (int, bool) {
 	if r.perNode() {
-		position, has := g.positions[a.GetNodeId()]
-		return position, has
+		position, ok := g.positions[a.GetNodeId()]
+		return position, ok
 	}
 	return int(a.GetIndex()), int64(a.GetIndex()) < int64(scheduler.GroupCount(g.spec))
 }

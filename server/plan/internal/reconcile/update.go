@@ -70,18 +70,18 @@ func (r *reconciler) compareVersions(g *group, version uint64) update {
 
 func (r *reconciler) step(g *group, version uint64) step {
 	key := updateKey{g.spec.GetName(), version}
-	if u, known := r.updates[key]; known {
-		return u
+	if s, ok := r.updates[key]; ok {
+		return s
 	}
-	u := step{update: replaced}
+	s := step{update: replaced}
 	if old := r.Version(version); old != nil && !old.GetStopped() {
-		u = compare(old, r.Job, old.GroupNamed(g.spec.GetName()), g.spec)
+		s = compare(old, r.Job, old.GroupNamed(g.spec.GetName()), g.spec)
 	}
 	if r.updates == nil {
 		r.updates = map[updateKey]step{}
 	}
-	r.updates[key] = u
-	return u
+	r.updates[key] = s
+	return s
 }
 
 // compare returns how an allocation of the old version reaches the new one. It is updated in place
@@ -98,11 +98,11 @@ func (r *reconciler) step(g *group, version uint64) step {
 //
 // It is resized if the only other differences are limits, live config fields (resize.go) or fields
 // that a task restart applies (restart.go).
-func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
+func compare(oldJob, newJob *berthv1.Job, old, next *berthv1.Group) step {
 	if old == nil || oldJob.GetType() != newJob.GetType() || !sameMeta(oldJob.GetMeta(), newJob.GetMeta()) {
 		return step{update: replaced}
 	}
-	before, after := runtimeFields(old), runtimeFields(now)
+	before, after := runtimeFields(old), runtimeFields(next)
 	if proto.Equal(before, after) {
 		return step{update: inPlace}
 	}
@@ -112,8 +112,8 @@ func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
 		return step{update: replaced}
 	}
 	s := step{update: resized, changes: restarts}
-	for i, t := range now.GetTasks() {
-		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(now.GetNetwork().GetPorts()) > 0)
+	for i, t := range next.GetTasks() {
+		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(next.GetNetwork().GetPorts()) > 0)
 		s.changes = append(s.changes, changes...)
 		if obstacle != "" {
 			s.update = replaced
