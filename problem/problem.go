@@ -87,7 +87,7 @@ func KindOf(err error) Kind {
 func Is(err error, kind Kind) bool { return err != nil && KindOf(err) == kind }
 
 // From converts err to an Error. Text wrapped around an Error becomes part of its reason. Context
-// errors and gRPC statuses map to their kinds; any other error is Internal.
+// errors, fs.ErrNotExist and gRPC statuses map to their kinds; any other error is Internal.
 func From(err error) *Error {
 	if err == nil {
 		return nil

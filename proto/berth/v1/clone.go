@@ -50,7 +50,9 @@ func setDiskImage(config *structpb.Struct, disk, image string) {
 		block = blocks[i].GetStructValue()
 		delete(block.Fields, "checksum")
 		delete(block.Fields, "signature")
-		delete(block.Fields, "size") // the disk may have grown, so use the image's size
+		// The disk may have grown, so use the image's size. Stored jobs have the second spelling.
+		delete(block.Fields, "size")
+		delete(block.Fields, "size_mib")
 		if p := text(block, "preallocation"); p != "" && p != "off" {
 			block.Fields["clone"] = structpb.NewStringValue("full")
 		}

@@ -10,7 +10,8 @@ func TestMachineClone(t *testing.T) {
 	config, err := structpb.NewStruct(map[string]any{
 		"image": "debian-12", "checksum": "sha256:1", "cloud_init": map[string]any{"hostname": "db", "user_data": "x"},
 		"nic":  []any{map[string]any{"name": "a", "mac": "52:54:00:00:00:01"}},
-		"disk": []any{map[string]any{"name": "data", "size": 16, "preallocation": "falloc"}, map[string]any{"name": "iso", "image": "y"}},
+		"disk": []any{map[string]any{"name": "data", "size": 16, "preallocation": "falloc"}, map[string]any{"name": "iso", "image": "y"},
+			map[string]any{"name": "grown", "size_mib": "16"}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +22,7 @@ func TestMachineClone(t *testing.T) {
 	image := func(disk, name string) *CapturedImage {
 		return &CapturedImage{Disk: disk, Image: &Image{Name: name, Digest: "sha256:2"}}
 	}
-	clone := job.MachineClone("twin", "vm", "db", []*CapturedImage{image("root", "c"), image("data", "c-data"), image("late", "c-late")})
+	clone := job.MachineClone("twin", "vm", "db", []*CapturedImage{image("root", "c"), image("data", "c-data"), image("grown", "c-grown"), image("late", "c-late")})
 	if clone.GetName() != "twin" || len(clone.GetGroups()) != 1 || clone.GetGroups()[0].GetCount() != 1 {
 		t.Errorf("the clone: %v", clone)
 	}
@@ -32,7 +33,8 @@ func TestMachineClone(t *testing.T) {
 		"image": "c@sha256:2", "cloud_init": map[string]any{"user_data": "x"}, "nic": []any{map[string]any{"name": "a"}},
 		"disk": []any{
 			map[string]any{"name": "data", "preallocation": "falloc", "clone": "full", "image": "c-data@sha256:2"},
-			map[string]any{"name": "iso", "image": "y"}, map[string]any{"name": "late", "image": "c-late@sha256:2"},
+			map[string]any{"name": "iso", "image": "y"}, map[string]any{"name": "grown", "image": "c-grown@sha256:2"},
+			map[string]any{"name": "late", "image": "c-late@sha256:2"},
 		},
 	})
 	if err != nil {
