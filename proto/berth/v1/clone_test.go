@@ -9,7 +9,7 @@ import (
 func TestMachineClone(t *testing.T) {
 	config, err := structpb.NewStruct(map[string]any{
 		"image": "debian-12", "checksum": "sha256:1", "cloud_init": map[string]any{"hostname": "db", "user_data": "x"},
-		"nic":  []any{map[string]any{"name": "a", "mac": "52:54:00:00:00:01"}},
+		"nic": []any{map[string]any{"name": "a", "mac": "52:54:00:00:00:01"}},
 		"disk": []any{map[string]any{"name": "data", "size": 16, "preallocation": "falloc"}, map[string]any{"name": "iso", "image": "y"},
 			map[string]any{"name": "grown", "size_mib": "16"}},
 	})
