@@ -33,9 +33,13 @@ func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterS
 		return nil, problem.New(problem.Invalid, "name", "%q is the name of the built-in scheduler", q.GetName()).WithRemedy("choose another name")
 	case ttl < minTTL || ttl > maxTTL:
 		return nil, problem.New(problem.Invalid, "ttl", "%s is not between %s and %s", ttl, minTTL, maxTTL)
-	case len(q.GetDescription()) > maxText || len(q.GetInstance()) > maxText:
+	case len(q.GetDescription()) > maxText:
 		return nil, problem.New(problem.Invalid, "description", "must be at most %d characters", maxText)
-	case len(q.GetNamespaces()) > maxList || len(q.GetNodePools()) > maxList:
+	case len(q.GetInstance()) > maxText:
+		return nil, problem.New(problem.Invalid, "instance", "must be at most %d characters", maxText)
+	case len(q.GetNodePools()) > maxList:
+		return nil, problem.New(problem.Invalid, "node_pools", "at most %d can be listed", maxList).WithRemedy("list none to accept all node pools")
+	case len(q.GetNamespaces()) > maxList:
 		return nil, problem.New(problem.Invalid, "namespaces", "at most %d can be listed", maxList).WithRemedy("list none to accept all namespaces")
 	}
 	d.mu.Lock()
@@ -206,7 +210,7 @@ func (d *Desk) take(r *registration, n int) (out []*berthv1.ClaimedEvaluation) {
 func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
 	switch {
 	case len(q.GetReason()) > maxText || len(strings.Join(q.GetRemedies(), "")) > maxText || len(q.GetRemedies()) > maxList:
-		return nil, problem.New(problem.Invalid, "reason", "the reason and each remedy must be at most %d characters", maxText)
+		return nil, problem.New(problem.Invalid, "reason", "the reason, and up to %d remedies together, must each be at most %d characters", maxList, maxText)
 	case q.GetReason() == "" && (len(q.GetRemedies()) > 0 || q.GetRetryAfter() != nil):
 		return nil, problem.New(problem.Invalid, "reason", "remedies and retry_after require a reason")
 	}

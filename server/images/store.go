@@ -180,7 +180,7 @@ func (in *Incoming) Check(checksum string) error {
 		return problem.New(problem.Invalid, "checksum", "%q is neither sha256:... nor sha512:...", checksum)
 	}
 	if !strings.EqualFold(got, want) {
-		return problem.New(problem.Invalid, "checksum", "checksum mismatch: received %s:%s", kind, got)
+		return problem.New(problem.Invalid, "checksum", "checksum mismatch: received %s:%s, expected %s", kind, got, checksum)
 	}
 	return nil
 }
