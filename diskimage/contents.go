@@ -44,7 +44,7 @@ type qcow2Contents struct{ q *qcow2 }
 func (c qcow2Contents) ReadAt(p []byte, off int64) (int, error) {
 	for n := 0; n < len(p); {
 		at := off + int64(n)
-		length := int(min(int64(len(p)-n), c.q.cluster()-at%c.q.cluster()))
+		length := int(min(int64(len(p)-n), c.q.clusterSize()-at%c.q.clusterSize()))
 		if err := c.readCluster(p[n:n+length], at); err != nil {
 			return n, err
 		}
@@ -56,7 +56,7 @@ func (c qcow2Contents) ReadAt(p []byte, off int64) (int, error) {
 // readCluster fills p, which does not cross a cluster boundary.
 func (c qcow2Contents) readCluster(p []byte, off int64) error {
 	q := c.q
-	perTable, index, within := q.cluster()/q.entryBytes, off>>q.clusterBits, off%q.cluster()
+	perTable, index, within := q.clusterSize()/q.entryBytes, off>>q.clusterBits, off%q.clusterSize()
 	clear(p)
 	table := offset(be.Uint64(q.l1[index/perTable*8:]) & qcow2OffsetMask)
 	if table == 0 {
@@ -80,7 +80,7 @@ func (c qcow2Contents) readCluster(p []byte, off int64) error {
 	}
 	if q.entryBytes == 16 {
 		// The low 32 bits of an extended entry mark the allocated subclusters.
-		allocated, size, end := be.Uint32(entry[12:]), q.cluster()/32, within+int64(len(p))
+		allocated, size, end := be.Uint32(entry[12:]), q.clusterSize()/32, within+int64(len(p))
 		for s := within / size; s*size < end; s++ {
 			if allocated>>s&1 == 0 {
 				clear(p[max(s*size, within)-within : min((s+1)*size, end)-within])

@@ -74,11 +74,11 @@ func Inspect(r io.ReaderAt, size int64, want Format) (*Info, error) {
 			WithRemedy(`if it is a raw image, set image_format = "raw"`)
 	}
 	if !auto && found != want {
-		is := "not"
+		actual := "not"
 		if found != "" {
-			is = string(found) + ", not"
+			actual = string(found) + ", not"
 		}
-		return nil, problem.New(problem.Invalid, "", "the content is %s %s", is, want)
+		return nil, problem.New(problem.Invalid, "", "the content is %s %s", actual, want)
 	}
 	info, err := inspectors[found](f)
 	if err != nil {

@@ -29,9 +29,9 @@ func diskHints(f *file) (h Hints) {
 	if len(boot) < sector || boot[510] != 0x55 || boot[511] != 0xaa {
 		return h
 	}
-	code := boot[0] != 0
+	hasBootCode := boot[0] != 0
 	if !bytes.HasPrefix(f.readUpTo(sector, 8), gptSignature) {
-		return mbrHints(boot, code)
+		return mbrHints(boot, hasBootCode)
 	}
 	var esp, bios bool
 	header := f.readUpTo(sector, 92)
@@ -57,16 +57,16 @@ func diskHints(f *file) (h Hints) {
 		}
 	}
 	switch {
-	case esp && !bios && !code:
+	case esp && !bios && !hasBootCode:
 		h.Firmware = "uefi"
-	case !esp && (bios || code):
+	case !esp && (bios || hasBootCode):
 		h.Firmware = "bios"
 	}
 	return h
 }
 
 // mbrHints reads an MBR partition table.
-func mbrHints(boot []byte, code bool) (h Hints) {
+func mbrHints(boot []byte, hasBootCode bool) (h Hints) {
 	const esp, linux, ntfs = 0xef, 0x83, 0x07
 	for i := range 4 {
 		e := boot[446+16*i:]
@@ -76,10 +76,10 @@ func mbrHints(boot []byte, code bool) (h Hints) {
 		case e[4] == ntfs && e[0] == 0x80:
 			h.OS = "windows"
 		case e[4] == esp:
-			code = false
+			hasBootCode = false
 		}
 	}
-	if code && h.OS != "" {
+	if hasBootCode && h.OS != "" {
 		h.Firmware = "bios"
 	}
 	return h

@@ -211,21 +211,21 @@ type envelope struct {
 
 // hints returns the descriptor's hints, falling back to the disk's.
 func (e *envelope) hints(disk Hints) Hints {
-	words := strings.ToLower(e.System.OS.Type + " " + e.System.OS.Description)
-	for _, x := range []struct{ word, os string }{
+	description := strings.ToLower(e.System.OS.Type + " " + e.System.OS.Description)
+	for _, x := range []struct{ keyword, os string }{
 		{"windows", "windows"}, {"freebsd", "freebsd"}, {"linux", "linux"}, {"debian", "linux"}, {"ubuntu", "linux"},
 		{"rhel", "linux"}, {"centos", "linux"}, {"fedora", "linux"}, {"suse", "linux"},
 	} {
-		if strings.Contains(words, x.word) {
+		if strings.Contains(description, x.keyword) {
 			disk.OS = x.os
 			break
 		}
 	}
 	switch {
 	case disk.Arch != "":
-	case strings.Contains(words, "arm64") || strings.Contains(words, "aarch64"):
+	case strings.Contains(description, "arm64") || strings.Contains(description, "aarch64"):
 		disk.Arch = "arm64"
-	case strings.Contains(words, "64"):
+	case strings.Contains(description, "64"):
 		disk.Arch = "amd64"
 	}
 	if strings.HasPrefix(e.System.VirtualBoxFirmware.Type, "EFI") {

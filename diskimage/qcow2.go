@@ -79,7 +79,7 @@ func inspectQCOW2(f *file) (*Info, error) {
 	return &Info{VirtualSize: q.virtual, Hints: diskHints(&file{r: q, size: q.virtual})}, nil
 }
 
-func openQCOW2(f *file, backed bool) (*qcow2, error) {
+func openQCOW2(f *file, allowBacking bool) (*qcow2, error) {
 	h, err := f.read(0, 72)
 	if err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 	switch {
 	case version != 2 && version != 3:
 		return nil, invalid("unsupported version %d: must be 2 or 3", version)
-	case !backed && (be.Uint64(h[8:]) != 0 || be.Uint32(h[16:]) != 0):
+	case !allowBacking && (be.Uint64(h[8:]) != 0 || be.Uint32(h[16:]) != 0):
 		return nil, unsupportedImage("the image has a backing file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 	case q.clusterBits < 9 || q.clusterBits > 21:
 		return nil, invalid("invalid cluster size of 2^%d bytes", q.clusterBits)
@@ -100,37 +100,37 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 	}
 	headerLength := int64(72)
 	if version == 3 {
-		if headerLength, err = q.features(); err != nil {
+		if headerLength, err = q.readFeatures(); err != nil {
 			return nil, err
 		}
 	}
-	if err := q.extensions(headerLength); err != nil {
+	if err := q.checkExtensions(headerLength); err != nil {
 		return nil, err
 	}
 	refcounts, refcountBytes := offset(be.Uint64(h[48:])), int64(be.Uint32(h[56:]))<<q.clusterBits
-	if refcountBytes == 0 || refcountBytes > qcow2MaxRefcount || refcounts%q.cluster() != 0 || refcounts == 0 || refcounts+refcountBytes > f.size {
+	if refcountBytes == 0 || refcountBytes > qcow2MaxRefcount || refcounts%q.clusterSize() != 0 || refcounts == 0 || refcounts+refcountBytes > f.size {
 		return nil, invalid("the refcount table is outside the file: the image is truncated or corrupt")
 	}
 	at, entries := offset(be.Uint64(h[40:])), int64(be.Uint32(h[36:]))
-	perEntry := q.cluster() / q.entryBytes * q.cluster()
-	if at%q.cluster() != 0 || entries*8 > qcow2MaxL1 || entries < q.virtual/perEntry+min(1, q.virtual%perEntry) {
+	perEntry := q.clusterSize() / q.entryBytes * q.clusterSize()
+	if at%q.clusterSize() != 0 || entries*8 > qcow2MaxL1 || entries < q.virtual/perEntry+min(1, q.virtual%perEntry) {
 		return nil, invalid("the L1 table (%d entries at offset %d) is invalid for a size of %d bytes", entries, at, q.virtual)
 	}
 	q.l1, err = f.read(at, entries*8)
 	return q, err
 }
 
-func (q *qcow2) cluster() int64 { return 1 << q.clusterBits }
+func (q *qcow2) clusterSize() int64 { return 1 << q.clusterBits }
 
-// features reads the version 3 fields and returns the header's length.
-func (q *qcow2) features() (int64, error) {
+// readFeatures reads the version 3 fields and returns the header's length.
+func (q *qcow2) readFeatures() (int64, error) {
 	h, err := q.f.read(72, 32)
 	if err != nil {
 		return 0, err
 	}
 	bits, length := be.Uint64(h), int64(be.Uint32(h[28:]))
 	switch {
-	case length < 104 || length > q.cluster() || length%8 != 0:
+	case length < 104 || length > q.clusterSize() || length%8 != 0:
 		return 0, invalid("invalid header length of %d bytes", length)
 	case be.Uint32(h[24:]) > 6:
 		return 0, invalid("invalid refcount width of 2^%d bits", be.Uint32(h[24:]))
@@ -160,9 +160,9 @@ func (q *qcow2) features() (int64, error) {
 	return length, nil
 }
 
-// extensions rejects header extensions that specify external data or encryption.
-func (q *qcow2) extensions(at int64) error {
-	for at+8 <= q.cluster() {
+// checkExtensions rejects header extensions that specify external data or encryption.
+func (q *qcow2) checkExtensions(at int64) error {
+	for at+8 <= q.clusterSize() {
 		h, err := q.f.read(at, 8)
 		if err != nil {
 			return err
@@ -190,16 +190,16 @@ func (q *qcow2) checkTables() error {
 		if at == 0 {
 			continue
 		}
-		if read += q.cluster(); read > q.f.size {
+		if read += q.clusterSize(); read > q.f.size {
 			return invalid("the image's tables overlap")
 		}
-		table, err := q.f.read(at, q.cluster())
+		table, err := q.f.read(at, q.clusterSize())
 		if err != nil {
 			return err
 		}
-		for e := int64(0); e < q.cluster(); e += q.entryBytes {
+		for e := int64(0); e < q.clusterSize(); e += q.entryBytes {
 			data, length, _ := q.entry(be.Uint64(table[e:]))
-			if data > 0 && data+length > q.f.size+q.cluster() || data >= q.f.size {
+			if data > 0 && data+length > q.f.size+q.clusterSize() || data >= q.f.size {
 				return invalid("image is truncated: it has data at offset %d, but the file has %d bytes", data, q.f.size)
 			}
 		}
@@ -215,7 +215,7 @@ func (q *qcow2) entry(e uint64) (at, length int64, compressed bool) {
 		sectors := int64(e>>bits&(1<<(q.clusterBits-8)-1)) + 1
 		return at, sectors*sector - at%sector, true
 	}
-	return offset(e & qcow2OffsetMask), q.cluster(), false
+	return offset(e & qcow2OffsetMask), q.clusterSize(), false
 }
 
 // ReadAt reads guest data. It ignores subcluster allocation, which is good enough for partition
@@ -226,11 +226,11 @@ func (q *qcow2) ReadAt(p []byte, off int64) (int, error) {
 		if at >= q.virtual {
 			return n, io.EOF
 		}
-		c, err := q.clusterAt(at &^ (q.cluster() - 1))
+		c, err := q.clusterAt(at &^ (q.clusterSize() - 1))
 		if err != nil {
 			return n, err
 		}
-		n += copy(p[n:], c[at%q.cluster():])
+		n += copy(p[n:], c[at%q.clusterSize():])
 	}
 	return len(p), nil
 }
@@ -239,14 +239,14 @@ func (q *qcow2) clusterAt(guest int64) ([]byte, error) {
 	if guest == q.dataAt {
 		return q.data, nil
 	}
-	perTable := q.cluster() / q.entryBytes
+	perTable := q.clusterSize() / q.entryBytes
 	index := guest >> q.clusterBits
 	tableAt := offset(be.Uint64(q.l1[index/perTable*8:]) & qcow2OffsetMask)
 	if tableAt == 0 {
-		return make([]byte, q.cluster()), nil
+		return make([]byte, q.clusterSize()), nil
 	}
 	if tableAt != q.tableAt {
-		table, err := q.f.read(tableAt, q.cluster())
+		table, err := q.f.read(tableAt, q.clusterSize())
 		if err != nil {
 			return nil, err
 		}
@@ -263,7 +263,7 @@ func (q *qcow2) clusterAt(guest int64) ([]byte, error) {
 
 func (q *qcow2) clusterData(e uint64) ([]byte, error) {
 	at, length, compressed := q.entry(e)
-	data := make([]byte, q.cluster())
+	data := make([]byte, q.clusterSize())
 	switch {
 	case !compressed && (at == 0 || e&1 != 0):
 		return data, nil

@@ -55,7 +55,7 @@ func (f *file) bootable() bool {
 func guid(text string) []byte {
 	b, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
 	if err != nil || len(b) != 16 {
-		panic("diskimage: no GUID: " + text)
+		panic("diskimage: invalid GUID: " + text)
 	}
 	b[0], b[1], b[2], b[3], b[4], b[5], b[6], b[7] = b[3], b[2], b[1], b[0], b[5], b[4], b[7], b[6]
 	return b

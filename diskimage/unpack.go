@@ -134,12 +134,12 @@ func (a *ova) open(ref ovfFile) (io.Reader, error) {
 
 // extract copies r to a new scratch file.
 func extract[S Scratch](r io.Reader, create func() (S, error)) (S, *file, error) {
-	to, err := create()
+	dst, err := create()
 	if err != nil {
-		return to, nil, err
+		return dst, nil, err
 	}
-	n, err := io.Copy(to, contentReader{r})
-	return to, &file{r: to, size: n}, err
+	n, err := io.Copy(dst, contentReader{r})
+	return dst, &file{r: dst, size: n}, err
 }
 
 // contentReader attributes read errors to the image, to distinguish them from write errors.

@@ -86,9 +86,9 @@ func inspectVHDX(f *file) (*Info, error) {
 
 // checkVHDXBlocks rejects blocks beyond the end of the file.
 func (f *file) checkVHDXBlocks(at, length, block int64) error {
-	const present, piece = 6, 1 << 20
-	for end := at + length; at < end; at += piece {
-		table, err := f.read(at, min(piece, end-at))
+	const present, chunkSize = 6, 1 << 20
+	for end := at + length; at < end; at += chunkSize {
+		table, err := f.read(at, min(chunkSize, end-at))
 		if err != nil {
 			return err
 		}

@@ -52,30 +52,30 @@ type hierarchy struct {
 
 // Probe finds the hierarchies for groups under the given parent. It creates nothing, and fails if
 // there is no hierarchy.
-func Probe(under string) (*Host, error) {
+func Probe(parentPath string) (*Host, error) {
 	f, err := os.Open("/proc/self/mountinfo")
 	if err != nil {
 		return nil, fmt.Errorf("detecting cgroups: %w", err)
 	}
 	defer f.Close()
-	return probe(f, under)
+	return probe(f, parentPath)
 }
 
-func probe(mountinfo io.Reader, under string) (*Host, error) {
-	automatic := under == ""
+func probe(mountinfo io.Reader, parentPath string) (*Host, error) {
+	automatic := parentPath == ""
 	if automatic {
-		under = DefaultParent
+		parentPath = DefaultParent
 	}
-	h := &Host{parent: strings.Trim(under, "/")}
+	h := &Host{parent: strings.Trim(parentPath, "/")}
 	for _, name := range strings.Split(h.parent, "/") {
 		if name == "" || name == "." || name == ".." {
 			return nil, fmt.Errorf("cgroup parent %q is not a clean path", h.parent)
 		}
 	}
-	taken := map[string]bool{}
+	seen := map[string]bool{}
 	lines := bufio.NewScanner(mountinfo)
 	for lines.Scan() {
-		hier, ok := parseMount(lines.Text(), taken)
+		hier, ok := parseMount(lines.Text(), seen)
 		if ok {
 			h.hierarchies = append(h.hierarchies, hier)
 		}
@@ -100,9 +100,9 @@ func probe(mountinfo io.Reader, under string) (*Host, error) {
 	return h, nil
 }
 
-// parseMount parses a line of mountinfo. taken holds the controllers seen so far, because a
+// parseMount parses a line of mountinfo. seen holds the controllers seen so far, because a
 // hierarchy may be mounted twice.
-func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
+func parseMount(line string, seen map[string]bool) (hierarchy, bool) {
 	before, after, ok := strings.Cut(line, " - ")
 	left, right := strings.Fields(before), strings.Fields(after)
 	if !ok || len(left) < 5 || len(right) < 3 {
@@ -111,10 +111,10 @@ func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
 	h := hierarchy{mount: left[4]}
 	switch right[0] {
 	case "cgroup2":
-		if taken["2"] {
+		if seen["2"] {
 			return hierarchy{}, false
 		}
-		taken["2"] = true
+		seen["2"] = true
 		b, err := os.ReadFile(h.mount + "/cgroup.controllers")
 		if err != nil {
 			return hierarchy{}, false
@@ -125,8 +125,8 @@ func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
 		for _, o := range strings.Split(right[2], ",") {
 			switch o {
 			case "cpu", "cpuacct", "cpuset", "memory", "pids", "hugetlb", "blkio", "devices", "freezer", "name=systemd":
-				if !taken[o] {
-					taken[o] = true
+				if !seen[o] {
+					seen[o] = true
 					h.controllers = append(h.controllers, o)
 				}
 			}
@@ -167,13 +167,13 @@ func (h *Host) Missing() []string {
 
 // Controllers returns the controllers whose limits are enforced.
 func (h *Host) Controllers() []string {
-	var have []string
+	var enforced []string
 	for _, c := range limitControllers {
 		if h.canEnforce(c) {
-			have = append(have, c)
+			enforced = append(enforced, c)
 		}
 	}
-	return have
+	return enforced
 }
 
 func (h *Host) canEnforce(controller string) bool {

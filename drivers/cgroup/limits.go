@@ -116,7 +116,7 @@ func (s *setter) memory(l Limits) {
 	// The memory+swap limit must never be below the memory limit, so the order of the writes
 	// depends on whether the limit rises or falls.
 	swap := parent(file) + "/memory.memsw.limit_in_bytes"
-	if now, err := readNumber(swap); err == nil && now < l.MemoryBytes {
+	if current, err := readNumber(swap); err == nil && current < l.MemoryBytes {
 		s.put(swap, limit)
 	}
 	s.put(file, limit)

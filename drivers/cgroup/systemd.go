@@ -35,8 +35,8 @@ func (h *Host) vacateUnit(hier *hierarchy) error {
 	pids, err := readPIDs(unit + "/cgroup.procs")
 	for _, pid := range pids {
 		err = errors.Join(err, os.MkdirAll(unit+"/placeholder", 0o755))
-		if moved := os.WriteFile(unit+"/placeholder/cgroup.procs", []byte(strconv.Itoa(pid)), 0o600); !errors.Is(moved, syscall.ESRCH) {
-			err = errors.Join(err, moved)
+		if moveErr := os.WriteFile(unit+"/placeholder/cgroup.procs", []byte(strconv.Itoa(pid)), 0o600); !errors.Is(moveErr, syscall.ESRCH) {
+			err = errors.Join(err, moveErr)
 		}
 	}
 	if err != nil {

@@ -98,8 +98,8 @@ func openstackNetwork(text string) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	unsupported := func(why string) error {
-		return problem.New(problem.Unsupported, "network_config", "not supported on a config drive: %s", why).
+	unsupported := func(reason string) error {
+		return problem.New(problem.Unsupported, "network_config", "not supported on a config drive: %s", reason).
 			WithRemedy(`use datasource = "nocloud", or configure it by user_data`)
 	}
 	n, err := decodeNetwork(text, wrapped)
@@ -118,11 +118,11 @@ func openstackNetwork(text string) (map[string]any, error) {
 			link["mtu"] = e.MTU
 		}
 		links = append(links, link)
-		own, err := e.networks(name)
+		linkNetworks, err := e.networks(name)
 		if err != nil {
 			return nil, err
 		}
-		networks = append(networks, own...)
+		networks = append(networks, linkNetworks...)
 		for _, a := range e.Nameservers.Addresses {
 			services = append(services, map[string]any{"type": "dns", "address": a})
 		}

@@ -214,20 +214,20 @@ func decodeString(path string, v *structpb.Value, f protoreflect.FieldDescriptor
 
 func decodeNumber(path string, n float64, f protoreflect.FieldDescriptor) (protoreflect.Value, error) {
 	low, high := float64(math.MinInt32), float64(math.MaxInt32)
-	var make func() protoreflect.Value
+	var newValue func() protoreflect.Value
 	switch f.Kind() {
 	case protoreflect.Int32Kind:
-		make = func() protoreflect.Value { return protoreflect.ValueOfInt32(int32(n)) }
+		newValue = func() protoreflect.Value { return protoreflect.ValueOfInt32(int32(n)) }
 	case protoreflect.Uint32Kind:
 		low, high = 0, math.MaxUint32
-		make = func() protoreflect.Value { return protoreflect.ValueOfUint32(uint32(n)) }
+		newValue = func() protoreflect.Value { return protoreflect.ValueOfUint32(uint32(n)) }
 	case protoreflect.Int64Kind:
 		// Config numbers are float64, which is inexact beyond 2^53.
 		low, high = -(1 << 53), 1<<53
-		make = func() protoreflect.Value { return protoreflect.ValueOfInt64(int64(n)) }
+		newValue = func() protoreflect.Value { return protoreflect.ValueOfInt64(int64(n)) }
 	case protoreflect.Uint64Kind:
 		low, high = 0, 1<<53
-		make = func() protoreflect.Value { return protoreflect.ValueOfUint64(uint64(n)) }
+		newValue = func() protoreflect.Value { return protoreflect.ValueOfUint64(uint64(n)) }
 	default:
 		return protoreflect.Value{}, problem.New(problem.Internal, path, "the driver's schema has a field of kind %s", f.Kind())
 	}
@@ -241,7 +241,7 @@ func decodeNumber(path string, n float64, f protoreflect.FieldDescriptor) (proto
 	if n < low || n > high {
 		return protoreflect.Value{}, problem.New(problem.Invalid, path, "%.0f is not between %.0f and %.0f", n, low, high)
 	}
-	return make(), nil
+	return newValue(), nil
 }
 
 // number also accepts numeric strings, which HCL interpolation produces.
@@ -267,9 +267,9 @@ func wrongType(path string, v *structpb.Value, want string) error {
 	return problem.New(problem.Invalid, path, "must be %s, not %s", want, got)
 }
 
-func unknownKey(path, key string, known map[string]protoreflect.FieldDescriptor) error {
-	names := make([]string, 0, len(known))
-	for _, f := range known {
+func unknownKey(path, key string, fields map[string]protoreflect.FieldDescriptor) error {
+	names := make([]string, 0, len(fields))
+	for _, f := range fields {
 		names = append(names, specName(f))
 	}
 	sort.Strings(names)

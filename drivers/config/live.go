@@ -9,33 +9,33 @@ import (
 // of next. It modifies neither argument.
 func Live[M proto.Message](current, next M) M {
 	out := proto.CloneOf(current)
-	live(out.ProtoReflect(), next.ProtoReflect())
+	copyLive(out.ProtoReflect(), next.ProtoReflect())
 	return out
 }
 
-func live(m, next protoreflect.Message) {
+func copyLive(m, next protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		free := options(f).GetLive()
+		isLive := options(f).GetLive()
 		switch {
 		case f.IsList() && f.Message() != nil && labelOf(f.Message()) != nil:
-			liveList(f, m, next, free)
-		case f.Message() != nil && f.Message().FullName() != durationName && !f.IsList() && !f.IsMap() && !free:
+			copyLiveList(f, m, next, isLive)
+		case f.Message() != nil && f.Message().FullName() != durationName && !f.IsList() && !f.IsMap() && !isLive:
 			if m.Has(f) || next.Has(f) {
-				live(m.Mutable(f).Message(), next.Get(f).Message())
+				copyLive(m.Mutable(f).Message(), next.Get(f).Message())
 			}
-		case free && next.Has(f):
+		case isLive && next.Has(f):
 			m.Set(f, next.Get(f))
-		case free:
+		case isLive:
 			m.Clear(f)
 		}
 	}
 }
 
-// liveList matches blocks by label. If blocks may be added and removed, the result has those of
-// next, in its order.
-func liveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, free bool) {
+// copyLiveList copies the live fields of blocks with matching labels. If the list itself is live, it
+// gets the blocks of next, in that order.
+func copyLiveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, isLive bool) {
 	label := labelOf(f.Message())
 	old, wanted := map[string]protoreflect.Message{}, next.Get(f).List()
 	for i := range m.Get(f).List().Len() {
@@ -45,14 +45,14 @@ func liveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, free
 	list := m.NewField(f).List()
 	for i := range wanted.Len() {
 		block := wanted.Get(i).Message()
-		if known := old[block.Get(label).String()]; known != nil {
-			live(known, block)
-			list.Append(protoreflect.ValueOfMessage(known))
-		} else if free {
+		if existing := old[block.Get(label).String()]; existing != nil {
+			copyLive(existing, block)
+			list.Append(protoreflect.ValueOfMessage(existing))
+		} else if isLive {
 			list.Append(protoreflect.ValueOfMessage(proto.Clone(block.Interface()).ProtoReflect()))
 		}
 	}
-	if free {
+	if isLive {
 		m.Set(f, protoreflect.ValueOfList(list))
 	}
 }

@@ -99,7 +99,7 @@ func deleteTask(ctx context.Context, service tasks.TasksClient, id string) error
 			return err
 		}
 	}
-	// Also when the task is not found: containerd may have crashed after it started the shim.
+	// Delete even if the task was not found: containerd may have crashed after it started the shim.
 	_, err = service.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: id})
 	return err
 }

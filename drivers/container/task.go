@@ -48,10 +48,10 @@ func containerID(t *drivers.Task) string {
 	return fmt.Sprintf("%.8s-%x", t.AllocID, sum[:12])
 }
 
-// open returns the known task, or else a new value with the stored record, if there is one.
+// open returns the tracked task, or else a new value with the stored record, if there is one.
 func (d *Driver) open(t *drivers.Task) (*task, error) {
-	if known, err := d.lookup(t.ID); err == nil {
-		return known, nil
+	if existing, err := d.lookup(t.ID); err == nil {
+		return existing, nil
 	}
 	host, err := d.cgroups()
 	if err != nil {

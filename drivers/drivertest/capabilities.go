@@ -28,61 +28,61 @@ var capabilityTests = map[string]func(*testing.T, *harness){
 	"exec errors":                testExecErrors,
 }
 
-func testSignal(t *testing.T, b *harness) {
-	p := capability[drivers.Signaler](b, drivers.CapSignal)
-	task := b.task(b.f.Forever)
-	handle := b.start(task)
-	if err := p.Signal(b.ctx(), task.ID, "NOSUCH"); !problem.Is(err, problem.Invalid) {
+func testSignal(t *testing.T, h *harness) {
+	p := capability[drivers.Signaler](h, drivers.CapSignal)
+	task := h.task(h.f.Forever)
+	handle := h.start(task)
+	if err := p.Signal(h.ctx(), task.ID, "NOSUCH"); !problem.Is(err, problem.Invalid) {
 		t.Errorf("Signal = %v, want an Invalid error", err)
 	}
-	if err := p.Signal(b.ctx(), task.ID+"x", "SIGTERM"); !problem.Is(err, problem.NotFound) {
+	if err := p.Signal(h.ctx(), task.ID+"x", "SIGTERM"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Signal to an unknown task = %v, want NotFound", err)
 	}
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	if err := b.d.(drivers.Signaler).Signal(b.ctx(), task.ID, "SIGTERM"); err != nil {
+	if err := h.d.(drivers.Signaler).Signal(h.ctx(), task.ID, "SIGTERM"); err != nil {
 		t.Fatalf("Signal: %v", err)
 	}
-	if exit := b.wait(task); exit.Signal == int(syscall.SIGKILL) {
+	if exit := h.wait(task); exit.Signal == int(syscall.SIGKILL) {
 		t.Errorf("the task exited with %+v", exit)
 	}
 }
 
-func testStats(t *testing.T, b *harness) {
-	p := capability[drivers.StatsReader](b, drivers.CapStats)
-	task := b.task(b.f.Forever)
-	b.start(task)
-	s, err := p.Stats(b.ctx(), task.ID)
+func testStats(t *testing.T, h *harness) {
+	p := capability[drivers.StatsReader](h, drivers.CapStats)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	s, err := p.Stats(h.ctx(), task.ID)
 	if err != nil {
 		t.Fatalf("Stats: %v", err)
 	}
 	if s.PIDs == 0 || s.MemoryBytes == 0 || s.Time.IsZero() || s.CPUTime < 0 {
 		t.Errorf("Stats = %+v", s)
 	}
-	later, err := p.Stats(b.ctx(), task.ID)
+	later, err := p.Stats(h.ctx(), task.ID)
 	if err != nil || later.CPUTime < s.CPUTime || later.Time.Before(s.Time) {
 		t.Errorf("Stats went backwards: %+v, then %+v, %v", s, later, err)
 	}
-	if _, err := p.Stats(b.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
+	if _, err := p.Stats(h.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Stats of an unknown task = %v, want NotFound", err)
 	}
 }
 
-func testUpdate(t *testing.T, b *harness) {
-	p := capability[drivers.Updater](b, drivers.CapUpdate)
-	task := b.task(b.f.Forever)
-	b.start(task)
+func testUpdate(t *testing.T, h *harness) {
+	p := capability[drivers.Updater](h, drivers.CapUpdate)
+	task := h.task(h.f.Forever)
+	h.start(task)
 	bigger := *task
 	for _, n := range []*uint64{&bigger.Resources.MemoryMib, &bigger.Grant.Cells[0].MemoryMib} {
 		*n *= 2
 	}
 	bigger.Resources.CpuMilli, bigger.Grant.Cells[0].CpuMilli = 200, 200
-	if err := p.Update(b.ctx(), &bigger); err != nil {
+	if err := p.Update(h.ctx(), &bigger); err != nil {
 		t.Fatalf("Update: %v", err)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
 // exec runs a command in a started task, with the given input.
@@ -116,64 +116,64 @@ func (h *harness) awaitCommand(p drivers.Execer, task *drivers.Task, command []s
 	})
 }
 
-func testExecOutput(t *testing.T, b *harness) {
-	p, task := b.execer()
-	exit, stdout, stderr, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Echo})
+func testExecOutput(t *testing.T, h *harness) {
+	p, task := h.execer()
+	exit, stdout, stderr, err := h.exec(p, task.ID, "", drivers.ExecRequest{Command: h.f.Exec.Echo})
 	if err != nil || !exit.OK() || stdout != "hello\n" || stderr != "" {
 		t.Errorf("echo: %+v, %v, stdout %q, stderr %q", exit, err, stdout, stderr)
 	}
-	exit, _, _, err = b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Exit3})
+	exit, _, _, err = h.exec(p, task.ID, "", drivers.ExecRequest{Command: h.f.Exec.Exit3})
 	if err != nil || exit.Code != 3 {
 		t.Errorf("exit 3: %+v, %v", exit, err)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testExecInput(t *testing.T, b *harness) {
-	p, task := b.execer()
+func testExecInput(t *testing.T, h *harness) {
+	p, task := h.execer()
 	text := strings.Repeat("all of it\n", 20_000)
-	exit, stdout, _, err := b.exec(p, task.ID, text, drivers.ExecRequest{Command: b.f.Exec.Cat})
+	exit, stdout, _, err := h.exec(p, task.ID, text, drivers.ExecRequest{Command: h.f.Exec.Cat})
 	if err != nil || !exit.OK() || stdout != text {
 		t.Errorf("cat: %+v, %v, %d of %d bytes came back", exit, err, len(stdout), len(text))
 	}
 	// Without stdin, the command sees EOF immediately.
-	if exit, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Cat}); err != nil || !exit.OK() {
+	if exit, err := p.Exec(h.ctx(), task.ID, &drivers.ExecRequest{Command: h.f.Exec.Cat}); err != nil || !exit.OK() {
 		t.Errorf("cat without input: %+v, %v", exit, err)
 	}
 	// A command that exits does not wait for its input to close.
 	r, w := io.Pipe()
 	defer w.Close()
-	if exit, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Exit3, Stdin: r}); err != nil || exit.Code != 3 {
+	if exit, err := p.Exec(h.ctx(), task.ID, &drivers.ExecRequest{Command: h.f.Exec.Exit3, Stdin: r}); err != nil || exit.Code != 3 {
 		t.Errorf("exit 3 with open input: %+v, %v", exit, err)
 	}
 }
 
-func testExecEnv(t *testing.T, b *harness) {
-	p, task := b.execer()
-	b.skipUnless(b.f.Exec.Env != nil, "Exec.Env")
+func testExecEnv(t *testing.T, h *harness) {
+	p, task := h.execer()
+	h.skipUnless(h.f.Exec.Env != nil, "Exec.Env")
 	env := map[string]string{"BERTH_TEST": "a b"}
-	if _, stdout, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Env, Env: env}); err != nil || stdout != "a b\n" {
+	if _, stdout, _, err := h.exec(p, task.ID, "", drivers.ExecRequest{Command: h.f.Exec.Env, Env: env}); err != nil || stdout != "a b\n" {
 		t.Errorf("env: %q, %v", stdout, err)
 	}
 }
 
-func testExecTerminal(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Exec != nil && b.f.Exec.Size != nil, "Exec.Size")
-	p, task := b.execer()
+func testExecTerminal(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Exec != nil && h.f.Exec.Size != nil, "Exec.Size")
+	p, task := h.execer()
 	r, w := io.Pipe()
 	resize := make(chan drivers.TerminalSize)
 	var out safeBuffer
 	done := make(chan error, 1)
 	go func() {
-		_, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{
-			Command: b.f.Exec.Size, TTY: true, Size: drivers.TerminalSize{Columns: 80, Rows: 24},
+		_, err := p.Exec(h.ctx(), task.ID, &drivers.ExecRequest{
+			Command: h.f.Exec.Size, TTY: true, Size: drivers.TerminalSize{Columns: 80, Rows: 24},
 			Resize: resize, Stdin: r, Stdout: &out,
 		})
 		done <- err
 	}()
-	b.eventually("the first size", func() bool { return strings.Contains(out.String(), "24 80") })
+	h.eventually("the first size", func() bool { return strings.Contains(out.String(), "24 80") })
 	resize <- drivers.TerminalSize{Columns: 100, Rows: 50}
-	b.eventually("the second size", func() bool { return strings.Contains(out.String(), "50 100") })
+	h.eventually("the second size", func() bool { return strings.Contains(out.String(), "50 100") })
 	_, _ = w.Write([]byte{4}) // Ctrl-D
 	w.Close()
 	select {
@@ -181,22 +181,22 @@ func testExecTerminal(t *testing.T, b *harness) {
 		if err != nil {
 			t.Errorf("Exec: %v", err)
 		}
-	case <-time.After(b.timeout()):
+	case <-time.After(h.timeout()):
 		t.Error("Exec did not return after EOF on stdin")
 	}
 }
 
-func testExecCancel(t *testing.T, b *harness) {
-	p, task := b.execer()
+func testExecCancel(t *testing.T, h *harness) {
+	p, task := h.execer()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
-		_, err := p.Exec(ctx, task.ID, &drivers.ExecRequest{Command: b.f.Exec.Sleep})
+		_, err := p.Exec(ctx, task.ID, &drivers.ExecRequest{Command: h.f.Exec.Sleep})
 		done <- err
 	}()
 	time.Sleep(50 * time.Millisecond)
-	if b.f.Exec.Sleeping != nil {
-		b.awaitCommand(p, task, b.f.Exec.Sleeping, true)
+	if h.f.Exec.Sleeping != nil {
+		h.awaitCommand(p, task, h.f.Exec.Sleeping, true)
 	}
 	cancel()
 	select {
@@ -204,55 +204,55 @@ func testExecCancel(t *testing.T, b *harness) {
 		if err == nil {
 			t.Error("Exec succeeded although it was cancelled")
 		}
-	case <-time.After(b.timeout()):
+	case <-time.After(h.timeout()):
 		t.Fatal("Exec did not return after cancellation")
 	}
-	if b.f.Exec.Sleeping != nil {
-		b.awaitCommand(p, task, b.f.Exec.Sleeping, false)
-	} else if s, ok := drivers.As[drivers.StatsReader](b.d, drivers.CapStats); ok {
-		b.eventually("the command to exit", func() bool {
-			stats, err := s.Stats(b.ctx(), task.ID)
+	if h.f.Exec.Sleeping != nil {
+		h.awaitCommand(p, task, h.f.Exec.Sleeping, false)
+	} else if s, ok := drivers.As[drivers.StatsReader](h.d, drivers.CapStats); ok {
+		h.eventually("the command to exit", func() bool {
+			stats, err := s.Stats(h.ctx(), task.ID)
 			return err == nil && stats.PIDs <= 2
 		})
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testExecTaskExits(t *testing.T, b *harness) {
-	p, task := b.execer()
+func testExecTaskExits(t *testing.T, h *harness) {
+	p, task := h.execer()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = p.Exec(t.Context(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Sleep})
+		_, _ = p.Exec(t.Context(), task.ID, &drivers.ExecRequest{Command: h.f.Exec.Sleep})
 	}()
 	time.Sleep(50 * time.Millisecond)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
 	select {
 	case <-done:
-	case <-time.After(b.timeout()):
+	case <-time.After(h.timeout()):
 		t.Fatal("Exec did not return after its task exited")
 	}
 }
 
-func testExecErrors(t *testing.T, b *harness) {
-	p, task := b.execer()
-	if b.f.Exec.Missing != nil {
-		if _, _, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Missing}); !problem.Is(err, problem.Invalid) {
+func testExecErrors(t *testing.T, h *harness) {
+	p, task := h.execer()
+	if h.f.Exec.Missing != nil {
+		if _, _, _, err := h.exec(p, task.ID, "", drivers.ExecRequest{Command: h.f.Exec.Missing}); !problem.Is(err, problem.Invalid) {
 			t.Errorf("a command that does not exist: %v, want an Invalid error", err)
 		}
 	}
-	if _, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{}); !problem.Is(err, problem.Invalid) {
+	if _, err := p.Exec(h.ctx(), task.ID, &drivers.ExecRequest{}); !problem.Is(err, problem.Invalid) {
 		t.Errorf("no command: %v, want an Invalid error", err)
 	}
-	if _, err := p.Exec(b.ctx(), task.ID+"x", &drivers.ExecRequest{Command: b.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
+	if _, err := p.Exec(h.ctx(), task.ID+"x", &drivers.ExecRequest{Command: h.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
 		t.Errorf("an unknown task: %v, want NotFound", err)
 	}
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if _, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
+	if _, err := p.Exec(h.ctx(), task.ID, &drivers.ExecRequest{Command: h.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
 		t.Errorf("an exited task: %v, want NotFound", err)
 	}
 }

@@ -62,97 +62,97 @@ func (w *consoleClient) outputContains(text string) func() bool {
 	return func() bool { return strings.Contains(w.String(), text) }
 }
 
-func testConsoleScrollback(t *testing.T, b *harness) {
-	task := b.consoleTask()
-	b.start(task)
-	b.eventually("the greeting in the log", func() bool { return strings.Contains(output(task, "stdout"), b.f.Console.Greets) })
-	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the scrollback", w.outputContains(b.f.Console.Greets))
-	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the response", w.outputContains(b.f.Console.Answers))
-	if n := strings.Count(w.String(), b.f.Console.Greets); n != 1 {
+func testConsoleScrollback(t *testing.T, h *harness) {
+	task := h.consoleTask()
+	h.start(task)
+	h.eventually("the greeting in the log", func() bool { return strings.Contains(output(task, "stdout"), h.f.Console.Greets) })
+	w, _ := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	h.eventually("the scrollback", w.outputContains(h.f.Console.Greets))
+	_, _ = io.WriteString(w.keyboard, h.f.Console.Say)
+	h.eventually("the response", w.outputContains(h.f.Console.Answers))
+	if n := strings.Count(w.String(), h.f.Console.Greets); n != 1 {
 		t.Errorf("the greeting appeared %d times: %q", n, w.String())
 	}
 }
 
-func testConsoleShared(t *testing.T, b *harness) {
-	task := b.consoleTask()
-	b.start(task)
-	one, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	two, twoDone := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", one.outputContains(b.f.Console.Greets))
-	b.eventually("the greeting", two.outputContains(b.f.Console.Greets))
-	_, _ = io.WriteString(one.keyboard, b.f.Console.Say)
-	b.eventually("the response", one.outputContains(b.f.Console.Answers))
-	b.eventually("the response at the second client", two.outputContains(b.f.Console.Answers))
+func testConsoleShared(t *testing.T, h *harness) {
+	task := h.consoleTask()
+	h.start(task)
+	one, _ := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	two, twoDone := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	h.eventually("the greeting", one.outputContains(h.f.Console.Greets))
+	h.eventually("the greeting", two.outputContains(h.f.Console.Greets))
+	_, _ = io.WriteString(one.keyboard, h.f.Console.Say)
+	h.eventually("the response", one.outputContains(h.f.Console.Answers))
+	h.eventually("the response at the second client", two.outputContains(h.f.Console.Answers))
 	two.keyboard.Close()
-	if err := b.awaitReturn("an Attach whose caller disconnected", twoDone); err != nil {
+	if err := h.awaitReturn("an Attach whose caller disconnected", twoDone); err != nil {
 		t.Errorf("Attach = %v", err)
 	}
-	before := strings.Count(one.String(), b.f.Console.Answers)
-	_, _ = io.WriteString(one.keyboard, b.f.Console.Say)
-	b.eventually("the response after the second client disconnected", func() bool { return strings.Count(one.String(), b.f.Console.Answers) > before })
+	before := strings.Count(one.String(), h.f.Console.Answers)
+	_, _ = io.WriteString(one.keyboard, h.f.Console.Say)
+	h.eventually("the response after the second client disconnected", func() bool { return strings.Count(one.String(), h.f.Console.Answers) > before })
 }
 
-func testConsoleCrash(t *testing.T, b *harness) {
-	task := b.consoleTask()
-	handle := b.start(task)
-	first, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", first.outputContains(b.f.Console.Greets))
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+func testConsoleCrash(t *testing.T, h *harness) {
+	task := h.consoleTask()
+	handle := h.start(task)
+	first, _ := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	h.eventually("the greeting", first.outputContains(h.f.Console.Greets))
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the scrollback after a crash", w.outputContains(b.f.Console.Greets))
-	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the response after a crash", w.outputContains(b.f.Console.Answers))
+	w, _ := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	h.eventually("the scrollback after a crash", w.outputContains(h.f.Console.Greets))
+	_, _ = io.WriteString(w.keyboard, h.f.Console.Say)
+	h.eventually("the response after a crash", w.outputContains(h.f.Console.Answers))
 }
 
-func testConsoleCancel(t *testing.T, b *harness) {
-	task := b.consoleTask()
-	b.start(task)
+func testConsoleCancel(t *testing.T, h *harness) {
+	task := h.consoleTask()
+	h.start(task)
 	ctx, cancel := context.WithCancel(t.Context())
-	_, done := b.attach(ctx, task.ID, drivers.CapConsole)
+	_, done := h.attach(ctx, task.ID, drivers.CapConsole)
 	cancel()
-	if err := b.awaitReturn("an Attach that was cancelled", done); err == nil {
+	if err := h.awaitReturn("an Attach that was cancelled", done); err == nil {
 		t.Error("a cancelled Attach succeeded")
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testConsoleTaskExits(t *testing.T, b *harness) {
-	task := b.consoleTask()
-	b.start(task)
-	w, done := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", w.outputContains(b.f.Console.Greets))
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+func testConsoleTaskExits(t *testing.T, h *harness) {
+	task := h.consoleTask()
+	h.start(task)
+	w, done := h.attach(t.Context(), task.ID, drivers.CapConsole)
+	h.eventually("the greeting", w.outputContains(h.f.Console.Greets))
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	_ = b.awaitReturn("an Attach whose task has exited", done)
+	_ = h.awaitReturn("an Attach whose task has exited", done)
 }
 
-func testAttachErrors(t *testing.T, b *harness) {
-	p := capability[drivers.Attacher](b, drivers.CapConsole)
-	task := b.task(b.f.Forever)
-	b.start(task)
-	if err := p.Attach(b.ctx(), task.ID, "telephone", &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.Invalid) {
+func testAttachErrors(t *testing.T, h *harness) {
+	p := capability[drivers.Attacher](h, drivers.CapConsole)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	if err := p.Attach(h.ctx(), task.ID, "telephone", &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.Invalid) {
 		t.Errorf("Attach to an unknown channel = %v, want an Invalid error", err)
 	}
-	if err := p.Attach(b.ctx(), task.ID+"x", drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.NotFound) {
+	if err := p.Attach(h.ctx(), task.ID+"x", drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Attach to an unknown task = %v, want NotFound", err)
 	}
 }
 
-func testDisplay(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	capability[drivers.Attacher](b, drivers.CapVNC)
-	b.start(task)
+func testDisplay(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	capability[drivers.Attacher](h, drivers.CapVNC)
+	h.start(task)
 	for range 2 {
-		w, done := b.attach(t.Context(), task.ID, drivers.CapVNC)
-		b.eventually("the RFB version line", w.outputContains("RFB 003.008\n"))
+		w, done := h.attach(t.Context(), task.ID, drivers.CapVNC)
+		h.eventually("the RFB version line", w.outputContains("RFB 003.008\n"))
 		w.keyboard.Close()
-		if err := b.awaitReturn("an Attach whose caller disconnected", done); err != nil {
+		if err := h.awaitReturn("an Attach whose caller disconnected", done); err != nil {
 			t.Errorf("Attach = %v", err)
 		}
 	}

@@ -35,49 +35,49 @@ func (h *harness) makeCopy(task *drivers.Task, parent string, req drivers.CopyRe
 	return result, disks
 }
 
-func testCopies(t *testing.T, b *harness) {
-	capability[drivers.Copier](b, drivers.CapCopy)
-	b.skipUnless(b.f.Disked != nil, "Disked")
-	task, parent := b.task(b.f.Disked), t.TempDir()
-	handle := b.start(task)
-	first, disks := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m1"})
+func testCopies(t *testing.T, h *harness) {
+	capability[drivers.Copier](h, drivers.CapCopy)
+	h.skipUnless(h.f.Disked != nil, "Disked")
+	task, parent := h.task(h.f.Disked), t.TempDir()
+	handle := h.start(task)
+	first, disks := h.makeCopy(task, parent, drivers.CopyRequest{Mark: "m1"})
 	if first.Since != "" {
 		t.Errorf("the first copy is based on %q", first.Since)
 	}
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	second, changes := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m2", Since: "m1"})
+	second, changes := h.makeCopy(task, parent, drivers.CopyRequest{Mark: "m2", Since: "m1"})
 	if second.Since != "m1" || len(changes) != len(disks) {
 		t.Errorf("the second copy: %+v, want an incremental copy based on the first", second)
 	}
-	if third, _ := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
+	if third, _ := h.makeCopy(task, parent, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
 		t.Errorf("a copy since an unknown mark: %+v, want a full copy with a reason", third)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 
-	p := b.d.(drivers.Copier)
+	p := h.d.(drivers.Copier)
 	for i := range disks {
 		disks[i].Files = append(disks[i].Files, changes[i].Files...)
-		if err := p.JoinDisk(b.ctx(), disks[i].Files, filepath.Join(parent, disks[i].Disk)); err != nil {
+		if err := p.JoinDisk(h.ctx(), disks[i].Files, filepath.Join(parent, disks[i].Disk)); err != nil {
 			t.Errorf("JoinDisk: %v", err)
 		}
 	}
-	if err := p.RestoreDisks(b.ctx(), task.ID, disks); err != nil {
+	if err := p.RestoreDisks(h.ctx(), task.ID, disks); err != nil {
 		t.Fatalf("RestoreDisks: %v", err)
 	}
-	b.checkRunning(task)
-	if fourth, _ := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
+	h.checkRunning(task)
+	if fourth, _ := h.makeCopy(task, parent, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
 		t.Errorf("a copy of replaced disks is based on %q", fourth.Since)
 	}
 }
 
-func testCopyErrors(t *testing.T, b *harness) {
-	p := capability[drivers.Copier](b, drivers.CapCopy)
-	b.skipUnless(b.f.Disked != nil, "Disked")
-	task, dir := b.task(b.f.Disked), t.TempDir()
-	b.start(task)
+func testCopyErrors(t *testing.T, h *harness) {
+	p := capability[drivers.Copier](h, drivers.CapCopy)
+	h.skipUnless(h.f.Disked != nil, "Disked")
+	task, dir := h.task(h.f.Disked), t.TempDir()
+	h.start(task)
 	for name, c := range map[string]struct {
 		id   string
 		req  drivers.CopyRequest
@@ -89,7 +89,7 @@ func testCopyErrors(t *testing.T, b *harness) {
 		"unknown format":   {task.ID, drivers.CopyRequest{Format: "tape"}, problem.Invalid},
 	} {
 		c.req.Dir = dir
-		if _, err := p.Copy(b.ctx(), c.id, &c.req, nil); !problem.Is(err, c.want) {
+		if _, err := p.Copy(h.ctx(), c.id, &c.req, nil); !problem.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
@@ -98,9 +98,9 @@ func testCopyErrors(t *testing.T, b *harness) {
 	if _, err := p.Copy(ctx, task.ID, &drivers.CopyRequest{Dir: dir}, nil); err == nil {
 		t.Error("a cancelled copy succeeded")
 	}
-	if err := p.RestoreDisks(b.ctx(), task.ID, []drivers.DiskLayers{{Disk: "none", Files: []string{"x"}}}); !problem.Is(err, problem.Invalid) {
+	if err := p.RestoreDisks(h.ctx(), task.ID, []drivers.DiskLayers{{Disk: "none", Files: []string{"x"}}}); !problem.Is(err, problem.Invalid) {
 		t.Errorf("RestoreDisks of an unknown disk: %v, want an Invalid error", err)
 	}
-	b.checkRunning(task)
-	b.makeCopy(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // the failed copies must not block this one
+	h.checkRunning(task)
+	h.makeCopy(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // the failed copies must not block this one
 }

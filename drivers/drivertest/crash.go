@@ -28,27 +28,27 @@ type lifecycle struct {
 
 var steps = []struct {
 	name string
-	do   func(b *harness, l *lifecycle) error
+	do   func(h *harness, l *lifecycle) error
 }{
-	{"prepare", func(b *harness, l *lifecycle) error { return b.d.Prepare(b.ctx(), l.task, nil) }},
-	{"start", func(b *harness, l *lifecycle) error {
-		handle, err := b.d.Start(b.ctx(), l.task)
+	{"prepare", func(h *harness, l *lifecycle) error { return h.d.Prepare(h.ctx(), l.task, nil) }},
+	{"start", func(h *harness, l *lifecycle) error {
+		handle, err := h.d.Start(h.ctx(), l.task)
 		if err == nil && l.handle != nil && (handle.PID != l.handle.PID || !handle.StartedAt.Equal(l.handle.StartedAt)) {
 			return fmt.Errorf("a second Start returned another task: %+v, then %+v", l.handle, handle)
 		}
 		l.handle = handle
 		return err
 	}},
-	{"run", func(b *harness, l *lifecycle) error { b.checkRunning(l.task); return nil }},
-	{"stop", func(b *harness, l *lifecycle) error { return b.d.Stop(b.ctx(), l.task.ID, "SIGTERM", b.timeout()) }},
-	{"wait", func(b *harness, l *lifecycle) error {
-		exit, err := b.d.Wait(b.ctx(), l.task.ID)
+	{"run", func(h *harness, l *lifecycle) error { h.checkRunning(l.task); return nil }},
+	{"stop", func(h *harness, l *lifecycle) error { return h.d.Stop(h.ctx(), l.task.ID, "SIGTERM", h.timeout()) }},
+	{"wait", func(h *harness, l *lifecycle) error {
+		exit, err := h.d.Wait(h.ctx(), l.task.ID)
 		if err == nil && exit.Err != "" {
 			return fmt.Errorf("the exit status was lost: %+v", exit)
 		}
 		return err
 	}},
-	{"remove", func(b *harness, l *lifecycle) error { return b.d.Remove(b.ctx(), l.task, l.handle) }},
+	{"remove", func(h *harness, l *lifecycle) error { return h.d.Remove(h.ctx(), l.task, l.handle) }},
 }
 
 // runLifecycle performs all steps. If crashes(i) is true, the agent crashes after step i and
@@ -75,82 +75,82 @@ func (h *harness) runLifecycle(crashes func(step int) bool) {
 	h.checkNoLeftovers(l.task)
 }
 
-func testCrashAfterOneStep(t *testing.T, b *harness) {
+func testCrashAfterOneStep(t *testing.T, h *harness) {
 	for i, s := range steps {
 		t.Run(s.name, func(t *testing.T) {
-			if b.f.Parallel {
+			if h.f.Parallel {
 				t.Parallel()
 			}
-			newHarness(t, b.f).runLifecycle(func(step int) bool { return step == i })
+			newHarness(t, h.f).runLifecycle(func(step int) bool { return step == i })
 		})
 	}
 }
 
-func testCrashAfterEveryStep(_ *testing.T, b *harness) {
-	b.runLifecycle(func(int) bool { return true })
+func testCrashAfterEveryStep(_ *testing.T, h *harness) {
+	h.runLifecycle(func(int) bool { return true })
 }
 
-func testStartAfterCrash(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	first := b.start(task)
-	b.crash()
-	second, err := b.d.Start(b.ctx(), task)
+func testStartAfterCrash(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	first := h.start(task)
+	h.crash()
+	second, err := h.d.Start(h.ctx(), task)
 	if err != nil {
 		t.Fatalf("Start: %v", err)
 	}
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
 		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testExitWhileAgentDown(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(9)))
-	handle := b.start(task)
-	b.wait(task)
-	b.crash()
-	if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
+func testExitWhileAgentDown(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
+	task := h.task(h.f.ExitWith(100*time.Millisecond, h.code(9)))
+	handle := h.start(task)
+	h.wait(task)
+	h.crash()
+	if _, err := h.d.Wait(h.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Wait before Recover = %v, want NotFound", err)
 	}
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 || exit.Err != "" {
-		t.Errorf("the task exited with %+v, want code %d", exit, b.code(9))
+	if exit := h.wait(task); exit.Code != h.code(9) || exit.Signal != 0 || exit.Err != "" {
+		t.Errorf("the task exited with %+v, want code %d", exit, h.code(9))
 	}
-	b.crash()
-	again, err := b.d.Start(b.ctx(), task)
+	h.crash()
+	again, err := h.d.Start(h.ctx(), task)
 	if err != nil || again.PID != handle.PID {
 		t.Errorf("Start of an exited task = %+v, %v, want the same task", again, err)
 	}
-	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 {
-		t.Errorf("the task exited with %+v, want code %d", exit, b.code(9))
+	if exit := h.wait(task); exit.Code != h.code(9) || exit.Signal != 0 {
+		t.Errorf("the task exited with %+v, want code %d", exit, h.code(9))
 	}
 }
 
-func testRemoveWithoutRecover(t *testing.T, b *harness) {
+func testRemoveWithoutRecover(t *testing.T, h *harness) {
 	for _, withHandle := range []bool{true, false} {
-		task := b.task(b.f.Forever)
-		handle := b.start(task)
+		task := h.task(h.f.Forever)
+		handle := h.start(task)
 		if !withHandle {
 			handle = nil
 		}
-		b.crash()
-		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
+		h.crash()
+		if err := h.d.Remove(h.ctx(), task, handle); err != nil {
 			t.Fatalf("Remove: %v", err)
 		}
-		b.checkNoLeftovers(task)
+		h.checkNoLeftovers(task)
 	}
 }
 
-func testRecoverTwice(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	handle := b.start(task)
+func testRecoverTwice(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	handle := h.start(task)
 	for range 2 {
-		if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+		if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 			t.Errorf("Recover: %v", err)
 		}
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }

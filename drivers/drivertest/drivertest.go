@@ -157,23 +157,23 @@ func (h *harness) code(preferred int) int {
 }
 
 // skipUnless skips the test if the factory lacks a config that it needs.
-func (h *harness) skipUnless(field bool, name string) {
+func (h *harness) skipUnless(isSet bool, name string) {
 	h.t.Helper()
-	if !field {
+	if !isSet {
 		h.t.Skipf("the factory does not set %s", name)
 	}
 }
 
 // capability returns the driver as a capability's interface. It skips the test if the capability
 // is not declared.
-func capability[P any](b *harness, c drivers.Capability) P {
-	b.t.Helper()
-	if !b.d.Info().Has(c) {
-		b.t.Skipf("the driver does not declare the capability %q", c)
+func capability[P any](h *harness, c drivers.Capability) P {
+	h.t.Helper()
+	if !h.d.Info().Has(c) {
+		h.t.Skipf("the driver does not declare the capability %q", c)
 	}
-	p, ok := drivers.As[P](b.d, c)
+	p, ok := drivers.As[P](h.d, c)
 	if !ok {
-		b.t.Fatalf("the driver declares the capability %q but does not implement its interface", c)
+		h.t.Fatalf("the driver declares the capability %q but does not implement its interface", c)
 	}
 	return p
 }

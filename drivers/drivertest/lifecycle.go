@@ -37,12 +37,12 @@ var lifecycleTests = map[string]func(*testing.T, *harness){
 	"exceeding the memory limit kills":         testOOM,
 }
 
-func testInfo(t *testing.T, b *harness) {
-	info := b.d.Info()
+func testInfo(t *testing.T, h *harness) {
+	info := h.d.Info()
 	if info.Name == "" || info.Version == "" {
 		t.Errorf("Info lacks a name or a version: %+v", info)
 	}
-	probe, err := b.d.Probe(b.ctx())
+	probe, err := h.d.Probe(h.ctx())
 	if err != nil {
 		t.Fatalf("Probe: %v", err)
 	}
@@ -57,26 +57,26 @@ func testInfo(t *testing.T, b *harness) {
 	}
 }
 
-func testStartTwice(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	first := b.start(task)
-	second := b.start(task)
+func testStartTwice(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	first := h.start(task)
+	second := h.start(task)
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
 		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testExitCodes(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
+func testExitCodes(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
 	for _, code := range []int{0, 1, 42, 255} {
-		if code != b.code(code) {
+		if code != h.code(code) {
 			continue
 		}
-		task := b.task(b.f.ExitWith(0, code))
+		task := h.task(h.f.ExitWith(0, code))
 		before := time.Now()
-		b.start(task)
-		exit := b.wait(task)
+		h.start(task)
+		exit := h.wait(task)
 		if exit.Code != code || exit.Signal != 0 || exit.OOMKilled || exit.Err != "" {
 			t.Errorf("the task exited with %+v, want code %d", exit, code)
 		}
@@ -86,15 +86,15 @@ func testExitCodes(t *testing.T, b *harness) {
 	}
 }
 
-func testWaitRepeatedly(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(7)))
-	b.start(task)
+func testWaitRepeatedly(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
+	task := h.task(h.f.ExitWith(100*time.Millisecond, h.code(7)))
+	h.start(task)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
 			for range 2 {
-				if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != b.code(7) || exit.Signal != 0 {
+				if exit, err := h.d.Wait(h.ctx(), task.ID); err != nil || exit.Code != h.code(7) || exit.Signal != 0 {
 					t.Errorf("Wait = %+v, %v", exit, err)
 				}
 			}
@@ -103,42 +103,42 @@ func testWaitRepeatedly(t *testing.T, b *harness) {
 	wg.Wait()
 }
 
-func testWaitContext(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	b.start(task)
+func testWaitContext(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	h.start(task)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() {
-		_, err := b.d.Wait(ctx, task.ID)
+		_, err := h.d.Wait(ctx, task.ID)
 		done <- err
 	}()
 	cancel()
 	if err := <-done; err == nil || !(errors.Is(err, context.Canceled) || problem.Is(err, problem.Canceled)) {
 		t.Errorf("Wait returned %v, want the context's error", err)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testStopSignalsFirst(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	b.start(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
+func testStopSignalsFirst(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	h.start(task)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", h.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if exit := b.wait(task); exit.Signal == int(syscall.SIGKILL) {
+	if exit := h.wait(task); exit.Signal == int(syscall.SIGKILL) {
 		t.Errorf("the task was killed: %+v", exit)
 	}
 }
 
-func testStopKills(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Stubborn != nil, "Stubborn")
-	task := b.task(b.f.Stubborn)
-	b.start(task)
-	b.awaitSignalsIgnored(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 50*time.Millisecond); err != nil {
+func testStopKills(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Stubborn != nil, "Stubborn")
+	task := h.task(h.f.Stubborn)
+	h.start(task)
+	h.awaitSignalsIgnored(task)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 50*time.Millisecond); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if exit := b.wait(task); exit.Signal != int(syscall.SIGKILL) || exit.OOMKilled {
+	if exit := h.wait(task); exit.Signal != int(syscall.SIGKILL) || exit.OOMKilled {
 		t.Errorf("the task exited with %+v, want signal 9", exit)
 	}
 }
@@ -155,104 +155,104 @@ func (h *harness) awaitSignalsIgnored(task *drivers.Task) {
 	}
 }
 
-func testStopZeroTimeout(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	b.start(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+func testStopZeroTimeout(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	h.start(task)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if exit := b.wait(task); exit.Signal != int(syscall.SIGKILL) {
+	if exit := h.wait(task); exit.Signal != int(syscall.SIGKILL) {
 		t.Errorf("the task exited with %+v, want signal 9", exit)
 	}
 }
 
-func testStopContext(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Stubborn != nil, "Stubborn")
-	task := b.task(b.f.Stubborn)
-	b.start(task)
-	b.awaitSignalsIgnored(task)
+func testStopContext(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Stubborn != nil, "Stubborn")
+	task := h.task(h.f.Stubborn)
+	h.start(task)
+	h.awaitSignalsIgnored(task)
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
-	if err := b.d.Stop(ctx, task.ID, "SIGTERM", b.timeout()); err == nil {
+	if err := h.d.Stop(ctx, task.ID, "SIGTERM", h.timeout()); err == nil {
 		t.Error("Stop succeeded on a task that ignores the signal")
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testStopExited(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(0, b.code(3)))
-	b.start(task)
-	b.wait(task)
+func testStopExited(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
+	task := h.task(h.f.ExitWith(0, h.code(3)))
+	h.start(task)
+	h.wait(task)
 	for range 2 {
-		if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
+		if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", h.timeout()); err != nil {
 			t.Fatalf("Stop: %v", err)
 		}
 	}
-	if exit := b.wait(task); exit.Code != b.code(3) || exit.Signal != 0 {
+	if exit := h.wait(task); exit.Code != h.code(3) || exit.Signal != 0 {
 		t.Errorf("Stop changed the exit status: %+v", exit)
 	}
 }
 
-func testStopBadSignal(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	b.start(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGNAL", b.timeout()); !problem.Is(err, problem.Invalid) {
+func testStopBadSignal(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	h.start(task)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGNAL", h.timeout()); !problem.Is(err, problem.Invalid) {
 		t.Errorf("Stop = %v, want an Invalid error", err)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }
 
-func testRemoveKills(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	handle := b.start(task)
-	if err := b.d.Remove(b.ctx(), task, handle); err != nil {
+func testRemoveKills(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	handle := h.start(task)
+	if err := h.d.Remove(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.checkNoLeftovers(task)
-	if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
+	h.checkNoLeftovers(task)
+	if _, err := h.d.Wait(h.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Wait after Remove = %v, want NotFound", err)
 	}
-	if err := b.d.Recover(b.ctx(), task, handle); !problem.Is(err, problem.NotFound) {
+	if err := h.d.Recover(h.ctx(), task, handle); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Recover after Remove = %v, want NotFound", err)
 	}
 }
 
-func testRemoveTwice(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	if err := b.d.Remove(b.ctx(), task, nil); err != nil {
+func testRemoveTwice(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	if err := h.d.Remove(h.ctx(), task, nil); err != nil {
 		t.Errorf("Remove of an unknown task: %v", err)
 	}
-	handle := b.start(task)
+	handle := h.start(task)
 	for range 2 {
-		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
+		if err := h.d.Remove(h.ctx(), task, handle); err != nil {
 			t.Errorf("Remove: %v", err)
 		}
 	}
 }
 
-func testStartAfterRemove(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(0, b.code(5)))
+func testStartAfterRemove(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
+	task := h.task(h.f.ExitWith(0, h.code(5)))
 	for range 2 {
-		handle := b.start(task)
-		if exit := b.wait(task); exit.Code != b.code(5) || exit.Signal != 0 {
+		handle := h.start(task)
+		if exit := h.wait(task); exit.Code != h.code(5) || exit.Signal != 0 {
 			t.Fatalf("the task exited with %+v", exit)
 		}
-		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
+		if err := h.d.Remove(h.ctx(), task, handle); err != nil {
 			t.Fatalf("Remove: %v", err)
 		}
 	}
 }
 
-func testUnknown(t *testing.T, b *harness) {
-	task := b.task(b.f.Forever)
-	handle := &drivers.Handle{Driver: b.d.Info().Name, Version: 1, PID: 1, StartedAt: time.Now()}
-	_, waitErr := b.d.Wait(b.ctx(), task.ID)
+func testUnknown(t *testing.T, h *harness) {
+	task := h.task(h.f.Forever)
+	handle := &drivers.Handle{Driver: h.d.Info().Name, Version: 1, PID: 1, StartedAt: time.Now()}
+	_, waitErr := h.d.Wait(h.ctx(), task.ID)
 	for name, err := range map[string]error{
-		"Recover": b.d.Recover(b.ctx(), task, handle),
+		"Recover": h.d.Recover(h.ctx(), task, handle),
 		"Wait":    waitErr,
-		"Stop":    b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0),
+		"Stop":    h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0),
 	} {
 		if !problem.Is(err, problem.NotFound) {
 			t.Errorf("%s = %v, want NotFound", name, err)
@@ -260,32 +260,32 @@ func testUnknown(t *testing.T, b *harness) {
 	}
 }
 
-func testInvalid(t *testing.T, b *harness) {
-	b.skipUnless(len(b.f.Invalid) > 0, "Invalid")
-	for field, c := range b.f.Invalid {
+func testInvalid(t *testing.T, h *harness) {
+	h.skipUnless(len(h.f.Invalid) > 0, "Invalid")
+	for field, c := range h.f.Invalid {
 		t.Run(field, func(t *testing.T) {
-			task := b.task(c)
-			err := b.d.Prepare(b.ctx(), task, nil)
+			task := h.task(c)
+			err := h.d.Prepare(h.ctx(), task, nil)
 			if err == nil {
-				_, err = b.d.Start(b.ctx(), task)
+				_, err = h.d.Start(h.ctx(), task)
 			}
 			if !problem.Is(err, problem.Invalid) || problem.From(err).Field != field {
 				t.Errorf("got %v, want an Invalid error for %s", err, field)
 			}
-			b.checkNoLeftovers(task)
+			h.checkNoLeftovers(task)
 		})
 	}
 }
 
-func testFailing(t *testing.T, b *harness) {
-	b.skipUnless(len(b.f.Failing) > 0, "Failing")
-	for name, c := range b.f.Failing {
+func testFailing(t *testing.T, h *harness) {
+	h.skipUnless(len(h.f.Failing) > 0, "Failing")
+	for name, c := range h.f.Failing {
 		t.Run(name, func(t *testing.T) {
-			task := b.task(c)
-			if err := b.d.Prepare(b.ctx(), task, nil); err != nil {
+			task := h.task(c)
+			if err := h.d.Prepare(h.ctx(), task, nil); err != nil {
 				t.Fatalf("Prepare: %v", err)
 			}
-			_, err := b.d.Start(b.ctx(), task)
+			_, err := h.d.Start(h.ctx(), task)
 			if err == nil {
 				t.Fatal("Start succeeded")
 			}
@@ -293,71 +293,71 @@ func testFailing(t *testing.T, b *harness) {
 				t.Errorf("Start's error is internal or has no reason: %s: %v", p.Kind, err)
 			}
 			t.Logf("Start returned: %v", err)
-			if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
+			if _, err := h.d.Wait(h.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 				t.Errorf("Wait after a failed Start = %v, want NotFound", err)
 			}
-			if err := b.d.Remove(b.ctx(), task, nil); err != nil {
+			if err := h.d.Remove(h.ctx(), task, nil); err != nil {
 				t.Errorf("Remove: %v", err)
 			}
-			b.checkNoLeftovers(task)
+			h.checkNoLeftovers(task)
 		})
 	}
 }
 
 // testCancelledStart checks that a cancelled Start either starts the task or leaves nothing
 // behind.
-func testCancelledStart(t *testing.T, b *harness) {
+func testCancelledStart(t *testing.T, h *harness) {
 	for _, after := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond} {
-		task := b.task(b.f.Forever)
-		if err := b.d.Prepare(b.ctx(), task, nil); err != nil {
+		task := h.task(h.f.Forever)
+		if err := h.d.Prepare(h.ctx(), task, nil); err != nil {
 			t.Fatalf("Prepare: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), after)
-		_, err := b.d.Start(ctx, task)
+		_, err := h.d.Start(ctx, task)
 		cancel()
 		if err == nil {
-			b.checkRunning(task)
+			h.checkRunning(task)
 			continue
 		}
 		// The runner calls Remove after every failed Start.
-		if err := b.d.Remove(b.ctx(), task, nil); err != nil {
+		if err := h.d.Remove(h.ctx(), task, nil); err != nil {
 			t.Errorf("Remove: %v", err)
 		}
-		b.checkNoLeftovers(task)
+		h.checkNoLeftovers(task)
 	}
 }
 
-func testMany(t *testing.T, b *harness) {
-	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
+func testMany(t *testing.T, h *harness) {
+	h.skipUnless(h.f.ExitWith != nil, "ExitWith")
 	var wg sync.WaitGroup
 	for i := range 6 {
-		task := b.task(b.f.ExitWith(20*time.Millisecond, b.code(i)))
+		task := h.task(h.f.ExitWith(20*time.Millisecond, h.code(i)))
 		wg.Go(func() {
-			if _, err := b.d.Start(b.ctx(), task); err != nil {
+			if _, err := h.d.Start(h.ctx(), task); err != nil {
 				t.Errorf("Start: %v", err)
 				return
 			}
-			if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != b.code(i) || exit.Signal != 0 {
-				t.Errorf("Wait = %+v, %v, want code %d", exit, err, b.code(i))
+			if exit, err := h.d.Wait(h.ctx(), task.ID); err != nil || exit.Code != h.code(i) || exit.Signal != 0 {
+				t.Errorf("Wait = %+v, %v, want code %d", exit, err, h.code(i))
 			}
 		})
 	}
 	wg.Wait()
 }
 
-func testOOM(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Hog != nil, "Hog")
-	task := b.task(b.f.Hog(256))
-	b.start(task)
-	if exit := b.wait(task); !exit.OOMKilled {
+func testOOM(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Hog != nil, "Hog")
+	task := h.task(h.f.Hog(256))
+	h.start(task)
+	if exit := h.wait(task); !exit.OOMKilled {
 		t.Errorf("the task exited with %+v, want OOMKilled", exit)
 	}
-	small := b.task(b.f.Hog(8))
-	b.start(small)
-	if err := b.d.Stop(b.ctx(), small.ID, "SIGTERM", b.timeout()); err != nil {
+	small := h.task(h.f.Hog(8))
+	h.start(small)
+	if err := h.d.Stop(h.ctx(), small.ID, "SIGTERM", h.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if exit := b.wait(small); exit.OOMKilled {
+	if exit := h.wait(small); exit.OOMKilled {
 		t.Errorf("a task within its grant exited with %+v", exit)
 	}
 }

@@ -14,11 +14,11 @@ var logTests = map[string]func(*testing.T, *harness){
 	"output is complete at exit":     testLogsComplete,
 }
 
-func testStreams(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Print != nil, "Print")
-	task := b.task(b.f.Print("to stdout", "to stderr"))
-	b.start(task)
-	b.eventually("the output", func() bool {
+func testStreams(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Print != nil, "Print")
+	task := h.task(h.f.Print("to stdout", "to stderr"))
+	h.start(task)
+	h.eventually("the output", func() bool {
 		return strings.Contains(output(task, "stdout"), "to stdout") && strings.Contains(output(task, "stderr"), "to stderr")
 	})
 	if strings.Contains(output(task, "stdout"), "to stderr") || strings.Contains(output(task, "stderr"), "to stdout") {
@@ -26,12 +26,12 @@ func testStreams(t *testing.T, b *harness) {
 	}
 }
 
-func testLogBounds(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Flood != nil, "Flood")
-	task := b.task(b.f.Flood(1 << 20))
+func testLogBounds(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Flood != nil, "Flood")
+	task := h.task(h.f.Flood(1 << 20))
 	task.Logs.MaxFiles, task.Logs.MaxFileBytes = 3, 100_000
-	b.start(task)
-	if exit := b.wait(task); !exit.OK() {
+	h.start(task)
+	if exit := h.wait(task); !exit.OK() {
 		t.Fatalf("the task exited with %+v", exit)
 	}
 	files := logFiles(task, "stdout")
@@ -49,30 +49,30 @@ func testLogBounds(t *testing.T, b *harness) {
 	}
 }
 
-func testLogsComplete(t *testing.T, b *harness) {
-	b.skipUnless(b.f.Flood != nil, "Flood")
-	task := b.task(b.f.Flood(300_000))
-	b.start(task)
-	b.wait(task)
+func testLogsComplete(t *testing.T, h *harness) {
+	h.skipUnless(h.f.Flood != nil, "Flood")
+	task := h.task(h.f.Flood(300_000))
+	h.start(task)
+	h.wait(task)
 	// All output is in the files by the time Wait has returned.
 	if got := len(output(task, "stdout")); got != 300_000 {
 		t.Errorf("%d bytes are kept, want 300000", got)
 	}
 }
 
-func testLogsAfterCrash(_ *testing.T, b *harness) {
-	b.skipUnless(b.f.Ticks != nil, "Ticks")
-	task := b.task(b.f.Ticks)
-	handle := b.start(task)
-	b.eventually("output", func() bool { return output(task, "stdout") != "" })
-	b.crash()
+func testLogsAfterCrash(_ *testing.T, h *harness) {
+	h.skipUnless(h.f.Ticks != nil, "Ticks")
+	task := h.task(h.f.Ticks)
+	handle := h.start(task)
+	h.eventually("output", func() bool { return output(task, "stdout") != "" })
+	h.crash()
 	before := len(output(task, "stdout"))
-	if !b.f.LateLogs {
-		b.eventually("output while no agent runs", func() bool { return len(output(task, "stdout")) > before })
+	if !h.f.LateLogs {
+		h.eventually("output while no agent runs", func() bool { return len(output(task, "stdout")) > before })
 	}
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
-		b.t.Fatalf("Recover: %v", err)
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
+		h.t.Fatalf("Recover: %v", err)
 	}
 	before = len(output(task, "stdout"))
-	b.eventually("output after Recover", func() bool { return len(output(task, "stdout")) > before })
+	h.eventually("output after Recover", func() bool { return len(output(task, "stdout")) > before })
 }

@@ -53,41 +53,41 @@ func (m *migration) crashAndRecover() {
 
 // testMigrate migrates a task with an agent crash between every two steps. The task stays on the
 // source until the migration is committed.
-func testMigrate(t *testing.T, b *harness) {
-	_ = capability[drivers.Migrator](b, drivers.CapMigrate)
-	m := &migration{harness: b, from: b.task(b.f.Forever), to: b.task(b.f.Forever)}
-	m.handle = b.start(m.from)
+func testMigrate(t *testing.T, h *harness) {
+	_ = capability[drivers.Migrator](h, drivers.CapMigrate)
+	m := &migration{harness: h, from: h.task(h.f.Forever), to: h.task(h.f.Forever)}
+	m.handle = h.start(m.from)
 	m.offer()
 	m.crashAndRecover()
 	m.send()
 	m.crashAndRecover()
 
-	ctx, cancel := context.WithCancel(b.ctx())
+	ctx, cancel := context.WithCancel(h.ctx())
 	if err := m.migrator().Send(ctx, m.from.ID, m.offer(), func(drivers.MoveProgress) { cancel() }); err == nil {
 		t.Error("Send succeeded with a cancelled context")
 	}
-	b.checkRunning(m.from)
+	h.checkRunning(m.from)
 
 	m.send()
-	if err := b.d.Recover(b.ctx(), m.from, m.handle); err != nil { // without an agent restart
+	if err := h.d.Recover(h.ctx(), m.from, m.handle); err != nil { // without an agent restart
 		t.Fatalf("Recover: %v", err)
 	}
-	b.checkRunning(m.from)
+	h.checkRunning(m.from)
 
 	m.send()
-	b.crash()
-	destination, err := b.d.Start(b.ctx(), m.to)
+	h.crash()
+	destination, err := h.d.Start(h.ctx(), m.to)
 	if err != nil {
 		t.Fatalf("Start: %v", err)
 	}
-	b.crash()
-	again, err := b.d.Start(b.ctx(), m.to)
+	h.crash()
+	again, err := h.d.Start(h.ctx(), m.to)
 	if err != nil || again.PID != destination.PID {
 		t.Errorf("Start returned %+v, then %+v, %v", destination, again, err)
 	}
-	if err := b.d.Remove(b.ctx(), m.from, m.handle); err != nil {
+	if err := h.d.Remove(h.ctx(), m.from, m.handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.checkNoLeftovers(m.from)
-	b.checkRunning(m.to)
+	h.checkNoLeftovers(m.from)
+	h.checkRunning(m.to)
 }

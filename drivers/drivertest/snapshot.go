@@ -17,11 +17,11 @@ func (h *harness) startWithDisk() (drivers.Snapshotter, *drivers.Task, *drivers.
 	return p, task, h.start(task)
 }
 
-func testSnapshots(t *testing.T, b *harness) {
-	p, task, handle := b.startWithDisk()
+func testSnapshots(t *testing.T, h *harness) {
+	p, task, handle := h.startWithDisk()
 	for i, name := range []string{"one", "two"} {
 		req := &drivers.SnapshotRequest{Name: name, Description: "number " + name, Memory: i == 1}
-		s, err := p.Snapshot(b.ctx(), task.ID, req)
+		s, err := p.Snapshot(h.ctx(), task.ID, req)
 		if err != nil {
 			t.Fatalf("Snapshot: %v", err)
 		}
@@ -29,27 +29,27 @@ func testSnapshots(t *testing.T, b *harness) {
 			t.Errorf("Snapshot = %+v", s)
 		}
 	}
-	b.checkRunning(task)
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	h.checkRunning(task)
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	p = b.d.(drivers.Snapshotter)
-	b.snapshots(p, task, "one", "two")
+	p = h.d.(drivers.Snapshotter)
+	h.checkSnapshots(p, task, "one", "two")
 	for _, name := range []string{"two", "one"} {
-		if err := p.Revert(b.ctx(), task.ID, name); err != nil {
+		if err := p.Revert(h.ctx(), task.ID, name); err != nil {
 			t.Fatalf("Revert to %s: %v", name, err)
 		}
-		b.checkRunning(task)
+		h.checkRunning(task)
 	}
-	if err := p.DeleteSnapshot(b.ctx(), task.ID, "one"); err != nil {
+	if err := p.DeleteSnapshot(h.ctx(), task.ID, "one"); err != nil {
 		t.Fatalf("DeleteSnapshot: %v", err)
 	}
-	b.snapshots(p, task, "two")
-	b.checkRunning(task)
+	h.checkSnapshots(p, task, "two")
+	h.checkRunning(task)
 }
 
-func (h *harness) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
+func (h *harness) checkSnapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
 	h.t.Helper()
 	all, err := p.Snapshots(h.ctx(), task.ID)
 	var names []string
@@ -61,22 +61,22 @@ func (h *harness) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...s
 	}
 }
 
-func testSnapshotErrors(t *testing.T, b *harness) {
-	p, task, _ := b.startWithDisk()
-	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); err != nil {
+func testSnapshotErrors(t *testing.T, h *harness) {
+	p, task, _ := h.startWithDisk()
+	if _, err := p.Snapshot(h.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); err != nil {
 		t.Fatalf("Snapshot: %v", err)
 	}
-	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); !problem.Is(err, problem.Conflict) {
+	if _, err := p.Snapshot(h.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); !problem.Is(err, problem.Conflict) {
 		t.Errorf("a duplicate snapshot name: %v, want a Conflict", err)
 	}
-	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{}); !problem.Is(err, problem.Invalid) {
+	if _, err := p.Snapshot(h.ctx(), task.ID, &drivers.SnapshotRequest{}); !problem.Is(err, problem.Invalid) {
 		t.Errorf("a snapshot without a name: %v, want an Invalid error", err)
 	}
-	if err := p.Revert(b.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
+	if err := p.Revert(h.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Revert to an unknown snapshot: %v, want NotFound", err)
 	}
-	if err := p.DeleteSnapshot(b.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
+	if err := p.DeleteSnapshot(h.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("DeleteSnapshot of an unknown snapshot: %v, want NotFound", err)
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 }

@@ -15,7 +15,7 @@ import (
 
 // vmTests check the VM capabilities that the driver declares.
 var vmTests = map[string]func(*testing.T, *harness){
-	"moves":                                       testMigrate,
+	"migrate":                                     testMigrate,
 	"console sends the scrollback first":          testConsoleScrollback,
 	"console is shared":                           testConsoleShared,
 	"console after a crash":                       testConsoleCrash,
@@ -95,208 +95,208 @@ func (h *harness) startVM(c drivers.Capability) (*drivers.Task, *drivers.Handle)
 	return task, h.start(task)
 }
 
-func testPause(_ *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapPause)
-	w := b.observe(task)
-	b.awaitState(w, "running")
+func testPause(_ *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapPause)
+	w := h.observe(task)
+	h.awaitState(w, "running")
 	for range 2 {
-		b.control(task, drivers.ActionPause)
-		b.awaitState(w, "paused")
+		h.control(task, drivers.ActionPause)
+		h.awaitState(w, "paused")
 	}
-	b.checkRunning(task)
+	h.checkRunning(task)
 	for range 2 {
-		b.control(task, drivers.ActionResume)
-		b.awaitState(w, "running")
+		h.control(task, drivers.ActionResume)
+		h.awaitState(w, "running")
 	}
 }
 
-func testPauseCrash(t *testing.T, b *harness) {
-	task, handle := b.startVM(drivers.CapPause)
-	b.control(task, drivers.ActionPause)
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+func testPauseCrash(t *testing.T, h *harness) {
+	task, handle := h.startVM(drivers.CapPause)
+	h.control(task, drivers.ActionPause)
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	w := b.observe(task)
-	b.awaitState(w, "paused")
-	b.control(task, drivers.ActionResume)
-	b.awaitState(w, "running")
+	w := h.observe(task)
+	h.awaitState(w, "paused")
+	h.control(task, drivers.ActionResume)
+	h.awaitState(w, "running")
 }
 
-func testSuspend(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapSuspend)
-	w := b.observe(task)
-	b.awaitState(w, "running")
+func testSuspend(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapSuspend)
+	w := h.observe(task)
+	h.awaitState(w, "running")
 	for range 2 {
-		b.control(task, drivers.ActionSuspend)
-		b.awaitState(w, "suspended")
+		h.control(task, drivers.ActionSuspend)
+		h.awaitState(w, "suspended")
 	}
-	b.checkRunning(task)
-	b.control(task, drivers.ActionResume)
-	b.awaitState(w, "running")
-	b.checkRunning(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+	h.checkRunning(task)
+	h.control(task, drivers.ActionResume)
+	h.awaitState(w, "running")
+	h.checkRunning(task)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	b.wait(task)
+	h.wait(task)
 }
 
-func testSuspendCrash(t *testing.T, b *harness) {
-	task, handle := b.startVM(drivers.CapSuspend)
-	b.control(task, drivers.ActionSuspend)
-	b.crash()
-	again, err := b.d.Start(b.ctx(), task)
+func testSuspendCrash(t *testing.T, h *harness) {
+	task, handle := h.startVM(drivers.CapSuspend)
+	h.control(task, drivers.ActionSuspend)
+	h.crash()
+	again, err := h.d.Start(h.ctx(), task)
 	if err != nil || !again.StartedAt.Equal(handle.StartedAt) {
 		t.Errorf("Start of a suspended VM = %+v, %v, want the same task", again, err)
 	}
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	w := b.observe(task)
-	b.awaitState(w, "suspended")
-	b.checkRunning(task)
-	b.control(task, drivers.ActionResume)
-	b.awaitState(w, "running")
-	b.crash()
-	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
+	w := h.observe(task)
+	h.awaitState(w, "suspended")
+	h.checkRunning(task)
+	h.control(task, drivers.ActionResume)
+	h.awaitState(w, "running")
+	h.crash()
+	if err := h.d.Recover(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover of a resumed VM: %v", err)
 	}
-	b.awaitState(b.observe(task), "running")
+	h.awaitState(h.observe(task), "running")
 }
 
-func testSuspendRemove(t *testing.T, b *harness) {
-	task, handle := b.startVM(drivers.CapSuspend)
-	b.control(task, drivers.ActionSuspend)
-	if err := b.d.Remove(b.ctx(), task, handle); err != nil {
+func testSuspendRemove(t *testing.T, h *harness) {
+	task, handle := h.startVM(drivers.CapSuspend)
+	h.control(task, drivers.ActionSuspend)
+	if err := h.d.Remove(h.ctx(), task, handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.checkNoLeftovers(task)
+	h.checkNoLeftovers(task)
 }
 
-func testSuspendStop(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapSuspend)
-	b.control(task, drivers.ActionSuspend)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
+func testSuspendStop(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapSuspend)
+	h.control(task, drivers.ActionSuspend)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", h.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	b.wait(task)
+	h.wait(task)
 }
 
-func testPowerdown(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapPowerdown)
-	b.awaitSignalsIgnored(task)
-	b.eventually("the guest to exit", func() bool {
+func testPowerdown(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapPowerdown)
+	h.awaitSignalsIgnored(task)
+	h.eventually("the guest to exit", func() bool {
 		// A booting guest misses the button, so press it repeatedly.
-		err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, drivers.ActionPowerdown)
+		err := h.d.(drivers.Controller).Control(h.ctx(), task.ID, drivers.ActionPowerdown)
 		if err != nil && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Conflict) {
 			t.Fatalf("Control: %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = b.d.Wait(ctx, task.ID)
+		_, err = h.d.Wait(ctx, task.ID)
 		return err == nil
 	})
-	if exit := b.wait(task); !exit.OK() {
+	if exit := h.wait(task); !exit.OK() {
 		t.Errorf("the task exited with %+v, want code 0", exit)
 	}
 }
 
-func testReset(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapReset)
-	b.control(task, drivers.ActionReset)
-	b.checkRunning(task)
-	if b.d.Info().Has(drivers.CapNMI) {
-		b.control(task, drivers.ActionNMI)
-		b.checkRunning(task)
+func testReset(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapReset)
+	h.control(task, drivers.ActionReset)
+	h.checkRunning(task)
+	if h.d.Info().Has(drivers.CapNMI) {
+		h.control(task, drivers.ActionNMI)
+		h.checkRunning(task)
 	}
 }
 
-func testFreeze(t *testing.T, b *harness) {
-	capability[drivers.Controller](b, drivers.CapFreeze)
-	b.skipUnless(b.f.Exec != nil, "Exec: a guest with an agent")
+func testFreeze(t *testing.T, h *harness) {
+	capability[drivers.Controller](h, drivers.CapFreeze)
+	h.skipUnless(h.f.Exec != nil, "Exec: a guest with an agent")
 	var task *drivers.Task
-	if b.f.Exec.Task != nil {
-		_, task = b.execer()
+	if h.f.Exec.Task != nil {
+		_, task = h.execer()
 	} else {
-		task, _ = b.startVM(drivers.CapFreeze)
+		task, _ = h.startVM(drivers.CapFreeze)
 	}
-	b.control(task, drivers.ActionFreeze)
-	b.control(task, drivers.ActionThaw)
-	b.checkRunning(task)
+	h.control(task, drivers.ActionFreeze)
+	h.control(task, drivers.ActionThaw)
+	h.checkRunning(task)
 }
 
-func testControlErrors(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapPause)
-	p := b.d.(drivers.Controller)
-	if err := p.Control(b.ctx(), task.ID, "sing"); !problem.Is(err, problem.Invalid) {
+func testControlErrors(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapPause)
+	p := h.d.(drivers.Controller)
+	if err := p.Control(h.ctx(), task.ID, "sing"); !problem.Is(err, problem.Invalid) {
 		t.Errorf("an unknown action: %v, want an Invalid error", err)
 	}
-	if err := p.Control(b.ctx(), task.ID+"x", drivers.ActionPause); !problem.Is(err, problem.NotFound) {
+	if err := p.Control(h.ctx(), task.ID+"x", drivers.ActionPause); !problem.Is(err, problem.NotFound) {
 		t.Errorf("an unknown task: %v, want NotFound", err)
 	}
-	b.control(task, drivers.ActionPause)
-	if err := p.Control(b.ctx(), task.ID, drivers.ActionPowerdown); !problem.Is(err, problem.Conflict) {
+	h.control(task, drivers.ActionPause)
+	if err := p.Control(h.ctx(), task.ID, drivers.ActionPowerdown); !problem.Is(err, problem.Conflict) {
 		t.Errorf("the power button of a paused VM: %v, want a Conflict", err)
 	}
 }
 
-func testScreenshot(t *testing.T, b *harness) {
-	p := capability[drivers.Screenshotter](b, drivers.CapScreenshot)
-	task := b.task(b.f.Forever)
-	b.start(task)
-	image, err := p.Screenshot(b.ctx(), task.ID)
+func testScreenshot(t *testing.T, h *harness) {
+	p := capability[drivers.Screenshotter](h, drivers.CapScreenshot)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	image, err := p.Screenshot(h.ctx(), task.ID)
 	if err != nil {
 		t.Fatalf("Screenshot: %v", err)
 	}
 	if c, err := png.DecodeConfig(bytes.NewReader(image)); err != nil || c.Width == 0 || c.Height == 0 {
 		t.Errorf("the screenshot: %+v, %v", c, err)
 	}
-	if _, err := p.Screenshot(b.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
+	if _, err := p.Screenshot(h.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Screenshot of an unknown task = %v, want NotFound", err)
 	}
 }
 
-func testObserve(t *testing.T, b *harness) {
-	capability[drivers.Observer](b, drivers.CapObserve)
-	task := b.task(b.f.Forever)
-	b.start(task)
-	w := b.observe(task)
-	b.awaitState(w, "running")
+func testObserve(t *testing.T, h *harness) {
+	capability[drivers.Observer](h, drivers.CapObserve)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	w := h.observe(task)
+	h.awaitState(w, "running")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- b.d.(drivers.Observer).Observe(ctx, task.ID, func(drivers.Condition) {}) }()
+	go func() { done <- h.d.(drivers.Observer).Observe(ctx, task.ID, func(drivers.Condition) {}) }()
 	cancel()
-	if err := b.awaitReturn("a cancelled Observe", done); err == nil {
+	if err := h.awaitReturn("a cancelled Observe", done); err == nil {
 		t.Error("a cancelled Observe succeeded")
 	}
 }
 
-func testObserveTaskExits(t *testing.T, b *harness) {
-	capability[drivers.Observer](b, drivers.CapObserve)
-	task := b.task(b.f.Forever)
-	b.start(task)
-	w := b.observe(task)
-	b.awaitState(w, "running")
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+func testObserveTaskExits(t *testing.T, h *harness) {
+	capability[drivers.Observer](h, drivers.CapObserve)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	w := h.observe(task)
+	h.awaitState(w, "running")
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if err := b.awaitReturn("Observe of an exited task", w.done); err != nil {
+	if err := h.awaitReturn("Observe of an exited task", w.done); err != nil {
 		t.Errorf("Observe = %v", err)
 	}
 }
 
-func testVMExited(t *testing.T, b *harness) {
-	task, _ := b.startVM(drivers.CapPause)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
+func testVMExited(t *testing.T, h *harness) {
+	task, _ := h.startVM(drivers.CapPause)
+	if err := h.d.Stop(h.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	b.wait(task)
-	if err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, drivers.ActionPause); !problem.Is(err, problem.NotFound) {
+	h.wait(task)
+	if err := h.d.(drivers.Controller).Control(h.ctx(), task.ID, drivers.ActionPause); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Control = %v, want NotFound", err)
 	}
-	if a, ok := drivers.As[drivers.Attacher](b.d, drivers.CapConsole); ok {
-		err := a.Attach(b.ctx(), task.ID, drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")})
+	if a, ok := drivers.As[drivers.Attacher](h.d, drivers.CapConsole); ok {
+		err := a.Attach(h.ctx(), task.ID, drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")})
 		if !problem.Is(err, problem.NotFound) {
 			t.Errorf("Attach = %v, want NotFound", err)
 		}

@@ -167,11 +167,11 @@ func (d *Driver) track(t *drivers.Task, reap func()) (*task, error) {
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "", "%w", err)
 	}
-	known := &task{id: t.ID, dir: stateDir(t.Dirs.State), env: environment(t), group: host.Group(t.ID), reap: reap}
+	tracked := &task{id: t.ID, dir: stateDir(t.Dirs.State), env: environment(t), group: host.Group(t.ID), reap: reap}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.tasks[t.ID] = known
-	return known, nil
+	d.tasks[t.ID] = tracked
+	return tracked, nil
 }
 
 func (d *Driver) task(id string) (*task, error) {
@@ -253,14 +253,14 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 
 // exitsWithin waits up to limit for the task to exit.
 func (t *task) exitsWithin(ctx context.Context, limit time.Duration) (bool, error) {
-	limited, cancel := context.WithTimeout(ctx, limit)
+	waitCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_, err := t.wait(limited)
+	_, err := t.wait(waitCtx)
 	if err == nil {
 		t.reap()
 		return true, nil
 	}
-	if ctx.Err() == nil && limited.Err() != nil {
+	if ctx.Err() == nil && waitCtx.Err() != nil {
 		return false, nil
 	}
 	return false, err
@@ -296,11 +296,11 @@ func (d *Driver) destroy(ctx context.Context, t *drivers.Task) error {
 		return err
 	}
 	d.mu.Lock()
-	known := d.tasks[t.ID]
+	tracked := d.tasks[t.ID]
 	delete(d.tasks, t.ID)
 	d.mu.Unlock()
-	if known != nil {
-		known.reap()
+	if tracked != nil {
+		tracked.reap()
 	}
 	if err := group.Remove(); err != nil {
 		return problem.New(problem.Unavailable, "", "removing the task's cgroup: %w", err)
@@ -323,7 +323,7 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 
 // Update implements drivers.Updater.
 func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
-	known, err := d.task(t.ID)
+	tracked, err := d.task(t.ID)
 	if err != nil {
 		return err
 	}
@@ -331,7 +331,7 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 	if err != nil {
 		return err
 	}
-	if err := known.group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
+	if err := tracked.group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
 		return problem.New(problem.Unavailable, "resources", "changing the task's resource limits: %w", err)
 	}
 	return nil

@@ -97,7 +97,7 @@ var seccompFilter = sync.OnceValues(func() ([]byte, error) {
 	}
 	var names []string
 	for _, n := range deniedSyscalls {
-		if _, known := native.SyscallNames[n]; known {
+		if _, ok := native.SyscallNames[n]; ok {
 			names = append(names, n)
 		}
 	}

@@ -161,15 +161,15 @@ func resolveView(t *drivers.Task, c *execConfig, v *shim.View) error {
 		}
 	}
 	for i, m := range c.GetMounts() {
-		at := fmt.Sprintf("config.mount[%d]", i)
-		source, err := hostPath(at+".host_path", m.GetHostPath())
+		field := fmt.Sprintf("config.mount[%d]", i)
+		source, err := hostPath(field+".host_path", m.GetHostPath())
 		if err != nil {
 			return err
 		}
 		if path := m.GetPath(); !filepath.IsAbs(path) || filepath.Clean(path) == "/" {
-			return problem.New(problem.Invalid, at+".path", "%q is not an absolute path below /", path)
+			return problem.New(problem.Invalid, field+".path", "%q is not an absolute path below /", path)
 		}
-		v.Binds = append(v.Binds, shim.Bind{Source: source, Path: filepath.Clean(m.GetPath()), Writable: m.GetWritable(), Field: at + ".path"})
+		v.Binds = append(v.Binds, shim.Bind{Source: source, Path: filepath.Clean(m.GetPath()), Writable: m.GetWritable(), Field: field + ".path"})
 	}
 	for _, p := range c.GetReadOnlyPaths() {
 		if !filepath.IsAbs(p) {
@@ -205,11 +205,11 @@ func hostPath(field, path string) (string, error) {
 	if !filepath.IsAbs(path) {
 		return "", problem.New(problem.Invalid, field, "%q is not an absolute path", path)
 	}
-	real, err := filepath.EvalSymlinks(path)
+	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return "", problem.New(problem.Invalid, field, "cannot resolve %s on the host: %w", path, errors.Unwrap(err))
 	}
-	return real, nil
+	return resolved, nil
 }
 
 // resolveUser looks up the user and groups in the task's file system. It also accepts numeric IDs.

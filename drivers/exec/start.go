@@ -40,9 +40,9 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	reap, err := d.launch(ctx, t, spec)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 		defer cancel()
-		if cerr := d.Remove(cleanup, t, nil); cerr != nil {
+		if cerr := d.Remove(cleanupCtx, t, nil); cerr != nil {
 			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
 		}
 		return nil, err
@@ -163,11 +163,11 @@ var shimEnv = []string{"GOMAXPROCS=1", "GOGC=25"}
 // startShim starts a shim and returns once the task is running. The returned function waits for
 // the shim to exit.
 func startShim(ctx context.Context, dir stateDir, spec *shim.Spec, lock *os.File) (func(), error) {
-	memory, err := memoryFile(spec.Encode(), 0)
+	specFile, err := memoryFile(spec.Encode(), 0)
 	if err != nil {
 		return nil, unavailable("passing the specification to the shim", err)
 	}
-	defer memory.Close()
+	defer specFile.Close()
 	status, statusW, err := os.Pipe()
 	if err != nil {
 		return nil, unavailable("starting the shim", err)
@@ -190,7 +190,7 @@ func startShim(ctx context.Context, dir stateDir, spec *shim.Spec, lock *os.File
 	}
 	process, err := os.StartProcess(program(), []string{shim.ShimName}, &os.ProcAttr{
 		Dir: string(dir), Env: shimEnv, Sys: attr,
-		Files: []*os.File{null, log, log, memory, statusW, lock},
+		Files: []*os.File{null, log, log, specFile, statusW, lock},
 	})
 	if err != nil {
 		return nil, unavailable("starting the shim", err)

@@ -160,7 +160,7 @@ const pollInterval = 2 * time.Millisecond
 // kill kills a task and its shim, and waits until both are gone.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 	killer := group.Killer()
-	for begun := time.Now(); s.alive(); {
+	for start := time.Now(); s.alive(); {
 		if r, ok := s.find(); ok && r.shim > 0 {
 			// The lock is held, so the shim is alive and the pid has not been reused. Killing it
 			// destroys the task's PID namespace.
@@ -168,7 +168,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 			if err := killer.Kill(); err != nil {
 				return unavailable("killing the task", err)
 			}
-		} else if time.Since(begun) > killTimeout {
+		} else if time.Since(start) > killTimeout {
 			return problem.New(problem.Unavailable, "", "the shim has not recorded its pid after %s", killTimeout)
 		}
 		select {

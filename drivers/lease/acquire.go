@@ -16,7 +16,7 @@ import (
 // Take acquires the lease on a directory, waiting as long as another holder may have it. from, if
 // not empty, is a holder that has handed the lease over and is not waited for. progress, if not
 // nil, receives messages during the wait and one that describes how it ended.
-func Take(ctx context.Context, dir string, me Holder, from string, progress func(string)) (*Lease, error) {
+func Take(ctx context.Context, dir string, holder Holder, from string, progress func(string)) (*Lease, error) {
 	if progress == nil {
 		progress = func(string) {}
 	}
@@ -24,7 +24,7 @@ func Take(ctx context.Context, dir string, me Holder, from string, progress func
 	var since time.Duration // when last was first seen; it was on the storage by then
 	waited, alive := false, false
 	for {
-		now := clock() // if the file is the same, it was unchanged until at least now
+		now := clock() // read first: an unchanged file was then unchanged until at least this time
 		e, err := newest(dir)
 		if err != nil {
 			return nil, err
@@ -34,9 +34,9 @@ func Take(ctx context.Context, dir string, me Holder, from string, progress func
 			last, since = e, clock()
 			now = since
 		}
-		left := max(me.Term, e.holder.Term) - (now - since)
-		if e.gen == 0 || e.released || e.holder.ID == me.ID || from != "" && e.holder.ID == from || left <= 0 {
-			l, err := claim(dir, e.gen, me)
+		remaining := max(holder.Term, e.holder.Term) - (now - since)
+		if e.gen == 0 || e.released || e.holder.ID == holder.ID || from != "" && e.holder.ID == from || remaining <= 0 {
+			l, err := claim(dir, e.gen, holder)
 			if errors.Is(err, os.ErrExist) {
 				continue // another contender was first
 			}
@@ -46,9 +46,9 @@ func Take(ctx context.Context, dir string, me Holder, from string, progress func
 			return l, err
 		}
 		waited = true
-		progress(e.waitMessage(left, alive))
+		progress(e.waitMessage(remaining, alive))
 		select {
-		case <-time.After(min(left, me.interval())):
+		case <-time.After(min(remaining, holder.interval())):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -66,11 +66,11 @@ func (e *entry) holderName() string {
 	return "node " + e.holder.Node + " (" + e.holder.ID + ")"
 }
 
-func (e *entry) waitMessage(left time.Duration, alive bool) string {
+func (e *entry) waitMessage(remaining time.Duration, alive bool) string {
 	if alive {
 		return "waiting for the lease of " + e.holderName() + ", which is still renewing it"
 	}
-	return fmt.Sprintf("waiting for the lease of %s: expires in %d s", e.holderName(), int(left.Seconds())+1)
+	return fmt.Sprintf("waiting for the lease of %s: expires in %d s", e.holderName(), int(remaining.Seconds())+1)
 }
 
 func (e *entry) takeoverMessage() string {
@@ -116,8 +116,8 @@ func RemoveWith(root, dir, prefix string, remove func() error) error {
 	if err := remove(); err != nil {
 		return err
 	}
-	for above := parent(dir); len(above) > len(root) && os.Remove(above) == nil; {
-		above = parent(above)
+	for ancestor := parent(dir); len(ancestor) > len(root) && os.Remove(ancestor) == nil; {
+		ancestor = parent(ancestor)
 	}
 	return nil
 }

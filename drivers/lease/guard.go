@@ -34,8 +34,8 @@ const (
 // not touch the directory until the caller has taken it and called Come. files is the number of
 // descriptors that the program inherits after the standard ones. The caller must start the guard
 // in a new PID namespace.
-func Guarded(dir string, me Holder, pending bool, files int, program string, args []string) []string {
-	line := []string{guardName, dir, me.ID, me.Node, me.Term.String(), strconv.FormatBool(pending), strconv.Itoa(files), program}
+func Guarded(dir string, holder Holder, pending bool, files int, program string, args []string) []string {
+	line := []string{guardName, dir, holder.ID, holder.Node, holder.Term.String(), strconv.FormatBool(pending), strconv.Itoa(files), program}
 	return append(line, args...)
 }
 
@@ -53,13 +53,13 @@ func guard(args []string) int {
 	if err != nil || ferr != nil {
 		return fail("invalid guard arguments")
 	}
-	dir, me := args[0], Holder{ID: args[1], Node: args[2], Term: term}
+	dir, holder := args[0], Holder{ID: args[1], Node: args[2], Term: term}
 	var l *Lease
 	var wake *os.File
 	if args[4] == "true" {
 		wake, err = openWakeFIFO()
 	} else {
-		l, err = Adopt(dir, me)
+		l, err = Adopt(dir, holder)
 	}
 	if err != nil {
 		return fail(err.Error())
@@ -74,7 +74,7 @@ func guard(args []string) int {
 	}
 	go func() {
 		if l == nil {
-			l = awaitHandover(wake, dir, me)
+			l = awaitHandover(wake, dir, holder)
 		}
 		watch(l)
 	}()
@@ -129,14 +129,14 @@ func openWakeFIFO() (*os.File, error) {
 }
 
 // awaitHandover blocks until the lease has been handed over.
-func awaitHandover(wake *os.File, dir string, me Holder) *Lease {
+func awaitHandover(wake *os.File, dir string, holder Holder) *Lease {
 	for {
 		if _, err := wake.Read(make([]byte, 1)); err != nil {
 			writeState(err.Error())
 			time.Sleep(time.Second)
 			continue
 		}
-		l, err := Adopt(dir, me)
+		l, err := Adopt(dir, holder)
 		if err == nil {
 			return l
 		}
@@ -146,9 +146,9 @@ func awaitHandover(wake *os.File, dir string, me Holder) *Lease {
 
 // Come notifies the guard in a directory that its lease has been taken, and waits until the guard
 // renews it.
-func Come(ctx context.Context, state string) error {
-	_ = os.Remove(state + "/" + guardState)
-	wake, err := os.OpenFile(state+"/"+guardWakeFIFO, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+func Come(ctx context.Context, stateDir string) error {
+	_ = os.Remove(stateDir + "/" + guardState)
+	wake, err := os.OpenFile(stateDir+"/"+guardWakeFIFO, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err // the guard is gone
 	}
@@ -157,7 +157,7 @@ func Come(ctx context.Context, state string) error {
 		return err
 	}
 	for {
-		if message := readState(state); message == held {
+		if message := readState(stateDir); message == held {
 			return nil
 		} else if message != "" {
 			return errors.New(message)
@@ -171,14 +171,14 @@ func Come(ctx context.Context, state string) error {
 }
 
 // Standing returns why the guard in a directory has stopped its program, or "" if it is running.
-func Standing(state string) string {
-	if message := readState(state); message != held {
+func Standing(stateDir string) string {
+	if message := readState(stateDir); message != held {
 		return message
 	}
 	return ""
 }
 
-func readState(state string) string {
-	b, _ := os.ReadFile(state + "/" + guardState)
+func readState(stateDir string) string {
+	b, _ := os.ReadFile(stateDir + "/" + guardState)
 	return strings.TrimSuffix(string(b), "\n")
 }

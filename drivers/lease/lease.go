@@ -147,29 +147,29 @@ func (e *entry) parse() {
 	if lines[0] != "berth-lease 1" || lines[len(lines)-1] != "" {
 		return
 	}
-	var by Holder
+	var holder Holder
 	for _, line := range lines[1:] {
 		key, value, _ := strings.Cut(line, " ")
 		switch key {
 		case "holder":
-			by.ID = value
+			holder.ID = value
 		case "node":
-			by.Node = value
+			holder.Node = value
 		case "term":
-			by.Term, _ = time.ParseDuration(value)
+			holder.Term, _ = time.ParseDuration(value)
 		case "free":
 			e.released = true
 		}
 	}
-	if by.ID == "" || by.Term < MinTerm || by.Term > MaxTerm {
+	if holder.ID == "" || holder.Term < MinTerm || holder.Term > MaxTerm {
 		e.released = false
 		return
 	}
-	e.holder = by
+	e.holder = holder
 }
 
 // write writes and syncs the lease's file. Every write has different content.
-func (l *Lease) write(flags int, free bool) error {
+func (l *Lease) write(flags int, released bool) error {
 	if err := injectFault(l.dir); err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (l *Lease) write(flags int, free bool) error {
 		return err
 	}
 	text := "berth-lease 1\nholder " + l.holder.ID + "\nnode " + l.holder.Node + "\nterm " + l.holder.Term.String()
-	if free {
+	if released {
 		text += "\nfree"
 	}
 	// The timestamp is never interpreted. It only changes the content while keeping its length.
@@ -188,16 +188,16 @@ func (l *Lease) write(flags int, free bool) error {
 }
 
 // claim creates the next generation. It returns os.ErrExist if another contender was first.
-func claim(dir string, after uint64, me Holder) (*Lease, error) {
+func claim(dir string, after uint64, holder Holder) (*Lease, error) {
 	for gen := after + 1; ; gen++ {
-		l := &Lease{dir: dir, holder: me, gen: gen, renewedAt: clock()}
+		l := &Lease{dir: dir, holder: holder, gen: gen, renewedAt: clock()}
 		if err := l.write(os.O_CREATE|os.O_EXCL, false); err != nil {
 			return nil, err
 		}
 		if gen > keptGenerations {
 			_ = os.Remove(path(dir, gen-keptGenerations))
 		}
-		if clock()-l.renewedAt < me.validity() {
+		if clock()-l.renewedAt < holder.validity() {
 			return l, nil
 		}
 		// The write took so long that a contender may already be taking over.
@@ -206,15 +206,15 @@ func claim(dir string, after uint64, me Holder) (*Lease, error) {
 
 // Adopt continues a lease that was taken with the same ID. It returns *Taken if another holder has
 // it.
-func Adopt(dir string, me Holder) (*Lease, error) {
+func Adopt(dir string, holder Holder) (*Lease, error) {
 	e, err := newest(dir)
 	if err != nil {
 		return nil, err
 	}
-	if e.holder.ID != me.ID || e.released {
+	if e.holder.ID != holder.ID || e.released {
 		return nil, &Taken{e.holder}
 	}
-	l, err := claim(dir, e.gen, me)
+	l, err := claim(dir, e.gen, holder)
 	if errors.Is(err, os.ErrExist) {
 		return nil, &Taken{}
 	}

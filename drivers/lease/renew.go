@@ -12,11 +12,11 @@ import (
 func (l *Lease) Keep(ctx context.Context, onChange func(reason error)) error {
 	period, limit := l.holder.interval(), l.holder.validity()
 	renewed := make(chan error, 1)
-	at := l.renewedAt
+	renewedAt := l.renewedAt
 	var renewStart time.Duration
 	valid, renewing := true, false
-	failed := errors.New("the storage is not responding")
-	reason := failed
+	errUnresponsive := errors.New("the storage is not responding")
+	reason := errUnresponsive
 	for {
 		now := clock()
 		if !renewing && now-renewStart >= period {
@@ -24,7 +24,7 @@ func (l *Lease) Keep(ctx context.Context, onChange func(reason error)) error {
 			// Renew blocks for as long as the storage hangs.
 			go func() { renewed <- l.Renew() }()
 		}
-		if valid && now-at >= limit {
+		if valid && now-renewedAt >= limit {
 			valid = false
 			onChange(reason)
 		}
@@ -36,7 +36,7 @@ func (l *Lease) Keep(ctx context.Context, onChange func(reason error)) error {
 				return err
 			}
 			if reason = err; err == nil {
-				at, reason = l.renewedAt, failed
+				renewedAt, reason = l.renewedAt, errUnresponsive
 				if !valid {
 					valid = true
 					onChange(nil)
@@ -54,23 +54,23 @@ func (l *Lease) While(ctx context.Context, do func(context.Context) error) error
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	renewDone := make(chan struct{})
-	keeping, stop := context.WithCancel(context.WithoutCancel(ctx))
+	renewCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer close(renewDone)
-		lost := func(reason error) {
+		onChange := func(reason error) {
 			if reason != nil {
 				cancel(reason)
 			}
 		}
-		if err := l.Keep(keeping, lost); err != nil {
+		if err := l.Keep(renewCtx, onChange); err != nil {
 			cancel(err)
 		}
 	}()
 	err := do(ctx)
 	stop()
 	<-renewDone
-	if lost := context.Cause(ctx); err != nil && lost != nil && ctx.Err() != nil {
-		return lost
+	if cause := context.Cause(ctx); err != nil && cause != nil && ctx.Err() != nil {
+		return cause
 	}
 	return err
 }

@@ -18,7 +18,7 @@ import (
 // Copy implements drivers.Copier.
 func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
 	d.count("Copy")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 func (t *task) copy(req *drivers.CopyRequest) (*drivers.Copy, []byte, error) {
 	t.host.mu.Lock()
 	defer t.host.mu.Unlock()
-	if req.Snapshot != "" && t.snapshotLocked(req.Snapshot) < 0 {
+	if req.Snapshot != "" && t.snapshotIndexLocked(req.Snapshot) < 0 {
 		return nil, nil, problem.New(problem.NotFound, "name", "the task has no snapshot %q", req.Snapshot)
 	}
 	result := &drivers.Copy{At: time.Now(), Files: []drivers.DiskFile{{Disk: "disk", File: "disk.img", Size: uint64(len(t.console))}}}
@@ -73,32 +73,32 @@ func (t *task) copy(req *drivers.CopyRequest) (*drivers.Copy, []byte, error) {
 
 // JoinDisk implements drivers.Copier.
 func (d *Driver) JoinDisk(_ context.Context, files []string, to string) error {
-	whole, err := join(files)
+	merged, err := join(files)
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(to, whole, 0o600); err != nil {
+	if err := os.WriteFile(to, merged, 0o600); err != nil {
 		return problem.New(problem.Unavailable, "", "writing a disk: %w", err)
 	}
 	return nil
 }
 
 func join(files []string) ([]byte, error) {
-	var whole []byte
+	var merged []byte
 	for _, f := range files {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			return nil, problem.New(problem.Invalid, "files", "reading a copy: %w", err)
 		}
-		whole = append(whole, b...)
+		merged = append(merged, b...)
 	}
-	return whole, nil
+	return merged, nil
 }
 
 // RestoreDisks implements drivers.Copier.
 func (d *Driver) RestoreDisks(_ context.Context, id string, disks []drivers.DiskLayers) error {
 	d.count("RestoreDisks")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return err
 	}
@@ -106,12 +106,12 @@ func (d *Driver) RestoreDisks(_ context.Context, id string, disks []drivers.Disk
 		if disk.Disk != "disk" {
 			return problem.New(problem.Invalid, "disk", "the VM has no disk %q", disk.Disk)
 		}
-		whole, err := join(disk.Files)
+		merged, err := join(disk.Files)
 		if err != nil {
 			return err
 		}
 		t.host.mu.Lock()
-		t.console, t.marks = whole, nil
+		t.console, t.marks = merged, nil
 		t.setStateLocked("running", "restored")
 		t.host.mu.Unlock()
 	}

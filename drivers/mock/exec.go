@@ -63,14 +63,14 @@ func run(ctx context.Context, t *task, req *drivers.ExecRequest) (int, error) {
 		}
 		return 0, untilExit(ctx, t, func() { _ = sleep(ctx, delay) })
 	case "size":
-		return 0, sizes(ctx, t, req, out)
+		return 0, printSizes(ctx, t, req, out)
 	default:
 		return 0, problem.New(problem.Invalid, "command[0]", "the mock driver has no command %q", req.Command[0])
 	}
 	return 0, nil
 }
 
-func sizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer) error {
+func printSizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer) error {
 	fmt.Fprintf(out, "%d %d\n", req.Size.Rows, req.Size.Columns)
 	eof := make(chan struct{})
 	go func() { // exits when the caller closes its input
@@ -98,11 +98,11 @@ func sizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer
 	}
 }
 
-// untilExit runs copy until it returns, the task exits or ctx is cancelled. An abandoned copy
+// untilExit runs fn until it returns, the task exits or ctx is cancelled. An abandoned fn
 // continues until the caller's input closes.
-func untilExit(ctx context.Context, t *task, copy func()) error {
+func untilExit(ctx context.Context, t *task, fn func()) error {
 	done := make(chan struct{})
-	go func() { defer close(done); copy() }()
+	go func() { defer close(done); fn() }()
 	select {
 	case <-done:
 		return nil

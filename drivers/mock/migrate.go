@@ -33,8 +33,8 @@ func (n *Network) NewHost() *Host {
 	return &Host{network: n, pid: 1000, tasks: map[string]*task{}, prepared: map[string]bool{}}
 }
 
-// close removes a task's destinations.
-func (n *Network) close(h *Host, id string) {
+// removeDestinations removes a task's destinations.
+func (n *Network) removeDestinations(h *Host, id string) {
 	if n == nil {
 		return
 	}
@@ -47,8 +47,8 @@ func (n *Network) close(h *Host, id string) {
 	}
 }
 
-// received returns the received state of a task, or nil.
-func (n *Network) received(h *Host, id string) *task {
+// receivedTask returns the received state of a task, or nil.
+func (n *Network) receivedTask(h *Host, id string) *task {
 	if n == nil {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (n *Network) received(h *Host, id string) *task {
 // Describe implements drivers.Migrator.
 func (d *Driver) Describe(_ context.Context, id string) ([]byte, error) {
 	d.count("Describe")
-	_, err := d.running(id)
+	_, err := d.runningTask(id)
 	return []byte("a task of the mock driver"), err
 }
 
@@ -73,14 +73,14 @@ func (d *Driver) Describe(_ context.Context, id string) ([]byte, error) {
 func (d *Driver) Receive(ctx context.Context, t *drivers.Task, _ *drivers.ReceiveRequest) ([]byte, error) {
 	d.count("Receive")
 	n := d.host.network
-	n.close(d.host, t.ID)
+	n.removeDestinations(d.host, t.ID)
 	if err := d.Prepare(ctx, t, nil); err != nil {
 		return nil, err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.offers++
-	offer := fmt.Sprintf("place %d", n.offers)
+	offer := fmt.Sprintf("offer %d", n.offers)
 	if n.destinations == nil {
 		n.destinations = map[string]*destination{}
 	}
@@ -91,7 +91,7 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, _ *drivers.Receiv
 // Send implements drivers.Migrator.
 func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(drivers.MoveProgress)) error {
 	d.count("Send")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return err
 	}

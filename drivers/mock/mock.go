@@ -25,7 +25,7 @@ type Driver struct {
 	host *Host
 
 	mu    sync.Mutex
-	known map[string]*task // started or recovered by this instance
+	tasks map[string]*task // started or recovered by this instance
 	calls map[string]int
 }
 
@@ -46,7 +46,7 @@ var (
 
 // New returns a driver for host.
 func New(host *Host) *Driver {
-	return &Driver{host: host, known: map[string]*task{}, calls: map[string]int{}}
+	return &Driver{host: host, tasks: map[string]*task{}, calls: map[string]int{}}
 }
 
 // Calls returns the number of calls to each method of this instance.
@@ -114,11 +114,11 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if h := d.find(t.ID); h != nil {
 		return h, nil
 	}
-	if from := d.host.network.received(d.host, t.ID); from != nil {
+	if from := d.host.network.receivedTask(d.host, t.ID); from != nil {
 		d.host.mu.Lock()
 		d.host.resumeMigratedLocked(t.ID, from)
 		d.host.mu.Unlock()
-		d.host.network.close(d.host, t.ID)
+		d.host.network.removeDestinations(d.host, t.ID)
 		return d.find(t.ID), nil
 	}
 	c, err := decode(t)
@@ -201,7 +201,7 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 // Remove implements drivers.Driver.
 func (d *Driver) Remove(_ context.Context, t *drivers.Task, _ *drivers.Handle) error {
 	d.count("Remove")
-	d.host.network.close(d.host, t.ID)
+	d.host.network.removeDestinations(d.host, t.ID)
 	d.host.mu.Lock()
 	defer d.host.mu.Unlock()
 	if running := d.host.tasks[t.ID]; running != nil {
@@ -211,7 +211,7 @@ func (d *Driver) Remove(_ context.Context, t *drivers.Task, _ *drivers.Handle) e
 	delete(d.host.prepared, t.ID)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	delete(d.known, t.ID)
+	delete(d.tasks, t.ID)
 	return nil
 }
 
@@ -262,14 +262,14 @@ func (d *Driver) find(id string) *drivers.Handle {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.known[id] = t
+	d.tasks[id] = t
 	return &drivers.Handle{Driver: "mock", Version: 1, PID: t.pid, StartedAt: t.started}
 }
 
 func (d *Driver) task(id string) (*task, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if t := d.known[id]; t != nil {
+	if t := d.tasks[id]; t != nil {
 		return t, nil
 	}
 	return nil, notFound(id)

@@ -65,7 +65,7 @@ func (m *vm) printLocked(b []byte) {
 // version line and then echoes too.
 func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capability, rw io.ReadWriter) error {
 	d.count("Attach")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 // Control implements drivers.Controller.
 func (d *Driver) Control(_ context.Context, id string, action drivers.Action) error {
 	d.count("Control")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (t *task) actLocked(action drivers.Action) {
 
 // Screenshot implements drivers.Screenshotter with a small blue image.
 func (d *Driver) Screenshot(_ context.Context, id string) ([]byte, error) {
-	if _, err := d.running(id); err != nil {
+	if _, err := d.runningTask(id); err != nil {
 		return nil, err
 	}
 	img := image.NewRGBA(image.Rect(0, 0, 64, 48))
@@ -166,7 +166,7 @@ func (d *Driver) Screenshot(_ context.Context, id string) ([]byte, error) {
 // Snapshot implements drivers.Snapshotter.
 func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
 	d.count("Snapshot")
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotReq
 	}
 	t.host.mu.Lock()
 	defer t.host.mu.Unlock()
-	if t.snapshotLocked(req.Name) >= 0 {
+	if t.snapshotIndexLocked(req.Name) >= 0 {
 		return nil, problem.New(problem.Conflict, "name", "snapshot %q already exists", req.Name)
 	}
 	s := &drivers.Snapshot{
@@ -187,7 +187,7 @@ func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotReq
 	return &snapshot, nil
 }
 
-func (m *vm) snapshotLocked(name string) int {
+func (m *vm) snapshotIndexLocked(name string) int {
 	return slices.IndexFunc(m.snapshots, func(s *drivers.Snapshot) bool { return s.Name == name })
 }
 
@@ -225,7 +225,7 @@ func (d *Driver) withSnapshot(id, name string, do func(*task, int)) error {
 	}
 	t.host.mu.Lock()
 	defer t.host.mu.Unlock()
-	i := t.snapshotLocked(name)
+	i := t.snapshotIndexLocked(name)
 	if i < 0 {
 		return problem.New(problem.NotFound, "name", "the task has no snapshot %q", name)
 	}
@@ -235,15 +235,15 @@ func (d *Driver) withSnapshot(id, name string, do func(*task, int)) error {
 
 // Observe implements drivers.Observer.
 func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Condition)) error {
-	t, err := d.running(id)
+	t, err := d.runningTask(id)
 	if err != nil {
 		return err
 	}
 	t.host.mu.Lock()
 	next := len(t.conditions)
-	now := t.conditionLocked("")
+	current := t.conditionLocked("")
 	t.host.mu.Unlock()
-	notify(now)
+	notify(current)
 	for {
 		t.host.mu.Lock()
 		updates, changed := t.conditions[next:], t.changed
@@ -262,8 +262,8 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 	}
 }
 
-// running returns a task that has not exited.
-func (d *Driver) running(id string) (*task, error) {
+// runningTask returns a task that has not exited.
+func (d *Driver) runningTask(id string) (*task, error) {
 	t, err := d.task(id)
 	if err != nil {
 		return nil, err

@@ -25,13 +25,13 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return err
 	}
 	t.mu.Lock()
-	k := t.supervisor
+	s := t.supervisor
 	t.mu.Unlock()
-	if k == nil {
+	if s == nil {
 		return problem.New(problem.Unavailable, "", "the VM is shutting down")
 	}
 	if channel == drivers.CapConsole {
-		return k.console.attach(ctx, rw, t.exited)
+		return s.console.attach(ctx, rw, t.exited)
 	}
 	return t.attachDisplay(ctx, rw)
 }

@@ -62,14 +62,14 @@ func (c *console) run(ctx context.Context) {
 		return // the directory is gone
 	}
 	defer out.close()
-	text, err := c.tail(errorsFile, "stderr")
+	errOut, err := c.tail(errorsFile, "stderr")
 	if err != nil {
 		return
 	}
-	defer text.close()
+	defer errOut.close()
 	flush := func() {
 		_ = out.copyAvailable(c.broadcast)
-		_ = text.copyAvailable(func([]byte) {})
+		_ = errOut.copyAvailable(func([]byte) {})
 	}
 	// QEMU writes to the socket a moment before it writes to the file.
 	const retryDelay, pollInterval = 5 * time.Millisecond, 500 * time.Millisecond

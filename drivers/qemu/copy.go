@@ -185,13 +185,13 @@ func (t *task) copySnapshot(ctx context.Context, disks []liveDisk, req *drivers.
 	if err != nil {
 		return nil, err
 	}
-	kept, err := t.snapshotDisks()
+	snapshotDisks, err := t.snapshotDisks()
 	if err != nil {
 		return nil, err
 	}
 	paths := map[string]string{}
-	for _, k := range kept {
-		paths[k.FormatNode] = k.Path
+	for _, disk := range snapshotDisks {
+		paths[disk.FormatNode] = disk.Path
 	}
 	result := &drivers.Copy{At: e.At}
 	for _, d := range disks {
@@ -224,12 +224,12 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, disks []drivers.Di
 		return err
 	}
 	defer unlock()
-	result, err := restorable(t.spec, disks)
+	targets, err := restoreTargets(t.spec, disks)
 	if err != nil {
 		return err
 	}
 	for i, disk := range disks {
-		if err := stageRestored(ctx, result[i], disk.Files); err != nil {
+		if err := stageRestored(ctx, targets[i], disk.Files); err != nil {
 			dropRestored(t.spec)
 			return asProblem(ctx, err)
 		}

@@ -55,7 +55,7 @@ func pruneMarks(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *dr
 		return nil
 	}
 	for _, d := range disks {
-		var good []string
+		var usable []string
 		for _, m := range d.marks {
 			switch {
 			case !strings.HasPrefix(m.Name, markPrefix):
@@ -64,15 +64,15 @@ func pruneMarks(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *dr
 					return err
 				}
 			case m.Name != markName(req.Since):
-				good = append(good, m.Name)
+				usable = append(usable, m.Name)
 			}
 		}
-		slices.Sort(good)
-		for len(good) >= keptMarks {
-			if err := removeMark(ctx, mon, d.node, good[0]); err != nil {
+		slices.Sort(usable)
+		for len(usable) >= keptMarks {
+			if err := removeMark(ctx, mon, d.node, usable[0]); err != nil {
 				return err
 			}
-			good = good[1:]
+			usable = usable[1:]
 		}
 	}
 	return nil

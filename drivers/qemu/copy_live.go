@@ -39,9 +39,9 @@ func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []liveDisk,
 		err = waitCopyJobs(ctx, mon, progress)
 	}
 	if err != nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
 		defer cancel()
-		if e := cancelCopyJobs(after, mon); e != nil && t.checkNotExited() == nil {
+		if e := cancelCopyJobs(cleanupCtx, mon); e != nil && t.checkNotExited() == nil {
 			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
 		}
 		if exitErr := t.checkNotExited(); exitErr != nil && ctx.Err() == nil {
@@ -109,14 +109,14 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk
 	if err := pruneMarks(ctx, mon, disks, req); err != nil {
 		return err
 	}
-	completeIncoming := func() error {
+	startJobs := func() error {
 		result.At = time.Now()
 		return mon.Run(ctx, "transaction", map[string]any{"actions": actions}, nil)
 	}
 	if req.Consistent {
-		return t.whileFrozen(ctx, completeIncoming)
+		return t.whileFrozen(ctx, startJobs)
 	}
-	return completeIncoming()
+	return startJobs()
 }
 
 // addTarget adds a file to QEMU as a block node.
@@ -150,7 +150,7 @@ func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 			return err
 		}
 		var done, total uint64
-		working := false
+		running := false
 		for _, j := range jobs {
 			if j.Error != "" {
 				kind := problem.Unavailable
@@ -159,10 +159,10 @@ func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 				}
 				return problem.New(kind, "", "copying the disks: %s", j.Error)
 			}
-			done, total, working = done+j.Current, total+j.Total, working || !j.Concluded()
+			done, total, running = done+j.Current, total+j.Total, running || !j.Concluded()
 		}
 		progress(done, total)
-		if !working {
+		if !running {
 			return dismissCopyJobs(ctx, mon, jobs)
 		}
 		select {
@@ -202,15 +202,15 @@ func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
 		if err != nil {
 			return err
 		}
-		working := false
+		running := false
 		for _, j := range jobs {
-			working = working || !j.Concluded()
+			running = running || !j.Concluded()
 			if !j.Concluded() && !cancelled[j.ID] {
 				// The job may have concluded in the meantime.
 				cancelled[j.ID] = mon.Run(ctx, "job-cancel", map[string]string{"id": j.ID}, nil) == nil
 			}
 		}
-		if !working {
+		if !running {
 			if err := dropMarks(ctx, mon, jobs); err != nil {
 				return err
 			}

@@ -41,9 +41,9 @@ func groupOf(sys, address string) []machine.Function {
 	members, _ := os.ReadDir(filepath.Join(sys, "devices", address, "iommu_group", "devices"))
 	var group []machine.Function
 	for _, m := range members {
-		of := filepath.Join(sys, "devices", m.Name())
+		dir := filepath.Join(sys, "devices", m.Name())
 		group = append(group, machine.Function{
-			Address: m.Name(), Class: readAttribute(of, "class"), Words: readAttribute(of, "vendor") + ":" + readAttribute(of, "device"),
+			Address: m.Name(), Class: readAttribute(dir, "class"), Words: readAttribute(dir, "vendor") + ":" + readAttribute(dir, "device"),
 		})
 	}
 	return group
@@ -160,13 +160,13 @@ func chownGroups(sys, dev string, plan []binding, runAs string) error {
 
 // parseUser parses a user in the format of QEMU's -runas option.
 func parseUser(text string) (uid, gid int, err error) {
-	u, g, numbers := strings.Cut(text, ":")
-	if !numbers {
-		known, err := user.Lookup(text)
+	u, g, numeric := strings.Cut(text, ":")
+	if !numeric {
+		account, err := user.Lookup(text)
 		if err != nil {
 			return 0, 0, err
 		}
-		u, g = known.Uid, known.Gid
+		u, g = account.Uid, account.Gid
 	}
 	uid, uerr := strconv.Atoi(u)
 	gid, gerr := strconv.Atoi(g)

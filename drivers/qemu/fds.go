@@ -69,9 +69,9 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	}()
 	var err error
 	if c.Name == "blockdev-add" {
-		err = h.files(ctx, args, false)
+		err = h.passFiles(ctx, args, false)
 	} else if args["type"] == "tap" {
-		err = h.tap(ctx, args)
+		err = h.passTap(ctx, args)
 	}
 	if err != nil {
 		return err
@@ -79,9 +79,9 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	return mon.Run(ctx, c.Name, args, nil)
 }
 
-// files opens those of a block node and of all below it. A node inherits direct from its parent
-// unless it has its own cache options.
-func (h *fdPasser) files(ctx context.Context, node map[string]any, direct bool) error {
+// passFiles passes the files of a block node and its children. A node inherits direct from its
+// parent unless it has its own cache options.
+func (h *fdPasser) passFiles(ctx context.Context, node map[string]any, direct bool) error {
 	if cache, ok := node["cache"].(map[string]any); ok {
 		direct = cache["direct"] == true
 	}
@@ -104,9 +104,9 @@ func (h *fdPasser) files(ctx context.Context, node map[string]any, direct bool) 
 		}
 		node["filename"], h.done = name, append(h.done, done)
 	}
-	for _, below := range node {
-		if below, ok := below.(map[string]any); ok {
-			if err := h.files(ctx, below, direct); err != nil {
+	for _, child := range node {
+		if child, ok := child.(map[string]any); ok {
+			if err := h.passFiles(ctx, child, direct); err != nil {
 				return err
 			}
 		}
@@ -114,13 +114,13 @@ func (h *fdPasser) files(ctx context.Context, node map[string]any, direct bool) 
 	return nil
 }
 
-// tap opens each queue of a tap, and of vhost-net if it is used.
-func (h *fdPasser) tap(ctx context.Context, netdev map[string]any) error {
+// passTap passes each queue of a tap, and of vhost-net if it is used.
+func (h *fdPasser) passTap(ctx context.Context, netdev map[string]any) error {
 	queues, _ := netdev["queues"].(float64)
 	name, _ := netdev["ifname"].(string)
-	err := h.queues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name, queues > 1) })
+	err := h.passQueues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name, queues > 1) })
 	if err == nil && netdev["vhost"] == true {
-		err = h.queues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
+		err = h.passQueues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
 	for _, option := range []string{"ifname", "script", "downscript", "queues"} {
 		delete(netdev, option) // these apply only if QEMU opens the tap itself
@@ -128,8 +128,8 @@ func (h *fdPasser) tap(ctx context.Context, netdev map[string]any) error {
 	return err
 }
 
-// queues passes n descriptors and lists them in an option. QEMU consumes each name once.
-func (h *fdPasser) queues(ctx context.Context, netdev map[string]any, option string, n int, open func() (*os.File, error)) error {
+// passQueues passes n descriptors and lists them in an option. QEMU consumes each name once.
+func (h *fdPasser) passQueues(ctx context.Context, netdev map[string]any, option string, n int, open func() (*os.File, error)) error {
 	var names []string
 	for i := range n {
 		f, err := open()

@@ -21,17 +21,17 @@ const (
 // freeze freezes or thaws the guest's file systems on a user's request.
 func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 	return t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
-		limited, cancel := context.WithTimeout(ctx, freezeTimeout)
+		freezeCtx, cancel := context.WithTimeout(ctx, freezeTimeout)
 		defer cancel()
-		frozen, err := a.Frozen(limited)
+		frozen, err := a.Frozen(freezeCtx)
 		if err != nil {
 			return err
 		}
 		switch {
 		case action == drivers.ActionFreeze && !frozen:
-			_, err = a.Freeze(limited)
+			_, err = a.Freeze(freezeCtx)
 		case action == drivers.ActionThaw && frozen:
-			_, err = a.Thaw(limited)
+			_, err = a.Thaw(freezeCtx)
 		}
 		return err
 	})
@@ -45,9 +45,9 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		return err
 	}
 	err := t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
-		limited, cancel := context.WithTimeout(ctx, freezeTimeout)
+		freezeCtx, cancel := context.WithTimeout(ctx, freezeTimeout)
 		defer cancel()
-		if frozen, err := a.Frozen(limited); err != nil {
+		if frozen, err := a.Frozen(freezeCtx); err != nil {
 			return err
 		} else if frozen {
 			return do() // frozen by a user, who is responsible for thawing
@@ -55,23 +55,23 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		if err := os.WriteFile(t.dir.path(frozenFile), nil, 0o600); err != nil {
 			return unavailable("recording the file system freeze", err)
 		}
-		if _, err := a.Freeze(limited); err != nil {
-			if limited.Err() != nil && ctx.Err() == nil {
+		if _, err := a.Freeze(freezeCtx); err != nil {
+			if freezeCtx.Err() != nil && ctx.Err() == nil {
 				return problem.New(problem.Unavailable, "", "the guest did not freeze its file systems within %s", freezeTimeout).
 					WithRemedy("check the guest's write load, or copy without -consistent")
 			}
 			return err
 		}
 		err := do()
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
+		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
-		_ = t.thawWith(after, a) // a failure is retried below and by the supervisor
+		_ = t.thawWith(thawCtx, a) // a failure is retried below and by the supervisor
 		return err
 	})
-	if _, missing := os.Stat(t.dir.path(frozenFile)); missing == nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
+	if _, statErr := os.Stat(t.dir.path(frozenFile)); statErr == nil {
+		thawCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
-		t.thaw(after)
+		t.thaw(thawCtx)
 	}
 	return err
 }

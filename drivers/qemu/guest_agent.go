@@ -35,9 +35,9 @@ func (t *task) withAgent(ctx context.Context, do func(context.Context, *qga.Agen
 		return err
 	}
 	defer release()
-	greeting, cancel := context.WithTimeout(ctx, agentConnectTimeout)
+	dialCtx, cancel := context.WithTimeout(ctx, agentConnectTimeout)
 	defer cancel()
-	a, err := qga.Dial(greeting, string(t.dir), machine.AgentSocket)
+	a, err := qga.Dial(dialCtx, string(t.dir), machine.AgentSocket)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -129,9 +129,9 @@ func deliverResult(req *drivers.ExecRequest, result *qga.Result) *drivers.Exit {
 
 // killCommand kills a guest command whose caller has disconnected.
 func (t *task) killCommand(ctx context.Context, pid int) {
-	limited, cancel := context.WithTimeout(ctx, agentCallTimeout)
+	killCtx, cancel := context.WithTimeout(ctx, agentCallTimeout)
 	defer cancel()
-	err := t.withAgent(limited, func(ctx context.Context, a *qga.Agent) error { return a.Kill(ctx, pid) })
+	err := t.withAgent(killCtx, func(ctx context.Context, a *qga.Agent) error { return a.Kill(ctx, pid) })
 	if err != nil {
 		t.d.log.Warn("cannot kill an abandoned guest command", "task", t.id, "pid", pid, "error", err)
 	}
@@ -193,7 +193,7 @@ func commandError(err error) error {
 
 // untilExit calls do with a context that is cancelled when the task exits.
 func (t *task) untilExit(ctx context.Context, do func(context.Context) error) error {
-	limited, cancel := context.WithCancel(ctx)
+	taskCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan struct{})
 	defer close(done)
@@ -204,7 +204,7 @@ func (t *task) untilExit(ctx context.Context, do func(context.Context) error) er
 		case <-done:
 		}
 	}()
-	err := do(limited)
+	err := do(taskCtx)
 	if err != nil && ctx.Err() == nil {
 		if exitErr := t.checkNotExited(); exitErr != nil {
 			return exitErr

@@ -24,9 +24,9 @@ type hostProbe struct {
 	cache string
 	files installation
 
-	mu   sync.Mutex
-	host *machine.Host
-	at   time.Time
+	mu       sync.Mutex
+	host     *machine.Host
+	probedAt time.Time
 	// programs caches the probed QEMU binaries by path.
 	programs map[string]program
 }
@@ -34,7 +34,7 @@ type hostProbe struct {
 // program describes a QEMU binary. It is valid until the file changes.
 type program struct {
 	size     int64
-	changed  time.Time
+	modTime  time.Time
 	version  string
 	machines map[string]string
 }
@@ -45,16 +45,16 @@ const probeTTL = time.Minute
 // get returns the host's capabilities, probing again if the cached result has expired.
 func (p *hostProbe) get(ctx context.Context) *machine.Host {
 	p.mu.Lock()
-	host, at := p.host, p.at
+	host, probedAt := p.host, p.probedAt
 	p.mu.Unlock()
-	if host != nil && time.Since(at) < probeTTL {
+	if host != nil && time.Since(probedAt) < probeTTL {
 		return host
 	}
 	host = p.probe(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ctx.Err() == nil {
-		p.host, p.at = host, time.Now()
+		p.host, p.probedAt = host, time.Now()
 	}
 	return host
 }
@@ -66,9 +66,9 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 		if err != nil {
 			continue
 		}
-		if known, err := p.program(ctx, path); err == nil {
+		if info, err := p.probeProgram(ctx, path); err == nil {
 			h.Guests[arch] = machine.Guest{
-				Binary: path, Version: known.version, Machines: known.machines,
+				Binary: path, Version: info.version, Machines: info.machines,
 				Firmware: p.files.firmwares(arch),
 			}
 		}
@@ -88,40 +88,40 @@ func isAMD() bool {
 
 var versionPattern = regexp.MustCompile(`version (\d+\.\d+\.\d+)`)
 
-// program probes a QEMU binary once. That takes seconds on a busy host, so a probe that times out
-// leaves the remaining binaries to the next one.
-func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
+// probeProgram probes a QEMU binary and caches the result. Probing takes seconds on a busy host, so
+// after a timeout the next probe continues with the remaining binaries.
+func (p *hostProbe) probeProgram(ctx context.Context, path string) (program, error) {
 	file, err := os.Stat(path)
 	if err != nil {
 		return program{}, err
 	}
 	p.mu.Lock()
-	known, ok := p.programs[path]
+	info, ok := p.programs[path]
 	p.mu.Unlock()
-	if ok && known.size == file.Size() && known.changed.Equal(file.ModTime()) {
-		return known, nil
+	if ok && info.size == file.Size() && info.modTime.Equal(file.ModTime()) {
+		return info, nil
 	}
-	known = program{size: file.Size(), changed: file.ModTime(), machines: map[string]string{}}
+	info = program{size: file.Size(), modTime: file.ModTime(), machines: map[string]string{}}
 	out, err := exec.CommandContext(ctx, path, "--version").Output()
 	if err != nil {
-		return known, err
+		return info, err
 	}
 	m := versionPattern.FindSubmatch(out)
 	if m == nil {
-		return known, fmt.Errorf("%s did not report its version", path)
+		return info, fmt.Errorf("%s did not report its version", path)
 	}
-	known.version = string(m[1])
+	info.version = string(m[1])
 	if out, err = exec.CommandContext(ctx, path, "-machine", "help").Output(); err != nil {
-		return known, err
+		return info, err
 	}
 	for line := range strings.Lines(string(out)) {
 		kind, text, _ := strings.Cut(line, " ")
 		_, alias, ok := strings.Cut(text, "(alias of ")
 		switch {
 		case ok && slices.Contains([]string{"q35", "pc", "virt"}, kind):
-			known.machines[kind] = strings.Trim(alias, ")\n ")
+			info.machines[kind] = strings.Trim(alias, ")\n ")
 		case kind == "microvm":
-			known.machines[kind] = kind
+			info.machines[kind] = kind
 		}
 	}
 	p.mu.Lock()
@@ -129,8 +129,8 @@ func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 	if p.programs == nil {
 		p.programs = map[string]program{}
 	}
-	p.programs[path] = known
-	return known, nil
+	p.programs[path] = info
+	return info, nil
 }
 
 func exists(path string) bool { _, err := os.Stat(path); return err == nil }
@@ -167,16 +167,16 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	}
 	info.Healthy = true
 	info.Attributes = attributesOf(host)
-	var text []string
+	var messages []string
 	for _, arch := range slices.Sorted(maps.Keys(host.Guests)) {
-		text = append(text, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
+		messages = append(messages, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
 	}
 	if host.KVM {
-		text = append(text, "accelerated by kvm")
+		messages = append(messages, "accelerated by kvm")
 	} else {
-		text = append(text, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
+		messages = append(messages, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
 	}
-	info.Message = strings.Join(text, "; ")
+	info.Message = strings.Join(messages, "; ")
 	return info, nil
 }
 
@@ -184,27 +184,27 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 // berthv1.Task.ImpliedConstraints). Lists are comma-separated. Names without an architecture refer
 // to the node's own.
 func attributesOf(h *machine.Host) map[string]string {
-	all := map[string]string{
+	attrs := map[string]string{
 		"accel": "tcg", "tpm": fmt.Sprint(h.TPM),
 		"guests": strings.Join(slices.Sorted(maps.Keys(h.Guests)), ","),
 	}
 	if h.KVM {
-		all["accel"] = "kvm"
+		attrs["accel"] = "kvm"
 	} else {
-		all["kvm_reason"] = h.KVMReason
+		attrs["kvm_reason"] = h.KVMReason
 	}
 	for arch, g := range h.Guests {
-		own := map[string]string{
+		perArch := map[string]string{
 			"version":  g.Version,
 			"machines": strings.Join(slices.Sorted(maps.Keys(g.Machines)), ","),
 			"firmware": strings.Join(slices.Sorted(maps.Keys(g.Firmware)), ","),
 		}
-		for key, value := range own {
-			all[key+"."+arch] = value
+		for key, value := range perArch {
+			attrs[key+"."+arch] = value
 			if arch == h.Arch {
-				all[key] = value
+				attrs[key] = value
 			}
 		}
 	}
-	return all
+	return attrs
 }

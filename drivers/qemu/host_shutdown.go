@@ -71,16 +71,16 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 			return err
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
-	var agentLock sync.WaitGroup
-	defer agentLock.Wait()
+	shutdownCtx, cancel := context.WithTimeout(ctx, timeout)
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	agentLock.Go(func() {
-		sleep(limited, min(agentShutdownDelay, timeout/3))
-		if a, err := qga.Dial(limited, string(s), machine.AgentSocket); err == nil {
+	wg.Go(func() {
+		sleep(shutdownCtx, min(agentShutdownDelay, timeout/3))
+		if a, err := qga.Dial(shutdownCtx, string(s), machine.AgentSocket); err == nil {
 			defer a.Close()
-			_, _ = a.Thaw(limited)
-			_ = a.Shutdown(limited)
+			_, _ = a.Thaw(shutdownCtx)
+			_ = a.Shutdown(shutdownCtx)
 		}
 	})
 	for {
@@ -89,10 +89,10 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 			return err
 		case status != "running":
 			return fmt.Errorf("powered off, because a guest in state %q cannot shut down", status)
-		case limited.Err() != nil:
+		case shutdownCtx.Err() != nil:
 			return fmt.Errorf("powered off, because the guest did not shut down within %s (agent.qemu.shutdown_timeout)", timeout)
 		}
 		_ = mon.Powerdown(ctx) // the next Status reports a broken connection
-		sleep(limited, powerButtonInterval)
+		sleep(shutdownCtx, powerButtonInterval)
 	}
 }

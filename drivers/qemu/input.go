@@ -49,11 +49,11 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machine.Device) ([]machine.Nic, error) {
 	nics := c.GetNics()
 	if len(nics) == 0 {
-		standard := &berthv1.QemuNic{Name: "default", Mode: "user", Model: "virtio"}
-		if err := config.Decode(nil, standard); err != nil && !problem.Is(err, problem.Invalid) {
+		defaultNIC := &berthv1.QemuNic{Name: "default", Mode: "user", Model: "virtio"}
+		if err := config.Decode(nil, defaultNIC); err != nil && !problem.Is(err, problem.Invalid) {
 			return nil, err
 		}
-		nics = []*berthv1.QemuNic{standard}
+		nics = []*berthv1.QemuNic{defaultNIC}
 	}
 	var functions []string
 	for _, dev := range devices {

@@ -94,8 +94,8 @@ var fallbackFirmware = []struct{ arch, kind, code, vars string }{
 func (in installation) firmwares(arch string) map[string]machine.Firmware {
 	found := map[string]machine.Firmware{}
 	add := func(kind, code, vars, format string) {
-		_, have := found[kind]
-		if kind != "" && !have && vars != "" && exists(in.root+code) && exists(in.root+vars) {
+		_, seen := found[kind]
+		if kind != "" && !seen && vars != "" && exists(in.root+code) && exists(in.root+vars) {
 			found[kind] = machine.Firmware{Code: code, Vars: vars, Format: cmp.Or(format, "raw")}
 		}
 	}

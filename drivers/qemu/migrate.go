@@ -29,21 +29,21 @@ const identityFile = persist.IdentityFile
 
 // identityOf returns the identity of the task's VM.
 func identityOf(t *drivers.Task) (*identity, error) {
-	o := &identity{}
-	if _, err := stateDir(localDir(t)).read(identityFile, o); err != nil {
+	id := &identity{}
+	if _, err := stateDir(localDir(t)).read(identityFile, id); err != nil {
 		return nil, err
 	}
-	if o.ID == "" && storageNameOf(t) != "" {
-		first := &identity{}
-		if _, err := stateDir(homeDir(t)).read(identityFile, first); err != nil {
+	if id.ID == "" && storageNameOf(t) != "" {
+		shared := &identity{}
+		if _, err := stateDir(homeDir(t)).read(identityFile, shared); err != nil {
 			return nil, err
 		}
-		o.ID = first.ID
+		id.ID = shared.ID
 	}
-	if o.ID == "" {
-		o.ID = t.ID
+	if id.ID == "" {
+		id.ID = t.ID
 	}
-	return o, nil
+	return id, nil
 }
 
 // description is the data that the destination needs to receive a VM.
@@ -100,9 +100,9 @@ func continueFrom(ctx context.Context, mon *qmp.Monitor, states ...string) error
 	return mon.Continue(ctx)
 }
 
-func readJSON(b []byte, what string, v any) error {
+func readJSON(b []byte, field string, v any) error {
 	if err := json.Unmarshal(b, v); err != nil {
-		return problem.New(problem.Invalid, what, "%w", err).WithRemedy("both nodes need the same version of the driver")
+		return problem.New(problem.Invalid, field, "%w", err).WithRemedy("both nodes need the same version of the driver")
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func errSuspended() *problem.Error {
 	return problem.New(problem.Conflict, "", "the VM is suspended to a file on this node").WithRemedy("resume it first")
 }
 
-// publishMigrationBlocker reports any lasting reason why the VM cannot migrate to observers. The
+// publishMigrationBlocker notifies observers of any lasting reason why the VM cannot migrate. The
 // caller holds the operation lock.
 func (t *task) publishMigrationBlocker() {
 	var blocker *problem.Error

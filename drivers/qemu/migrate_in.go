@@ -31,9 +31,9 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.Rece
 	}
 	o, err := d.receive(ctx, t, desc, req.Address)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
-		return nil, errors.Join(asProblem(ctx, err), d.destroy(cleanup, t))
+		return nil, errors.Join(asProblem(ctx, err), d.destroy(cleanupCtx, t))
 	}
 	return json.Marshal(o)
 }
@@ -123,13 +123,13 @@ func (d *Driver) resumeIncoming(ctx context.Context, t *drivers.Task, r *record)
 	if err != nil {
 		return nil, err
 	}
-	beginning := ctx
+	resumeCtx := ctx
 	if vm.config.GetMigration().GetPostCopy() != nil { // QEMU may block on memory that never arrives
-		limited, cancel := context.WithTimeout(ctx, qmpTimeout)
+		timeoutCtx, cancel := context.WithTimeout(ctx, qmpTimeout)
 		defer cancel()
-		beginning = limited
+		resumeCtx = timeoutCtx
 	}
-	err = vm.completeIncoming(beginning)
+	err = vm.completeIncoming(resumeCtx)
 	if err == nil {
 		if r, err = vm.dir.record(); err != nil {
 			return nil, err
@@ -176,8 +176,8 @@ func (t *task) completeIncoming(ctx context.Context) error {
 		return err
 	}
 	if m.InPostCopy() {
-		by := time.Now().Add(t.config.GetMigration().GetPostCopy().AsDuration())
-		if _, err := t.update(func(r *record) { r.RestBy = by }); err != nil {
+		deadline := time.Now().Add(t.config.GetMigration().GetPostCopy().AsDuration())
+		if _, err := t.update(func(r *record) { r.RestBy = deadline }); err != nil {
 			return err
 		}
 		t.watchers.emit("running on this node; post-copy is fetching the remaining memory")

@@ -38,11 +38,11 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	t.watchers.mu.Lock()
 	desc.Ready = t.watchers.current.Ready
 	t.watchers.mu.Unlock()
-	first, err := identityOf(t.spec)
+	origin, err := identityOf(t.spec)
 	if err != nil {
 		return nil, err
 	}
-	desc.Origin = identity{ID: first.ID, Disks: map[string]int64{}}
+	desc.Origin = identity{ID: origin.ID, Disks: map[string]int64{}}
 	disks, err := migratedDisks(t.latest)
 	if err != nil {
 		return nil, err
@@ -66,13 +66,13 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 
 // Send implements drivers.Migrator. On success it keeps the operation lock, so that nothing
 // changes the VM until Remove or Recover (resumeAfterSend).
-func (d *Driver) Send(ctx context.Context, id string, to []byte, notify func(drivers.MoveProgress)) error {
+func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(drivers.MoveProgress)) error {
 	t, err := d.task(id)
 	if err != nil {
 		return err
 	}
 	o := &migration.Offer{}
-	if err := readJSON(to, "offer", o); err != nil {
+	if err := readJSON(offer, "offer", o); err != nil {
 		return err
 	}
 	unlock, err := t.lockDisks()

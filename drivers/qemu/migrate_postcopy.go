@@ -23,19 +23,19 @@ func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error 
 	if err != nil || r == nil || r.Phase != phaseSending || r.Config.GetMigration().GetPostCopy() == nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, r.Config.GetMigration().GetPostCopy().AsDuration())
+	sendCtx, cancel := context.WithTimeout(ctx, r.Config.GetMigration().GetPostCopy().AsDuration())
 	defer cancel()
 	var mon *qmp.Monitor
 	if vm, _ := d.task(t.ID); vm != nil {
-		mon, err = vm.monitor(limited)
+		mon, err = vm.monitor(sendCtx)
 	} else if dir.alive() {
-		if mon, err = qmp.Dial(limited, string(dir), machine.QMPSocket); err == nil {
+		if mon, err = qmp.Dial(sendCtx, string(dir), machine.QMPSocket); err == nil {
 			defer mon.Close()
 		}
 	}
 	if mon != nil && err == nil {
-		err = query.Until(limited, 100*time.Millisecond, func() (bool, error) {
-			m, err := migration.Query(limited, mon)
+		err = query.Until(sendCtx, 100*time.Millisecond, func() (bool, error) {
+			m, err := migration.Query(sendCtx, mon)
 			return !m.InPostCopy(), err
 		})
 	}

@@ -62,11 +62,11 @@ func (w *watchers) change(event string, change func(*drivers.Condition)) {
 		return
 	}
 	n.Event = event
-	for one := range w.observers {
-		one.queue = append(one.queue, n)
-		one.queue = one.queue[max(0, len(one.queue)-maxQueued):]
+	for observer := range w.observers {
+		observer.queue = append(observer.queue, n)
+		observer.queue = observer.queue[max(0, len(observer.queue)-maxQueued):]
 		select {
-		case one.notify <- struct{}{}:
+		case observer.notify <- struct{}{}:
 		default:
 		}
 	}
@@ -87,9 +87,9 @@ func (w *watchers) setState(state, event string) {
 // fail reports once that the VM cannot continue without intervention.
 func (w *watchers) fail(reason string) {
 	w.mu.Lock()
-	known := w.current.State == stateFailing
+	alreadyFailing := w.current.State == stateFailing
 	w.mu.Unlock()
-	if !known {
+	if !alreadyFailing {
 		w.setState(stateFailing, reason)
 	}
 }
@@ -112,28 +112,28 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 	if err := t.checkNotExited(); err != nil {
 		return err
 	}
-	w, one := t.watchers, &watcher{notify: make(chan struct{}, 1)}
+	w, observer := t.watchers, &watcher{notify: make(chan struct{}, 1)}
 	w.mu.Lock()
 	current := w.current
 	current.Event, w.pending = w.pending, ""
-	w.observers[one] = true
+	w.observers[observer] = true
 	w.mu.Unlock()
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.observers, one)
+		delete(w.observers, observer)
 	}()
 	notify(current)
 	for {
 		w.mu.Lock()
-		queue := one.queue
-		one.queue = nil
+		queue := observer.queue
+		observer.queue = nil
 		w.mu.Unlock()
 		for _, c := range queue {
 			notify(c)
 		}
 		select {
-		case <-one.notify:
+		case <-observer.notify:
 		case <-t.exited:
 			return nil
 		case <-ctx.Done():
@@ -145,8 +145,8 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 // pollGuest determines whether the guest is ready, and collects the details that it reports.
 func (s *supervisor) pollGuest(ctx context.Context) {
 	t := s.t
-	late := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watchers.emit("cloud-init did not report completion in time") })
-	defer late.Stop()
+	lateTimer := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watchers.emit("cloud-init did not report completion in time") })
+	defer lateTimer.Stop()
 	reported := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
 	backoff := delay.Doubling(time.Second, 10*time.Second)
 	for {
@@ -156,7 +156,7 @@ func (s *supervisor) pollGuest(ctx context.Context) {
 			return
 		}
 		if reported = reported || t.phonedHome(); reported {
-			late.Stop()
+			lateTimer.Stop()
 		}
 		if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
 			continue
@@ -170,13 +170,13 @@ func (s *supervisor) pollGuest(ctx context.Context) {
 	}
 }
 
-// phoneHomeTimeout returns how much longer cloud-init may take.
+// phoneHomeTimeout returns how long cloud-init may take to report completion.
 func (t *task) phoneHomeTimeout() time.Duration {
-	const standard = 10 * time.Minute
+	const defaultTimeout = 10 * time.Minute
 	if d := t.config.GetCloudInit().GetTimeout(); d != nil {
 		return d.AsDuration()
 	}
-	return standard
+	return defaultTimeout
 }
 
 // phonedHome reports whether cloud-init has finished, successfully or not.
@@ -191,9 +191,9 @@ func (t *task) phonedHome() bool {
 		event = "cloud-init failed in the guest"
 	}
 	t.watchers.mu.Lock()
-	known := t.watchers.current.Ready == ready
+	unchanged := t.watchers.current.Ready == ready
 	t.watchers.mu.Unlock()
-	if ready && !known || event != "" {
+	if ready && !unchanged || event != "" {
 		t.watchers.change(event, func(c *drivers.Condition) { c.Ready = ready })
 	}
 	return ready || event != ""

@@ -77,21 +77,21 @@ func (t *task) packOVA(ctx context.Context, dir string, result *drivers.Copy) er
 		if err := os.Remove(from); err != nil {
 			return unavailable("writing an OVA", err)
 		}
-		bytes, err := addSum(sums, to)
+		size, err := addSum(sums, to)
 		if err != nil {
 			return unavailable("reading a copy", err)
 		}
-		a.Disks = append(a.Disks, applianceDisk{Name: f.Disk, File: vmdk, Size: f.Size, Bytes: bytes})
+		a.Disks = append(a.Disks, applianceDisk{Name: f.Disk, File: vmdk, Size: f.Size, Bytes: size})
 		result.Files[i].File = vmdk
 	}
-	var description bytes.Buffer
-	if err := ovf.Execute(&description, a); err != nil {
+	var buf bytes.Buffer
+	if err := ovf.Execute(&buf, a); err != nil {
 		return fmt.Errorf("generating the OVF descriptor: %w", err)
 	}
-	all := description.Bytes()
-	first := fmt.Sprintf("SHA256(%s.ovf)= %x\n", a.Name, sha256.Sum256(all))
+	descriptor := buf.Bytes()
+	descriptorSum := fmt.Sprintf("SHA256(%s.ovf)= %x\n", a.Name, sha256.Sum256(descriptor))
 	members := []drivers.DiskFile{{File: a.Name + ".ovf"}, {File: a.Name + ".mf"}}
-	for i, content := range [][]byte{all, []byte(first + sums.String())} {
+	for i, content := range [][]byte{descriptor, []byte(descriptorSum + sums.String())} {
 		if err := os.WriteFile(filepath.Join(dir, members[i].File), content, 0o600); err != nil {
 			return unavailable("writing an OVA", err)
 		}

@@ -74,11 +74,11 @@ func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 // directory if it has one, and otherwise in the task's. Existing files are used where they are.
 func localDir(t *drivers.Task) string {
 	data := filepath.Join(t.Dirs.Shared, "data")
-	kept, own := persist.DiskDir(data, t.Name), persist.TaskDiskDir(t.Dirs.Task)
-	if exists(kept) || exists(data) && !exists(own) {
-		return kept
+	persistentDir, taskDir := persist.DiskDir(data, t.Name), persist.TaskDiskDir(t.Dirs.Task)
+	if exists(persistentDir) || exists(data) && !exists(taskDir) {
+		return persistentDir
 	}
-	return own
+	return taskDir
 }
 
 func makeLocalDir(t *drivers.Task) error {
@@ -127,9 +127,9 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 		return nil, err
 	}
 	if migrating || stateDir(t.Dirs.State).alive() { // a running VM already holds the lease
-		err = m.make(ctx)
+		err = m.createFiles(ctx)
 	} else {
-		err = withLease(ctx, t, progress, m.make)
+		err = withLease(ctx, t, progress, m.createFiles)
 		d.releaseLease(t)
 	}
 	if err != nil {
@@ -138,8 +138,8 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 	return &m.result, stateDir(t.Dirs.State).write(preparedFile, &m.result)
 }
 
-func (p *preparer) make(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{p.identity, p.disks, p.cdroms, p.kernel, p.seed, p.firmware} {
+func (p *preparer) createFiles(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{p.prepareIdentity, p.prepareDisks, p.prepareCdroms, p.prepareKernel, p.prepareSeed, p.prepareFirmware} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -147,8 +147,8 @@ func (p *preparer) make(ctx context.Context) error {
 	return nil
 }
 
-// identity determines the VM's identity and stores it next to the disks, for the next allocation.
-func (p *preparer) identity(context.Context) (err error) {
+// prepareIdentity determines the VM's identity and stores it next to the disks, for the next allocation.
+func (p *preparer) prepareIdentity(context.Context) (err error) {
 	if p.vmIdentity, err = identityOf(p.t); err != nil || p.migrating || exists(filepath.Join(p.home, identityFile)) {
 		return err
 	}
@@ -216,26 +216,26 @@ func (p *preparer) ensure(ctx context.Context, field string, src image.Source) (
 	return base, release, err
 }
 
-func (p *preparer) disks(ctx context.Context) error {
+func (p *preparer) prepareDisks(ctx context.Context) error {
 	disks, err := disksOf(p.c)
 	if err != nil {
 		return err
 	}
 	for i, d := range disks {
-		if err := p.disk(ctx, d, i); err != nil {
+		if err := p.prepareDisk(ctx, d, i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
+func (p *preparer) prepareDisk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	dir, shared := p.dir, p.c.StorageOf(d) != ""
 	if shared {
 		dir = p.home
 	}
-	created := cmp.Or(existingFormat(dir, d), d.GetFormat())
-	result := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+created), Format: created, Buffered: !supportsDirectIO(dir)}
+	diskFormat := cmp.Or(existingFormat(dir, d), d.GetFormat())
+	result := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+diskFormat), Format: diskFormat, Buffered: !supportsDirectIO(dir)}
 	if shared && (p.migrating || d.GetSizeMib() == 0 && exists(result.Path)) {
 		p.result.Disks = append(p.result.Disks, result)
 		return nil
@@ -245,15 +245,15 @@ func (p *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 		ClusterBytes: int64(d.GetClusterKib()) << 10, Preallocation: d.GetPreallocation(),
 	}
 	var base *image.Base
-	var copied int64 // the size of a disk that a live migration is about to fill
+	var migratedSize int64 // the size of a disk that a live migration is about to fill
 	if p.migrating {
-		copied = p.vmIdentity.Disks[d.GetName()]
+		migratedSize = p.vmIdentity.Disks[d.GetName()]
 	}
-	spec.SizeBytes = max(spec.SizeBytes, copied)
+	spec.SizeBytes = max(spec.SizeBytes, migratedSize)
 	if exists(result.Path) {
 		return p.reopen(ctx, result, spec.SizeBytes)
 	}
-	if d.GetImage() != "" && copied == 0 {
+	if d.GetImage() != "" && migratedSize == 0 {
 		field, format := fmt.Sprintf("disk[%d].image", i), "auto"
 		if d.GetName() == "root" {
 			field, format = "image", cmp.Or(p.c.GetImageFormat(), "auto")
@@ -316,10 +316,10 @@ func (p *preparer) linkAs(ctx context.Context, field string, src image.Source, n
 	return path, p.recordMedium(src, filepath.Base(path))
 }
 
-func (p *preparer) cdroms(ctx context.Context) error {
+func (p *preparer) prepareCdroms(ctx context.Context) error {
 	for i, c := range p.c.GetCdroms() {
 		src := image.Source{Ref: c.GetImage(), Checksum: c.GetChecksum(), Signature: c.GetSignature(), Format: "iso"}
-		path, err := p.medium(ctx, fmt.Sprintf("cdrom[%d].image", i), src, c.GetName())
+		path, err := p.linkMedium(ctx, fmt.Sprintf("cdrom[%d].image", i), src, c.GetName())
 		if err != nil {
 			return err
 		}
@@ -328,16 +328,16 @@ func (p *preparer) cdroms(ctx context.Context) error {
 	return nil
 }
 
-// medium links a CD-ROM image under a content-based name, so that a changed path indicates a
+// linkMedium links a CD-ROM image under a content-based name, so that a changed path indicates a
 // changed medium.
-func (p *preparer) medium(ctx context.Context, field string, src image.Source, drive string) (string, error) {
+func (p *preparer) linkMedium(ctx context.Context, field string, src image.Source, drive string) (string, error) {
 	return p.linkAs(ctx, field, src, func(digest string) string {
 		_, sum, _ := strings.Cut(digest, ":")
 		return fmt.Sprintf("%s-%.12s.iso", drive, sum)
 	})
 }
 
-func (p *preparer) kernel(ctx context.Context) (err error) {
+func (p *preparer) prepareKernel(ctx context.Context) (err error) {
 	if p.result.Kernel, err = p.link(ctx, "kernel", image.Source{Ref: p.c.GetKernel(), Format: "file"}, "kernel"); err != nil {
 		return err
 	}
@@ -345,8 +345,8 @@ func (p *preparer) kernel(ctx context.Context) (err error) {
 	return err
 }
 
-// firmware creates the VM's UEFI variable store if it does not exist.
-func (p *preparer) firmware(ctx context.Context) error {
+// prepareFirmware creates the VM's UEFI variable store if it does not exist.
+func (p *preparer) prepareFirmware(ctx context.Context) error {
 	host := p.d.host.get(ctx)
 	choice, err := machine.Choose(withImageFirmware(p.t, p.c), host, p.c.GetKernel() != "")
 	if err != nil || !choice.UEFI() {

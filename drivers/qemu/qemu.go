@@ -138,12 +138,12 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 	if r == nil {
 		return notFound(t.ID)
 	}
-	return d.find(ctx, t, r)
+	return d.reattach(ctx, t, r)
 }
 
-// find tracks a previously started task. An agent that crashed during a suspend or resume may have
+// reattach tracks a previously started task. An agent that crashed during a suspend or resume may have
 // left a stale QEMU, and may not have recorded that the VM is suspended.
-func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
+func (d *Driver) reattach(ctx context.Context, t *drivers.Task, r *record) error {
 	vm, err := d.track(t, r, nil)
 	if err == nil {
 		err = vm.resumeAfterSend(ctx)

@@ -39,8 +39,8 @@ func preparedDisks(spec *drivers.Task) (names []string, disks []preparedDisk, er
 	return names, p.Disks[:len(names)], nil
 }
 
-// restorable returns the VM's disk for each disk to restore.
-func restorable(spec *drivers.Task, disks []drivers.DiskLayers) (own []preparedDisk, err error) {
+// restoreTargets returns the VM's disk for each disk to restore.
+func restoreTargets(spec *drivers.Task, disks []drivers.DiskLayers) (targets []preparedDisk, err error) {
 	names, all, err := preparedDisks(spec)
 	if err != nil {
 		return nil, err
@@ -51,19 +51,19 @@ func restorable(spec *drivers.Task, disks []drivers.DiskLayers) (own []preparedD
 			return nil, problem.New(problem.Invalid, "disk", "the VM has no disk %q", d.Disk).
 				WithRemedy("add it to the job first, or restore into a new VM")
 		}
-		own = append(own, all[i])
+		targets = append(targets, all[i])
 	}
-	return own, nil
+	return targets, nil
 }
 
 // stageRestored writes a replacement next to a disk, with the same backing image.
-func stageRestored(ctx context.Context, own preparedDisk, files []string) error {
-	path := own.Path + restoredSuffix
-	if err := image.Join(ctx, files, own.Format, path); err != nil {
+func stageRestored(ctx context.Context, target preparedDisk, files []string) error {
+	path := target.Path + restoredSuffix
+	if err := image.Join(ctx, files, target.Format, path); err != nil {
 		return err
 	}
-	if len(own.Base) > 0 {
-		return image.OnBase(ctx, path, own.Base[0].Path, own.Base[0].Format)
+	if len(target.Base) > 0 {
+		return image.OnBase(ctx, path, target.Base[0].Path, target.Base[0].Format)
 	}
 	return nil
 }

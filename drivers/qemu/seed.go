@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// seed writes the cloud-init seed image.
-func (p *preparer) seed(context.Context) error {
+// prepareSeed writes the cloud-init seed image.
+func (p *preparer) prepareSeed(context.Context) error {
 	c := p.c.GetCloudInit()
 	if c == nil {
 		return nil

@@ -52,8 +52,8 @@ func openHome(t *drivers.Task) (time.Duration, error) {
 	return term, err
 }
 
-// guardedBy returns the lease that the VM's guard must renew, or nil.
-func guardedBy(t *drivers.Task) (*leaseSpec, error) {
+// leaseSpecOf returns the lease that the VM's guard must renew, or nil.
+func leaseSpecOf(t *drivers.Task) (*leaseSpec, error) {
 	if storageNameOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
@@ -70,27 +70,27 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, notify func(st
 	if storageNameOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
-	type answer struct {
+	type result struct {
 		l   *lease.Lease
 		err error
 	}
-	taken := make(chan answer, 1)
+	done := make(chan result, 1)
 	wrapped, mute := cancellableProgress(notify)
 	defer mute()
 	go func() { // storage can hang, and must not block the caller
-		var a answer
+		var res result
 		term, err := openHome(t)
-		if a.err = err; err == nil {
-			a.l, a.err = lease.Take(ctx, homeDir(t), holderOf(t, term), from, wrapped)
+		if res.err = err; err == nil {
+			res.l, res.err = lease.Take(ctx, homeDir(t), holderOf(t, term), from, wrapped)
 		}
-		taken <- a
+		done <- res
 	}()
 	select {
-	case a := <-taken:
-		if a.err != nil && ctx.Err() == nil {
-			return nil, unavailable("acquiring the lease on the VM's disks", a.err)
+	case res := <-done:
+		if res.err != nil && ctx.Err() == nil {
+			return nil, unavailable("acquiring the lease on the VM's disks", res.err)
 		}
-		return a.l, a.err
+		return res.l, res.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -93,9 +93,9 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snaps
 		return nil, err
 	}
 	if err := t.saveSnapshot(ctx, mon, disks, e); err != nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
 		defer cancel()
-		return nil, errors.Join(asProblem(ctx, err), t.pruneSnapshots(after, mon))
+		return nil, errors.Join(asProblem(ctx, err), t.pruneSnapshots(cleanupCtx, mon))
 	}
 	if e.Bytes, err = snapshot.StateSize(ctx, mon, disks, e.Tag()); err != nil {
 		t.d.log.Warn("cannot determine the snapshot's size", "task", t.id, "error", err)
@@ -211,7 +211,7 @@ func (t *task) restartFromSnapshot(ctx context.Context, index *snapshot.Index, e
 
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. The caller holds the operation lock.
-func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, text string) error {
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string) error {
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, text stri
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	t.watchers.setState(stateRunning, text)
+	t.watchers.setState(stateRunning, event)
 	return nil
 }
 

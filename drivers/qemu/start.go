@@ -21,7 +21,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		if r.Phase == phaseReceiving {
 			return d.resumeIncoming(ctx, t, r)
 		}
-		if err := d.find(ctx, t, r); err != nil {
+		if err := d.reattach(ctx, t, r); err != nil {
 			return nil, err
 		}
 		return r.handle(), nil
@@ -32,9 +32,9 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	handle, err := d.start(ctx, t)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
-		if cerr := d.destroy(cleanup, t); cerr != nil {
+		if cerr := d.destroy(cleanupCtx, t); cerr != nil {
 			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
 		}
 		return nil, err
@@ -101,7 +101,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := d.startTPM(ctx, t, c, group); err != nil {
 		return nil, err
 	}
-	guard, err := guardedBy(t)
+	guard, err := leaseSpecOf(t)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 		return nil, err
 	}
 	if r.Phase == phaseRunning {
-		if err := commands(ctx, mon, r.Machine.First()); err != nil {
+		if err := runCommands(ctx, mon, r.Machine.First()); err != nil {
 			return nil, asProblem(ctx, err)
 		}
 		if err := mon.Continue(ctx); err != nil {

@@ -140,19 +140,19 @@ func (s stateDir) find() (*record, error) {
 	if s.exit() != nil {
 		return r, nil
 	}
-	again := r.Boot != bootID() // the host has rebooted
+	rebooted := r.Boot != bootID() // the host has rebooted
 	switch r.Phase {
 	case phaseStarting:
 		return nil, nil
 	case phaseSuspended:
 		return r, nil
 	case phaseSuspending, phaseResuming:
-		if _, err := os.Stat(s.path(suspendFile)); err == nil && (again || !s.alive()) {
+		if _, err := os.Stat(s.path(suspendFile)); err == nil && (rebooted || !s.alive()) {
 			r.Phase, r.PID = phaseSuspended, 0
 			return r, nil
 		}
 	}
-	if again {
+	if rebooted {
 		return nil, nil
 	}
 	return r, nil
@@ -253,8 +253,8 @@ func (s stateDir) logTail() string {
 	_, _ = f.ReadAt(b, end-int64(len(b)))
 	text := strings.Trim(strings.ToValidUTF8(string(b), "?"), "\x00 \n")
 	if end > limit {
-		if _, whole, ok := strings.Cut(text, "\n"); ok {
-			text = whole
+		if _, rest, ok := strings.Cut(text, "\n"); ok {
+			text = rest
 		}
 	}
 	return text

@@ -39,23 +39,23 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 
 // shutDown asks the guest to shut down and waits up to timeout.
 func (t *task) shutDown(ctx context.Context, timeout time.Duration) (exited bool, err error) {
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	shutdownCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	t.resumeForShutdown(limited)
-	agentLock := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
+	t.resumeForShutdown(shutdownCtx)
+	agentTimer := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
 		// Keep pressing the power button, whether or not an agent responds.
-		_ = t.withAgent(limited, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
+		_ = t.withAgent(shutdownCtx, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
 	})
-	defer agentLock.Stop()
+	defer agentTimer.Stop()
 	for {
-		if mon, err := t.monitor(limited); err == nil {
-			_ = mon.Powerdown(limited)
+		if mon, err := t.monitor(shutdownCtx); err == nil {
+			_ = mon.Powerdown(shutdownCtx)
 		}
 		select {
 		case <-t.exited:
 			return true, nil
 		case <-time.After(powerButtonInterval):
-		case <-limited.Done():
+		case <-shutdownCtx.Done():
 			return false, ctx.Err()
 		}
 	}

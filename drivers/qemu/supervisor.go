@@ -31,38 +31,38 @@ type supervisor struct {
 // supervise starts the supervisor. The task must not have one.
 func (t *task) supervise(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
-	k := &supervisor{
+	s := &supervisor{
 		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, done: make(chan struct{}),
 		connected: make(chan struct{}), checkCh: make(chan struct{}, 1),
 	}
 	t.mu.Lock()
-	t.supervisor = k
+	t.supervisor = s
 	t.mu.Unlock()
-	go k.run(ctx)
+	go s.run(ctx)
 }
 
 // stopSupervisor stops the supervisor and waits for it. QEMU keeps running.
 func (t *task) stopSupervisor() {
 	t.mu.Lock()
-	k := t.supervisor
+	s := t.supervisor
 	t.supervisor = nil
 	t.mu.Unlock()
-	if k != nil {
-		k.cancel()
-		<-k.done
+	if s != nil {
+		s.cancel()
+		<-s.done
 	}
 }
 
 // recheck makes the supervisor check the VM again.
 func (t *task) recheck() {
 	t.mu.Lock()
-	k := t.supervisor
+	s := t.supervisor
 	t.mu.Unlock()
-	if k == nil {
+	if s == nil {
 		return
 	}
 	select {
-	case k.checkCh <- struct{}{}:
+	case s.checkCh <- struct{}{}:
 	default:
 	}
 }
@@ -79,7 +79,7 @@ func (s *supervisor) run(ctx context.Context) {
 			s.t.closeDisks(ctx, s.mon)
 		}
 		if err := s.t.dir.kill(ctx, s.t.group); err != nil && ctx.Err() == nil {
-			s.t.d.log.Error("ending QEMU", "task", s.t.id, "error", err)
+			s.t.d.log.Error("cannot kill QEMU", "task", s.t.id, "error", err)
 		}
 		if s.process != nil {
 			s.process.reap()
@@ -107,8 +107,8 @@ func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 		return exit
 	}
 	for s.mon == nil {
-		dialing, cancel := context.WithTimeout(ctx, qmpTimeout)
-		mon, err := qmp.Dial(dialing, string(s.t.dir), machine.QMPSocket)
+		dialCtx, cancel := context.WithTimeout(ctx, qmpTimeout)
+		mon, err := qmp.Dial(dialCtx, string(s.t.dir), machine.QMPSocket)
 		cancel()
 		switch {
 		case err == nil:
@@ -128,12 +128,12 @@ func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 	defer cancel()
 	eventCh := make(chan qmp.Event)
 	var listener sync.WaitGroup
-	listening, stop := context.WithCancel(ctx)
+	listenCtx, stop := context.WithCancel(ctx)
 	listener.Go(func() {
-		for e, err := events.Next(listening); err == nil; e, err = events.Next(listening) {
+		for e, err := events.Next(listenCtx); err == nil; e, err = events.Next(listenCtx) {
 			select {
 			case eventCh <- e:
-			case <-listening.Done():
+			case <-listenCtx.Done():
 			}
 		}
 	})

@@ -79,8 +79,8 @@ func (t *tail) copyAvailable(onData func([]byte)) error {
 // punch deallocates the copied data in large steps. If the file system cannot punch holes, the
 // file keeps its size.
 func (t *tail) punch() {
-	const piece = 256 << 10
-	if n := (t.offset - t.punched) &^ (piece - 1); n > 0 {
+	const step = 256 << 10
+	if n := (t.offset - t.punched) &^ (step - 1); n > 0 {
 		_ = unix.Fallocate(int(t.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, t.punched, n)
 		t.punched += n
 	}

@@ -130,20 +130,20 @@ func acquireSlot(ctx context.Context, slot chan struct{}) (release func(), err e
 // monitor returns the VM's QMP connection, or a Conflict error if the VM is suspended.
 func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	t.mu.Lock()
-	k := t.supervisor
+	s := t.supervisor
 	t.mu.Unlock()
 	if err := t.checkNotExited(); err != nil {
 		return nil, err
 	}
-	if k == nil {
+	if s == nil {
 		return nil, problem.New(problem.Conflict, "", "the VM is suspended").WithRemedy("resume it first")
 	}
 	select {
-	case <-k.connected:
-		return k.mon, nil
+	case <-s.connected:
+		return s.mon, nil
 	case <-t.exited:
 		return nil, t.checkNotExited()
-	case <-k.done:
+	case <-s.done:
 		return nil, problem.New(problem.Unavailable, "", "the driver is detaching from the VM")
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -22,11 +22,11 @@ func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Mac
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	where := map[int]string{}
+	cpusByThread := map[int]string{}
 	for _, v := range vcpus {
 		for _, want := range m.VCPUs {
 			if want.Index == v.Index {
-				where[v.Thread] = want.CPUs
+				cpusByThread[v.Thread] = want.CPUs
 			}
 		}
 	}
@@ -39,7 +39,7 @@ func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Mac
 		if err != nil {
 			continue
 		}
-		cpus, isVCPU := where[namespacedTID(pid, thread)]
+		cpus, isVCPU := cpusByThread[namespacedTID(pid, thread)]
 		if !isVCPU {
 			cpus = m.Emulator
 		}

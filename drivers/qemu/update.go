@@ -92,7 +92,7 @@ type updater struct {
 	// want is the VM that config describes. steps are the changes that produce it.
 	want  *machine.Machine
 	steps []machine.Step
-	// pending describes the steps that are still pending, and why.
+	// pending describes the steps that could not be applied yet, with the reasons.
 	pending []string
 }
 
@@ -152,12 +152,12 @@ func (d *Driver) prepareMissing(ctx context.Context, t *drivers.Task, c *berthv1
 		at := slices.IndexFunc(existing, func(p preparedDisk) bool { return p.Name == disk.GetName() })
 		if at >= 0 && running.Machine.Part(machine.DiskID(disk.GetName())) != nil {
 			prep.result.Disks = append(prep.result.Disks, existing[at])
-		} else if err := prep.disk(ctx, disk, i); err != nil {
+		} else if err := prep.prepareDisk(ctx, disk, i); err != nil {
 			return nil, err
 		}
 	}
 	same := func(a, b *berthv1.QemuCdrom) bool { return proto.Equal(a, b) }
-	if err := prep.cdroms(ctx); err != nil {
+	if err := prep.prepareCdroms(ctx); err != nil {
 		if !slices.EqualFunc(c.GetCdroms(), running.Config.GetCdroms(), same) {
 			return nil, err
 		}
@@ -169,23 +169,23 @@ func (d *Driver) prepareMissing(ctx context.Context, t *drivers.Task, c *berthv1
 // run applies the plan. Memory is reclaimed before the limits shrink, and added after they grow.
 func (u *updater) run(ctx context.Context) error {
 	if u.want.MemoryMiB < u.r.Machine.GuestMiB() {
-		if err := u.balloon(ctx); err != nil {
+		if err := u.resizeBalloon(ctx); err != nil {
 			return err
 		}
 	}
 	if err := u.t.group.Set(limits(u.spec, u.want)); err != nil {
 		return problem.New(problem.Unavailable, "resources", "changing the VM's resource limits: %w", err)
 	}
-	if err := u.network(); err != nil {
+	if err := u.updateTaps(); err != nil {
 		return err
 	}
-	if err := u.devices(); err != nil {
+	if err := u.bindDevices(); err != nil {
 		return err
 	}
 	if err := u.applySteps(ctx); err != nil {
 		return err
 	}
-	if err := u.balloon(ctx); err != nil {
+	if err := u.resizeBalloon(ctx); err != nil {
 		return err
 	}
 	u.r.Machine.Settle(u.want)

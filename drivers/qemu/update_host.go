@@ -11,12 +11,12 @@ import (
 // An update also changes the VM's host resources: taps, and PCI functions bound to vfio-pci. New
 // resources are recorded and then created before QEMU uses them. Unused ones are released last.
 
-// network creates new taps and updates the existing ones.
-func (u *updater) network() error {
-	had := network.Taps(u.spec, u.r.Config, u.want)
+// updateTaps creates new taps and updates the existing ones.
+func (u *updater) updateTaps() error {
+	previous := network.Taps(u.spec, u.r.Config, u.want)
 	for _, tap := range network.Taps(u.spec, u.config, u.want) {
 		plugged := u.r.Machine.Part(machine.NicID(tap.NIC)) != nil
-		if plugged && slices.ContainsFunc(had, tap.Same) {
+		if plugged && slices.ContainsFunc(previous, tap.Same) {
 			continue
 		}
 		u.r.Taps = append(without(u.r.Taps, tap.Links()), tap.Links()...)
@@ -37,15 +37,15 @@ func (u *updater) network() error {
 	return nil
 }
 
-// devices binds newly granted PCI functions to vfio-pci.
-func (u *updater) devices() error {
-	var more []string
+// bindDevices binds newly granted PCI functions to vfio-pci.
+func (u *updater) bindDevices() error {
+	var added []string
 	for _, address := range u.want.Passthrough {
 		if !slices.ContainsFunc(u.r.Bound, func(b binding) bool { return b.Address == address }) {
-			more = append(more, address)
+			added = append(added, address)
 		}
 	}
-	plan, err := planBinding(more)
+	plan, err := planBinding(added)
 	if err != nil || len(plan) == 0 {
 		return err
 	}
@@ -70,18 +70,18 @@ func (u *updater) releaseUnused() error {
 		return unavailable("removing unused network interfaces", err)
 	}
 	u.r.Taps = without(u.r.Taps, unused)
-	var kept, gone []binding
+	var kept, removed []binding
 	for _, b := range u.r.Bound {
 		if slices.Contains(u.want.Passthrough, b.Address) || u.r.Machine.Has(b.Address) {
 			kept = append(kept, b)
 		} else {
-			gone = append(gone, b)
+			removed = append(removed, b)
 		}
 	}
-	if err := unbind(gone, u.t.d.cfg.User); err != nil {
+	if err := unbind(removed, u.t.d.cfg.User); err != nil {
 		return unavailable("releasing unused devices", err)
 	}
-	if len(unused)+len(gone) == 0 {
+	if len(unused)+len(removed) == 0 {
 		return nil
 	}
 	u.r.Bound = kept

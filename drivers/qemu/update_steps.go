@@ -42,15 +42,15 @@ func (u *updater) applySteps(ctx context.Context) error {
 		case machine.Plug:
 			err = u.plug(ctx, s)
 		default:
-			err = commands(ctx, u.mon, s.Commands)
+			err = runCommands(ctx, u.mon, s.Commands)
 		}
-		var refused *qmp.Error
+		var qmpErr *qmp.Error
 		switch {
 		case err == nil:
 			u.r.Machine.Take(s)
 			u.r.Plugging = nil
 			u.t.watchers.emit(formatDone(s))
-		case ctx.Err() != nil || s.Part.Granted() || !errors.As(err, &refused) && !problem.Is(err, problem.Conflict):
+		case ctx.Err() != nil || s.Part.Granted() || !errors.As(err, &qmpErr) && !problem.Is(err, problem.Conflict):
 			return err
 		default:
 			u.pending = append(u.pending, formatPending(s)+": "+err.Error())
@@ -109,8 +109,8 @@ func (u *updater) requestUnplug(ctx context.Context, present []string) error {
 		if s.Do != machine.Unplug || !slices.Contains(present, s.Part.ID) || u.r.Paused {
 			continue
 		}
-		var refused *qmp.Error
-		if err := commands(ctx, u.mon, s.Commands); err != nil && !errors.As(err, &refused) {
+		var qmpErr *qmp.Error
+		if err := runCommands(ctx, u.mon, s.Commands); err != nil && !errors.As(err, &qmpErr) {
 			return err // QEMU rejects a request that is already pending
 		}
 	}
@@ -125,7 +125,7 @@ func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 			return err
 		}
 		if !slices.Contains(present, s.Part.ID) {
-			return commands(ctx, u.mon, s.After)
+			return runCommands(ctx, u.mon, s.After)
 		}
 		if u.r.Paused {
 			return problem.New(problem.Conflict, "", "cannot hot-unplug the device while the VM is paused")
@@ -157,7 +157,7 @@ func (u *updater) grow(ctx context.Context, s *machine.Step) error {
 			return nil
 		}
 	}
-	return commands(ctx, u.mon, s.Commands)
+	return runCommands(ctx, u.mon, s.Commands)
 }
 
 // plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
@@ -171,10 +171,10 @@ func (u *updater) plug(ctx context.Context, s *machine.Step) error {
 	if err := u.t.dir.write(recordFile, u.r); err != nil {
 		return err
 	}
-	if err = commands(ctx, u.mon, s.Commands); err != nil && ctx.Err() == nil {
-		drop := machine.Undo(s)
+	if err = runCommands(ctx, u.mon, s.Commands); err != nil && ctx.Err() == nil {
+		undo := machine.Undo(s)
 		u.r.Plugging = nil
-		err = errors.Join(err, commands(ctx, u.mon, drop), u.t.dir.write(recordFile, u.r))
+		err = errors.Join(err, runCommands(ctx, u.mon, undo), u.t.dir.write(recordFile, u.r))
 	}
 	return err
 }
@@ -209,15 +209,15 @@ func (t *task) resolveHotplug(ctx context.Context, mon *qmp.Monitor, r *record) 
 	s := &machine.Step{Do: machine.Plug, Part: *r.Plugging}
 	if slices.Contains(present, s.Part.ID) {
 		r.Machine.Take(s)
-	} else if err := commands(ctx, mon, machine.Undo(s)); err != nil {
+	} else if err := runCommands(ctx, mon, machine.Undo(s)); err != nil {
 		return err
 	}
 	r.Plugging = nil
 	return t.dir.write(recordFile, r)
 }
 
-// balloon resizes the balloon to the target memory size.
-func (u *updater) balloon(ctx context.Context) error {
+// resizeBalloon resizes the balloon to the target memory size.
+func (u *updater) resizeBalloon(ctx context.Context) error {
 	m := u.r.Machine
 	if u.want.MemoryMiB == m.GuestMiB() {
 		return nil
@@ -230,16 +230,16 @@ func (u *updater) balloon(ctx context.Context) error {
 		return err
 	}
 	for started := time.Now(); u.want.MemoryMiB < before; {
-		var now struct{ Actual uint64 }
-		if err := u.mon.Run(ctx, "query-balloon", nil, &now); err != nil {
+		var info struct{ Actual uint64 }
+		if err := u.mon.Run(ctx, "query-balloon", nil, &info); err != nil {
 			return err
 		}
-		if now.Actual <= u.want.MemoryMiB<<20 {
+		if info.Actual <= u.want.MemoryMiB<<20 {
 			break
 		}
 		if time.Since(started) > balloonTimeout {
 			_ = u.mon.Run(ctx, "balloon", map[string]uint64{"value": before << 20}, nil)
-			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", now.Actual>>20)
+			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", info.Actual>>20)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -251,11 +251,11 @@ func (u *updater) balloon(ctx context.Context) error {
 	return u.t.dir.write(recordFile, u.r)
 }
 
-// commands executes QMP commands in order.
-func commands(ctx context.Context, mon *qmp.Monitor, all []machine.Command) error {
-	for _, c := range all {
-		var refused *qmp.Error
-		if err := execute(ctx, mon, &c); err != nil && !(c.Lax && errors.As(err, &refused)) {
+// runCommands executes QMP commands in order.
+func runCommands(ctx context.Context, mon *qmp.Monitor, commands []machine.Command) error {
+	for _, c := range commands {
+		var qmpErr *qmp.Error
+		if err := execute(ctx, mon, &c); err != nil && !(c.Lax && errors.As(err, &qmpErr)) {
 			return err
 		}
 	}

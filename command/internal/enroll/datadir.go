@@ -14,10 +14,10 @@ func CheckServerDataDir(cfg *config.Config) error {
 	return checkServerDataDir(cfg, config.Default().DataDir, packagedDataDirs[pki.RoleServer])
 }
 
-func checkServerDataDir(cfg *config.Config, plain, packaged string) error {
-	if cfg.DataDir != plain || hasRaft(plain) || filepath.Dir(cfg.Server.KeysFile) != filepath.Join(packaged, "keys") {
+func checkServerDataDir(cfg *config.Config, defaultDir, packagedDir string) error {
+	if cfg.DataDir != defaultDir || hasRaft(defaultDir) || filepath.Dir(cfg.Server.KeysFile) != filepath.Join(packagedDir, "keys") {
 		return nil
 	}
-	return problem.New(problem.Conflict, "data_dir", "this server was set up in %s, and would start without its state in %s", packaged, plain).
-		WithRemedy("run `systemctl start berth-server`, or add -data-dir %s", packaged)
+	return problem.New(problem.Conflict, "data_dir", "this server was set up in %s, and would start without its state in %s", packagedDir, defaultDir).
+		WithRemedy("run `systemctl start berth-server`, or add -data-dir %s", packagedDir)
 }

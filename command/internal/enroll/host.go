@@ -72,8 +72,8 @@ func Open(role, configDir string, settings map[string]string) (h *Host, err erro
 }
 
 func (h *Host) defaultDataDir() string {
-	if plain := config.Default().DataDir; h.Role == pki.RoleServer && !hasRaft(packagedDataDirs[h.Role]) && hasRaft(plain) {
-		return plain // a server that was started without the unit
+	if defaultDir := config.Default().DataDir; h.Role == pki.RoleServer && !hasRaft(packagedDataDirs[h.Role]) && hasRaft(defaultDir) {
+		return defaultDir // a server that was started without the unit
 	}
 	return packagedDataDirs[h.Role]
 }

@@ -35,7 +35,7 @@ func readCSV(data []byte, columns []string) ([]record, error) {
 	records = records[header:]
 	for _, r := range records {
 		// A short line may be a truncated file, so its missing cells do not count as empty.
-		if want := records[0].cells; best > 0 && len(r.cells) < len(want) && slices.ContainsFunc(want[len(r.cells):], filled) {
+		if want := records[0].cells; best > 0 && len(r.cells) < len(want) && slices.ContainsFunc(want[len(r.cells):], nonEmpty) {
 			return nil, fmt.Errorf("line %d: wrong number of fields: %d, but the header has %d", r.line, len(r.cells), len(want))
 		}
 	}

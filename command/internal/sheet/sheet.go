@@ -72,7 +72,7 @@ func Read(r io.Reader, columns []string) ([]Row, error) {
 // appendRecord adds a row to records unless the row is empty.
 func appendRecord(records []record, line int, cells []string) ([]record, error) {
 	switch {
-	case !slices.ContainsFunc(cells, filled):
+	case !slices.ContainsFunc(cells, nonEmpty):
 		return records, nil
 	case len(cells) > maxColumns:
 		return records, fmt.Errorf("line %d has more than %d columns", line, maxColumns)
@@ -82,7 +82,7 @@ func appendRecord(records []record, line int, cells []string) ([]record, error) 
 	return append(records, record{line, cells}), nil
 }
 
-func filled(cell string) bool { return strings.TrimSpace(cell) != "" }
+func nonEmpty(cell string) bool { return strings.TrimSpace(cell) != "" }
 
 // findHeader returns the index of the first record that names the most columns, and their number.
 func findHeader(records []record, columns []string) (index, matches int) {
@@ -122,7 +122,7 @@ func headings(header record, columns []string) ([]string, error) {
 	names := make([]string, len(header.cells))
 	for i, cell := range header.cells {
 		switch found := match(cell, columns); {
-		case !filled(cell):
+		case !nonEmpty(cell):
 		case len(found) == 0:
 			return nil, fmt.Errorf("line %d: unknown column %.80q; the header may name: %s", header.line, cell, strings.Join(columns, ", "))
 		case len(found) > 1:
@@ -152,7 +152,7 @@ func rowsOf(names []string, records []record) ([]Row, error) {
 			switch named := i < len(names) && names[i] != ""; {
 			case named && cell != "":
 				rows[n].Values[names[i]] = cell
-			case filled(cell):
+			case nonEmpty(cell):
 				return nil, fmt.Errorf("line %d: the value %.80q is in column %d, which has no heading", r.line, cell, i+1)
 			}
 		}
@@ -169,17 +169,17 @@ func endsWithTotals(records []record) bool {
 		return false
 	}
 	for i, cell := range last.cells {
-		rest, err := strconv.ParseFloat(cell, 64)
-		if err != nil || rest == 0 {
+		remainder, err := strconv.ParseFloat(cell, 64)
+		if err != nil || remainder == 0 {
 			continue
 		}
 		for _, r := range records[:len(records)-1] {
 			if i < len(r.cells) {
 				x, _ := strconv.ParseFloat(r.cells[i], 64) // a spreadsheet's SUM skips text too
-				rest -= x
+				remainder -= x
 			}
 		}
-		if math.Abs(rest) < 0.01 {
+		if math.Abs(remainder) < 0.01 {
 			return true
 		}
 	}

@@ -35,11 +35,11 @@ func (o Output) table(t *ui.Table, format string, args ...any) error {
 	return nil
 }
 
-// newTable returns a table whose first columns, up to text, are left-aligned. The rest hold numbers.
-func newTable(text int, titles ...string) *ui.Table {
+// newTable returns a table whose first textColumns columns are left-aligned. The rest hold numbers.
+func newTable(textColumns int, titles ...string) *ui.Table {
 	columns := make([]ui.Column, len(titles))
 	for i, title := range titles {
-		columns[i] = ui.Column{Title: title, Right: i >= text}
+		columns[i] = ui.Column{Title: title, Right: i >= textColumns}
 	}
 	return ui.NewTable(columns...)
 }

@@ -101,15 +101,15 @@ func (w *WhatIf) print(out Output, answer *whatif.Answer) error {
 		u := &answer.Unplaced[i]
 		out.printf("\n%s.%s: %s (%s) cannot be placed\n", u.Job, u.Group, ui.Count(u.Count, "instance"), u.Why)
 		w.PrintExplanation(u.Explanation)
-		for _, way := range u.Ways {
+		for _, option := range u.Ways {
 			var names []string
-			for _, v := range way.Victims {
+			for _, v := range option.Victims {
 				names = append(names, v.Alloc.Name())
 			}
 			if len(names) > 0 {
-				out.printf("  would run on %s by preempting %s\n", way.NodeName, strings.Join(names, ", "))
+				out.printf("  would run on %s by preempting %s\n", option.NodeName, strings.Join(names, ", "))
 			} else {
-				out.printf("  would run on %s without further preemption\n", way.NodeName)
+				out.printf("  would run on %s without further preemption\n", option.NodeName)
 			}
 		}
 	}
@@ -163,19 +163,19 @@ func whatIfJSON(answer *whatif.Answer) any {
 		Node       string  `json:"node"`
 		Assignment message `json:"assignment"`
 	}
-	type way struct {
+	type preemption struct {
 		NodeID  string   `json:"node_id"`
 		Node    string   `json:"node"`
 		Victims []string `json:"victims"`
 	}
 	type unplaced struct {
-		Namespace   string  `json:"namespace"`
-		Job         string  `json:"job"`
-		Group       string  `json:"group"`
-		For         string  `json:"for"`
-		Count       int     `json:"count"`
-		Explanation message `json:"explanation"`
-		Preempting  []way   `json:"preempting,omitempty"`
+		Namespace   string       `json:"namespace"`
+		Job         string       `json:"job"`
+		Group       string       `json:"group"`
+		For         string       `json:"for"`
+		Count       int          `json:"count"`
+		Explanation message      `json:"explanation"`
+		Preempting  []preemption `json:"preempting,omitempty"`
 	}
 	out := struct {
 		Placements []placement `json:"placements"`
@@ -191,7 +191,7 @@ func whatIfJSON(answer *whatif.Answer) any {
 	for _, u := range answer.Unplaced {
 		x := unplaced{u.Namespace, u.Job, u.Group, u.Why, u.Count, message{u.Explanation}, nil}
 		for _, w := range u.Ways {
-			x.Preempting = append(x.Preempting, way{w.NodeID, w.NodeName, victimIDs(w.Victims)})
+			x.Preempting = append(x.Preempting, preemption{w.NodeID, w.NodeName, victimIDs(w.Victims)})
 		}
 		out.Unplaced = append(out.Unplaced, x)
 	}

@@ -110,20 +110,20 @@ func Wrap(text string, width int, indent string) string {
 		return text
 	}
 	var b strings.Builder
-	at := 0
+	column := 0
 	for i, field := range strings.Fields(text) {
 		n := len([]rune(field))
 		switch {
 		case i == 0:
-		case at+1+n > width:
+		case column+1+n > width:
 			b.WriteString("\n" + indent)
-			at = len(indent)
+			column = len(indent)
 		default:
 			b.WriteByte(' ')
-			at++
+			column++
 		}
 		b.WriteString(field)
-		at += n
+		column += n
 	}
 	return b.String()
 }

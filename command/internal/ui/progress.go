@@ -20,10 +20,10 @@ type Progress struct {
 	out   io.Writer
 	live  bool // redraw in place
 	width int
-	began time.Time
+	start time.Time
 
 	stages []Stage
-	// changed holds the time of each stage's last change, relative to began.
+	// changed holds the time of each stage's last change, relative to start.
 	changed     []time.Duration
 	drawn       int // lines currently on the screen
 	lastPrinted time.Duration
@@ -31,7 +31,7 @@ type Progress struct {
 
 // NewProgress returns a Progress that writes to out, the standard output that term describes.
 func NewProgress(out io.Writer, term Terminal) *Progress {
-	return &Progress{out: out, live: term.Out, width: term.Width, began: time.Now(), lastPrinted: -time.Hour}
+	return &Progress{out: out, live: term.Out, width: term.Width, start: time.Now(), lastPrinted: -time.Hour}
 }
 
 // Live reports whether the stages are redrawn in place.
@@ -39,7 +39,7 @@ func (p *Progress) Live() bool { return p.live }
 
 // Update displays the current state of the stages.
 func (p *Progress) Update(stages []Stage) {
-	elapsed := time.Since(p.began)
+	elapsed := time.Since(p.start)
 	changed := make([]time.Duration, len(stages))
 	var updated []Stage
 	for i, s := range stages {
@@ -73,11 +73,11 @@ func (p *Progress) Redraw() {
 	var b strings.Builder
 	p.erase(&b)
 	for i, s := range p.stages {
-		at := p.changed[i]
+		elapsed := p.changed[i]
 		if s.Done < s.Total {
-			at = time.Since(p.began) // in progress
+			elapsed = time.Since(p.start) // in progress
 		}
-		b.WriteString(Truncate(p.line(s, at), p.width) + "\n")
+		b.WriteString(Truncate(p.line(s, elapsed), p.width) + "\n")
 	}
 	p.drawn = len(p.stages)
 	_, _ = io.WriteString(p.out, b.String())
@@ -101,9 +101,9 @@ func (p *Progress) Printf(format string, args ...any) {
 	}
 }
 
-func (p *Progress) line(s Stage, at time.Duration) string {
+func (p *Progress) line(s Stage, elapsed time.Duration) string {
 	const details = 30 // width of the detail column
-	return strings.TrimRight(fmt.Sprintf("  %-8s %5s   %-*s  %s", s.Label, fmt.Sprintf("%d/%d", s.Done, s.Total), details, Truncate(s.Detail, p.detailWidth()), Seconds(at)), " ")
+	return strings.TrimRight(fmt.Sprintf("  %-8s %5s   %-*s  %s", s.Label, fmt.Sprintf("%d/%d", s.Done, s.Total), details, Truncate(s.Detail, p.detailWidth()), Seconds(elapsed)), " ")
 }
 
 // detailWidth returns the maximum length of a stage's detail.

@@ -59,13 +59,13 @@ const gap = 2 // characters between columns
 func (t *Table) Render(w io.Writer, width int, paint func(Style, string) string) error {
 	widths := t.fit(width)
 	var b strings.Builder
-	line := func(at func(i int) Cell) {
+	line := func(cellAt func(i int) Cell) {
 		var l strings.Builder
 		for i, width := range widths {
 			if width < 0 {
 				continue
 			}
-			c := at(i)
+			c := cellAt(i)
 			shown := Truncate(c.Text, width)
 			pad := strings.Repeat(" ", width-utf8.RuneCountInString(shown))
 			if shown != "" {
@@ -108,7 +108,7 @@ func (t *Table) fit(width int) []int {
 	}
 	natural := append([]int(nil), widths...)
 	for {
-		copyKept(widths, natural)
+		resetWidths(widths, natural)
 		if t.shrinkTo(widths, width) {
 			return widths
 		}
@@ -135,8 +135,8 @@ func (t *Table) empty(i int) bool {
 	return true
 }
 
-// copyKept resets the remaining columns to their natural widths.
-func copyKept(widths, natural []int) {
+// resetWidths resets the remaining columns to their natural widths.
+func resetWidths(widths, natural []int) {
 	for i := range widths {
 		if widths[i] >= 0 {
 			widths[i] = natural[i]
@@ -154,8 +154,8 @@ func (t *Table) shrinkTo(widths []int, width int) bool {
 				continue
 			}
 			total += w + gap
-			least := max(t.Columns[i].Shrink, utf8.RuneCountInString(t.Columns[i].Title))
-			if t.Columns[i].Shrink > 0 && w > least && (widest < 0 || w > widths[widest]) {
+			minWidth := max(t.Columns[i].Shrink, utf8.RuneCountInString(t.Columns[i].Title))
+			if t.Columns[i].Shrink > 0 && w > minWidth && (widest < 0 || w > widths[widest]) {
 				widest = i
 			}
 		}

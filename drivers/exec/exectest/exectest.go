@@ -67,21 +67,21 @@ func Factory(parent string) drivertest.Factory {
 }
 
 // leftovers lists a task's remaining cgroup, mounts and shim.
-func leftovers(t *testing.T, parent string, task *drivers.Task) (left []string) {
+func leftovers(t *testing.T, parent string, task *drivers.Task) (found []string) {
 	host, err := cgroup.Probe(parent)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if host.Group(task.ID).Exists() {
-		left = append(left, "its cgroup")
+		found = append(found, "its cgroup")
 	}
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if strings.Contains(string(mounts), task.Dirs.Alloc) {
-		left = append(left, "mounts")
+		found = append(found, "mounts")
 	}
-	left = append(left, drivertest.Processes(task.Dirs.Alloc)...)
-	return left
+	found = append(found, drivertest.Processes(task.Dirs.Alloc)...)
+	return found
 }

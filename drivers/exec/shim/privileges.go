@@ -45,15 +45,15 @@ func switchUser(p *Process) error {
 		groups[i] = uint32(g)
 	}
 	// Use raw system calls: the wrappers in package syscall change every thread.
-	if _, _, no := syscall.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(p.Groups)), uintptr(unsafe.Pointer(&groups[0])), 0); no != 0 {
-		return no
+	if _, _, errno := syscall.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(p.Groups)), uintptr(unsafe.Pointer(&groups[0])), 0); errno != 0 {
+		return errno
 	}
 	gid, uid := uintptr(p.GID), uintptr(p.UID)
-	if _, _, no := syscall.RawSyscall(unix.SYS_SETRESGID, gid, gid, gid); no != 0 {
-		return no
+	if _, _, errno := syscall.RawSyscall(unix.SYS_SETRESGID, gid, gid, gid); errno != 0 {
+		return errno
 	}
-	if _, _, no := syscall.RawSyscall(unix.SYS_SETRESUID, uid, uid, uid); no != 0 {
-		return no
+	if _, _, errno := syscall.RawSyscall(unix.SYS_SETRESUID, uid, uid, uid); errno != 0 {
+		return errno
 	}
 	keep := p.Ambient
 	if p.UID == 0 {
@@ -64,24 +64,24 @@ func switchUser(p *Process) error {
 
 // setCapabilities sets the permitted and effective sets to keep, and raises the ambient set.
 func setCapabilities(keep, ambient uint64) error {
-	var have [2]unix.CapUserData
+	var caps [2]unix.CapUserData
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	if err := unix.Capget(&header, &have[0]); err != nil {
+	if err := unix.Capget(&header, &caps[0]); err != nil {
 		return err
 	}
-	for i := range have {
+	for i := range caps {
 		// The agent itself may run with a reduced set, which cannot be exceeded.
-		mask := uint32(keep>>(32*i)) & have[i].Permitted
-		have[i] = unix.CapUserData{Effective: mask, Permitted: mask, Inheritable: uint32(ambient>>(32*i)) & mask}
+		mask := uint32(keep>>(32*i)) & caps[i].Permitted
+		caps[i] = unix.CapUserData{Effective: mask, Permitted: mask, Inheritable: uint32(ambient>>(32*i)) & mask}
 	}
-	if err := unix.Capset(&header, &have[0]); err != nil {
+	if err := unix.Capset(&header, &caps[0]); err != nil {
 		return err
 	}
 	if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0); err != nil {
 		return err
 	}
 	for c := range 64 {
-		if have[c/32].Inheritable&(1<<(c%32)) == 0 {
+		if caps[c/32].Inheritable&(1<<(c%32)) == 0 {
 			continue
 		}
 		if err := unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, uintptr(c), 0, 0); err != nil {
@@ -127,9 +127,9 @@ func ignoreSignals() {
 	}
 }
 
-// defaultSignals restores the default actions for the task, because ignored signals survive
+// resetSignals restores the default actions for the task, because ignored signals survive
 // execve.
-func defaultSignals() {
+func resetSignals() {
 	for sig := 1; sig <= 64; sig++ {
 		setSignal(sig, 0)
 	}

@@ -25,8 +25,8 @@ func joinNetwork(spec *Spec) *Failure {
 	return nil
 }
 
-// sysfs mounts /sys. A task with its own network needs a new instance to see its own interfaces.
-func (m *mounter) sysfs() error {
+// mountSysfs mounts /sys. A task with its own network needs a new instance to see its own interfaces.
+func (m *mounter) mountSysfs() error {
 	if !m.ownNetwork {
 		return m.bind(oldRoot+"/sys", "/sys", true)
 	}
@@ -150,7 +150,7 @@ func (m *mounter) shadow(dir string) error {
 	m.shadows = append(m.shadows, dir)
 	for _, name := range names {
 		// Bind mounts keep the flags of their source: read-only, except for earlier volumes.
-		if err := m.entry("/proc/self/fd/"+itoa(int(covered.Fd()))+"/"+name, dir+"/"+name, false); err != nil {
+		if err := m.mountEntry("/proc/self/fd/"+itoa(int(covered.Fd()))+"/"+name, dir+"/"+name, false); err != nil {
 			return err
 		}
 	}
@@ -167,19 +167,19 @@ func (m *mounter) sealShadows(*View) *Failure {
 	return nil
 }
 
-// grantedDevices creates the task's device files. Any user of the task may open them.
-func (m *mounter) grantedDevices(v *View) *Failure {
+// createGrantedDevices creates the task's device files. Any user of the task may open them.
+func (m *mounter) createGrantedDevices(v *View) *Failure {
 	for i, d := range v.Devices {
-		if err := m.device("/dev/.granted"+itoa(i), d); err != nil {
+		if err := m.createDevice("/dev/.granted"+itoa(i), d); err != nil {
 			return failure(kindUnavailable, "", "creating device "+d.Path, err)
 		}
 	}
 	return nil
 }
 
-// device creates d at temp and moves it into place. Only /dev allows device files, so a path on
+// createDevice creates d at temp and moves it into place. Only /dev allows device files, so a path on
 // another mount gets a bind mount.
-func (m *mounter) device(temp string, d Device) error {
+func (m *mounter) createDevice(temp string, d Device) error {
 	mode := uint32(unix.S_IFCHR)
 	if d.Block {
 		mode = unix.S_IFBLK

@@ -159,13 +159,13 @@ func (s *supervisor) signal(sig syscall.Signal) *Failure {
 }
 
 // exec runs a command inside the task until it exits or the connection closes.
-func (s *supervisor) exec(conn *os.File, content []byte, given []int) ([]byte, *Failure) {
+func (s *supervisor) exec(conn *os.File, content []byte, stdio []int) ([]byte, *Failure) {
 	request, ok := DecodeRequest(content)
-	if !ok || len(request.Command) == 0 || (request.TTY && len(given) != 1) || (!request.TTY && len(given) != 3) {
+	if !ok || len(request.Command) == 0 || (request.TTY && len(stdio) != 1) || (!request.TTY && len(stdio) != 3) {
 		return nil, &Failure{Kind: kindInvalid, Field: "command", Reason: "malformed exec request"}
 	}
 	done := make(chan syscall.WaitStatus, 1)
-	pid, f := s.spawnCommand(content, given, request.TTY, done)
+	pid, f := s.spawnCommand(content, stdio, request.TTY, done)
 	if f != nil {
 		return nil, f
 	}
@@ -195,7 +195,7 @@ func (s *supervisor) killCommand(pid int) {
 }
 
 // spawnCommand starts a stage that joins the task, and returns once it has executed the command.
-func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done chan syscall.WaitStatus) (int, *Failure) {
+func (s *supervisor) spawnCommand(content []byte, stdio []int, tty bool, done chan syscall.WaitStatus) (int, *Failure) {
 	requests, w, err := pipe()
 	if err != nil {
 		return 0, failure(kindUnavailable, "", "creating a pipe", err)
@@ -215,11 +215,11 @@ func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done ch
 	for i := range 3 {
 		fds[i] = uintptr(null)
 		if !tty {
-			fds[i] = uintptr(given[i])
+			fds[i] = uintptr(stdio[i])
 		}
 	}
-	fds[FDSpec], fds[fdRequest], fds[fdTerminal] = FDSpec, requests.Fd(), uintptr(given[0])
-	namespaces, f := s.namespaces()
+	fds[FDSpec], fds[fdRequest], fds[fdTerminal] = FDSpec, requests.Fd(), uintptr(stdio[0])
+	namespaces, f := s.openNamespaces()
 	if f != nil {
 		return 0, f
 	}
@@ -243,9 +243,9 @@ func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done ch
 	return pid, nil
 }
 
-// namespaces opens the descriptors that a stage needs to join the task, in the order of
+// openNamespaces opens the descriptors that a stage needs to join the task, in the order of
 // fdNamespaces.
-func (s *supervisor) namespaces() ([]int, *Failure) {
+func (s *supervisor) openNamespaces() ([]int, *Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.main == 0 {

@@ -128,7 +128,7 @@ func run(spec *Spec, argv, env []string, field string) *Failure {
 	if err := unix.Chdir(spec.WorkDir); err != nil {
 		return failure(kindInvalid, "config.work_dir", "changing directory to "+spec.WorkDir, err)
 	}
-	defaultSignals()
+	resetSignals()
 	dieWithShim(spec) // again, because changing the user clears the signal
 	err := unix.Exec(path, argv, env)
 	switch err {
@@ -147,7 +147,7 @@ func lookPath(name string, env []string, workDir, field string) (string, *Failur
 		if !strings.HasPrefix(path, "/") {
 			path = workDir + "/" + path
 		}
-		if err := executable(path); err != nil {
+		if err := checkExecutable(path); err != nil {
 			return "", failure(kindInvalid, field, "looking for "+path+" in the task's file system", err)
 		}
 		return path, nil
@@ -159,14 +159,14 @@ func lookPath(name string, env []string, workDir, field string) (string, *Failur
 		}
 	}
 	for dir := range strings.SplitSeq(search, ":") {
-		if path := dir + "/" + name; strings.HasPrefix(dir, "/") && executable(path) == nil {
+		if path := dir + "/" + name; strings.HasPrefix(dir, "/") && checkExecutable(path) == nil {
 			return path, nil
 		}
 	}
 	return "", &Failure{Kind: kindInvalid, Field: field, Reason: "executable " + name + " not found in the task's PATH " + search}
 }
 
-func executable(path string) error {
+func checkExecutable(path string) error {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
 		return err

@@ -88,7 +88,7 @@ func (s *supervisor) start() *Failure {
 	if f := s.spawnTask(); f != nil {
 		return f
 	}
-	if err := s.record(started); err != nil {
+	if err := s.writeRecord(started); err != nil {
 		s.killAll()
 		return failure(kindUnavailable, "", "writing the task's record", err)
 	}
@@ -169,8 +169,8 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 	return r, nil
 }
 
-// record atomically writes the task's record.
-func (s *supervisor) record(started time.Time) error {
+// writeRecord atomically writes the task's record.
+func (s *supervisor) writeRecord(started time.Time) error {
 	self, _ := os.Readlink("/proc/self") // /proc is the host's, so this is the host pid
 	text := RecordPrefix + itoa(StateVersion()) + "\nboot " + s.spec.BootID + "\nshim " + self +
 		"\npid " + itoa(s.hostPID) + "\nstarted " + strconv.FormatInt(started.UnixNano(), 10) + "\n"
@@ -198,12 +198,12 @@ func (s *supervisor) reap() {
 			c <- ws
 			delete(s.waiters, pid)
 		}
-		main := pid == s.main
-		if main {
+		isMain := pid == s.main
+		if isMain {
 			s.main, s.exited = 0, true
 		}
 		s.mu.Unlock()
-		if main {
+		if isMain {
 			exit = ws
 			s.killAll()
 		}

@@ -37,7 +37,7 @@ func makeView(spec *Spec) *Failure {
 	if spec.NoNewPrivileges {
 		m.flags |= unix.MOUNT_ATTR_NOSUID
 	}
-	for _, step := range []func(*View) *Failure{m.entries, m.kernelFilesystems, m.binds, m.grantedDevices, m.sealShadows, m.protect} {
+	for _, step := range []func(*View) *Failure{m.mountEntries, m.mountKernelFilesystems, m.mountBinds, m.createGrantedDevices, m.sealShadows, m.protect} {
 		if f := step(v); f != nil {
 			return f
 		}
@@ -104,8 +104,8 @@ type mounter struct {
 	shadows    []string    // directories covered by shadowPoint
 }
 
-// entries mounts the top-level entries of the rootfs.
-func (m *mounter) entries(v *View) *Failure {
+// mountEntries mounts the top-level entries of the rootfs.
+func (m *mounter) mountEntries(v *View) *Failure {
 	names, field := v.Entries, ""
 	top := oldRoot + v.Rootfs
 	if len(names) == 0 {
@@ -123,14 +123,14 @@ func (m *mounter) entries(v *View) *Failure {
 		}
 	}
 	for _, name := range names {
-		if err := m.entry(top+"/"+name, "/"+name, v.ReadOnly || v.Rootfs == "/"); err != nil {
-			return failure(kindUnavailable, field, "showing /"+name, err)
+		if err := m.mountEntry(top+"/"+name, "/"+name, v.ReadOnly || v.Rootfs == "/"); err != nil {
+			return failure(kindUnavailable, field, "mounting /"+name, err)
 		}
 	}
 	return nil
 }
 
-func (m *mounter) entry(source, path string, readOnly bool) error {
+func (m *mounter) mountEntry(source, path string, readOnly bool) error {
 	info, err := os.Lstat(source)
 	if os.IsNotExist(err) {
 		return nil
@@ -191,30 +191,30 @@ func makeMountPoint(path string, dir bool) error {
 }
 
 // remount sets a mount's attributes, recursively if the kernel supports it (5.12).
-func remount(path string, attributes uint64, all bool) error {
+func remount(path string, attributes uint64, recursive bool) error {
 	flags := uint(0)
-	if all {
+	if recursive {
 		flags = unix.AT_RECURSIVE
 	}
 	err := unix.MountSetattr(unix.AT_FDCWD, path, flags, &unix.MountAttr{Attr_set: attributes})
 	if !errors.Is(err, unix.ENOSYS) {
 		return err
 	}
-	old := uintptr(unix.MS_REMOUNT | unix.MS_BIND)
+	legacyFlags := uintptr(unix.MS_REMOUNT | unix.MS_BIND)
 	for _, f := range []struct{ attribute, flag uint64 }{
 		{unix.MOUNT_ATTR_RDONLY, unix.MS_RDONLY},
 		{unix.MOUNT_ATTR_NOSUID, unix.MS_NOSUID},
 		{unix.MOUNT_ATTR_NODEV, unix.MS_NODEV},
 	} {
 		if attributes&f.attribute != 0 {
-			old |= uintptr(f.flag)
+			legacyFlags |= uintptr(f.flag)
 		}
 	}
-	return unix.Mount("", path, "", old, "")
+	return unix.Mount("", path, "", legacyFlags, "")
 }
 
-// binds creates the mounts that the driver and the config request.
-func (m *mounter) binds(v *View) *Failure {
+// mountBinds creates the mounts that the driver and the config request.
+func (m *mounter) mountBinds(v *View) *Failure {
 	for i, b := range v.Binds {
 		if b.Optional {
 			if _, err := os.Stat(oldRoot + b.Source); err != nil {
@@ -229,7 +229,7 @@ func (m *mounter) binds(v *View) *Failure {
 			if b.Field == "" {
 				kind = kindUnavailable
 			}
-			return failure(kind, b.Field, "showing "+b.Source+" at "+b.Path, err)
+			return failure(kind, b.Field, "mounting "+b.Source+" at "+b.Path, err)
 		}
 	}
 	return nil
@@ -241,12 +241,12 @@ func (m *mounter) protect(v *View) *Failure {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
-		if err := m.readOnly(path); err != nil {
+		if err := m.makeReadOnly(path); err != nil {
 			return failure(kindUnavailable, "", "protecting "+path, err)
 		}
 	}
 	for _, path := range v.ReadOnlyPaths {
-		if err := m.readOnly(path); err != nil {
+		if err := m.makeReadOnly(path); err != nil {
 			return failure(kindInvalid, "config.read_only_paths", "protecting "+path, err)
 		}
 	}
@@ -261,41 +261,41 @@ func (m *mounter) protect(v *View) *Failure {
 			err = unix.Mount("/dev/null", path, "", unix.MS_BIND, "")
 		}
 		if err != nil {
-			return failure(kindUnavailable, "", "hiding "+path, err)
+			return failure(kindUnavailable, "", "masking "+path, err)
 		}
 	}
 	return nil
 }
 
-func (m *mounter) readOnly(path string) error {
+func (m *mounter) makeReadOnly(path string) error {
 	if err := unix.Mount(path, path, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return err
 	}
 	return remount(path, m.flags|unix.MOUNT_ATTR_RDONLY, true)
 }
 
-// kernelFilesystems mounts /proc, /sys and /dev.
-func (m *mounter) kernelFilesystems(*View) *Failure {
-	const quiet = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+// mountKernelFilesystems mounts /proc, /sys and /dev.
+func (m *mounter) mountKernelFilesystems(*View) *Failure {
+	const procFlags = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	for _, dir := range []string{"/proc", "/sys", "/dev", "/tmp"} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return failure(kindUnavailable, "", "making "+dir, err)
+			return failure(kindUnavailable, "", "creating "+dir, err)
 		}
 	}
-	if err := unix.Mount("proc", "/proc", "proc", quiet, ""); err != nil {
+	if err := unix.Mount("proc", "/proc", "proc", procFlags, ""); err != nil {
 		return failure(kindUnavailable, "", "mounting /proc", err)
 	}
-	if err := m.sysfs(); err != nil {
-		return failure(kindUnavailable, "", "showing /sys", err)
+	if err := m.mountSysfs(); err != nil {
+		return failure(kindUnavailable, "", "mounting /sys", err)
 	}
-	if err := m.devices(); err != nil {
-		return failure(kindUnavailable, "", "making /dev", err)
+	if err := m.populateDev(); err != nil {
+		return failure(kindUnavailable, "", "populating /dev", err)
 	}
 	return nil
 }
 
-// devices populates /dev with the standard devices.
-func (m *mounter) devices() error {
+// populateDev populates /dev with the standard devices.
+func (m *mounter) populateDev() error {
 	if err := unix.Mount("berth", "/dev", "tmpfs", unix.MS_NOSUID|unix.MS_NOEXEC, "mode=755,size=1m"); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ const (
 	deadline = 5 * time.Second
 	// maxEmulated is the number of emulated instructions to tolerate; there are always a few.
 	maxEmulated = 100
-	// maxLoopTime limits the loop's time on kernels that do not count them (before 5.14).
+	// maxLoopTime limits the loop's time on kernels without an emulation counter (before 5.14).
 	maxLoopTime = 50 * time.Millisecond
 )
 
@@ -150,12 +150,12 @@ func bootID() string {
 }
 
 func load(cache, boot string) (Result, bool) {
-	var k cacheEntry
+	var entry cacheEntry
 	b, err := os.ReadFile(cache)
-	if err != nil || json.Unmarshal(b, &k) != nil || boot == "" {
+	if err != nil || json.Unmarshal(b, &entry) != nil || boot == "" {
 		return Result{}, false
 	}
-	return k.Result, k.Boot == boot
+	return entry.Result, entry.Boot == boot
 }
 
 // save caches a result. If that fails, the next agent probes again.

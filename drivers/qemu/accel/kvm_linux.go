@@ -63,18 +63,18 @@ func measure() sample {
 		}
 		break
 	}
-	s := sample{Emulated: v.emulated(), Took: cpuTime() - started}
-	if reason := binary.NativeEndian.Uint32(v.run[offsetExitReason:]); reason != loopEnds {
-		s.Error = fmt.Sprintf("the probe VM exited with reason %d, expected %d", reason, loopEnds)
+	s := sample{Emulated: v.emulatedCount(), Took: cpuTime() - started}
+	if reason := binary.NativeEndian.Uint32(v.run[offsetExitReason:]); reason != loopExit {
+		s.Error = fmt.Sprintf("the probe VM exited with reason %d, expected %d", reason, loopExit)
 	}
 	return s
 }
 
 // cpuTime returns this thread's CPU time, including time in the guest.
 func cpuTime() time.Duration {
-	var at unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &at) // fails only for unknown clocks
-	return time.Duration(at.Nano())
+	var ts unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &ts) // fails only for unknown clocks
+	return time.Duration(ts.Nano())
 }
 
 func newVCPU() (*vcpu, error) {
@@ -109,52 +109,52 @@ func newVCPU() (*vcpu, error) {
 	return v, nil
 }
 
-// emulated returns the number of instructions that KVM has emulated, or -1 if unknown. The
+// emulatedCount returns the number of instructions that KVM has emulated, or -1 if unknown. The
 // statistics file has a header (flags, name length, count, offsets), then descriptors (16 bytes
 // and the name), then values.
-func (v *vcpu) emulated() int64 {
+func (v *vcpu) emulatedCount() int64 {
 	fd, err := ioctl(v.fd, getStatsFD, 0)
 	if err != nil {
 		return -1
 	}
-	all := make([]byte, 256<<10)
-	n, err := unix.Pread(fd, all, 0)
+	stats := make([]byte, 256<<10)
+	n, err := unix.Pread(fd, stats, 0)
 	if err != nil || n < 24 {
 		return -1
 	}
-	return findStatistic(all[:n], emulatedStatistic)
+	return findStatistic(stats[:n], emulatedStatistic)
 }
 
-func findStatistic(all []byte, name string) int64 {
+func findStatistic(stats []byte, name string) int64 {
 	word := func(at uint64) (uint64, bool) {
-		if at+4 > uint64(len(all)) {
+		if at+4 > uint64(len(stats)) {
 			return 0, false
 		}
-		return uint64(binary.NativeEndian.Uint32(all[at:])), true
+		return uint64(binary.NativeEndian.Uint32(stats[at:])), true
 	}
 	length, _ := word(4)
 	count, _ := word(8)
-	descriptions, _ := word(16)
+	descriptors, _ := word(16)
 	values, ok := word(20)
 	for i := uint64(0); ok && i < count; i++ {
-		at := descriptions + i*(16+length)
+		at := descriptors + i*(16+length)
 		end := at + 16 + length
-		if end > uint64(len(all)) {
+		if end > uint64(len(stats)) {
 			break
 		}
-		found, _, _ := strings.Cut(string(all[at+16:end]), "\x00")
+		found, _, _ := strings.Cut(string(stats[at+16:end]), "\x00")
 		offset, _ := word(at + 8)
-		if found == name && values+offset+8 <= uint64(len(all)) {
-			return int64(binary.NativeEndian.Uint64(all[values+offset:]))
+		if found == name && values+offset+8 <= uint64(len(stats)) {
+			return int64(binary.NativeEndian.Uint64(stats[values+offset:]))
 		}
 	}
 	return -1
 }
 
 func ioctl(fd int, request, argument uintptr) (int, error) {
-	n, _, no := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, argument)
-	if no != 0 {
-		return 0, no
+	n, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, argument)
+	if errno != 0 {
+		return 0, errno
 	}
 	return int(n), nil
 }

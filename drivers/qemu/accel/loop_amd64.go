@@ -10,8 +10,8 @@ const (
 	getSregs = 0x8138ae83
 	setSregs = 0x4138ae84
 	setRegs  = 0x4090ae82
-	// loopEnds is KVM_EXIT_HLT.
-	loopEnds  = 5
+	// loopExit is KVM_EXIT_HLT.
+	loopExit  = 5
 	guestBase = 0
 )
 
@@ -57,7 +57,7 @@ func (v *vcpu) prepare() error {
 
 	var s sregs
 	if _, err := ioctl(v.fd, getSregs, uintptr(unsafe.Pointer(&s))); err != nil {
-		return fmt.Errorf("reading a vCPU: %w", err)
+		return fmt.Errorf("reading the vCPU registers: %w", err)
 	}
 	s.cr3 = pageTables
 	s.cr4 = 1 << 5           // PAE

@@ -12,8 +12,8 @@ const (
 	setOneReg       = 0x4010aeac
 	// programCounter is the register's number.
 	programCounter = 0x6030000000100040
-	// loopEnds is KVM_EXIT_MMIO: the program exits by writing to an unmapped address.
-	loopEnds  = 6
+	// loopExit is KVM_EXIT_MMIO: the program exits by writing to an unmapped address.
+	loopExit  = 6
 	guestBase = 1 << 30
 )
 

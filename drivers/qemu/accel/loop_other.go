@@ -5,7 +5,7 @@ package accel
 import "errors"
 
 const (
-	loopEnds  = 0
+	loopExit  = 0
 	guestBase = 0
 )
 

@@ -22,13 +22,13 @@ var agentPackages = []string{
 // the test if the guest cannot be built.
 func (g *Guest) WithAgent(t testing.TB) *Guest {
 	t.Helper()
-	more := *g
-	more.dir = filepath.Join(g.dir, "agent")
-	more.Initrd = filepath.Join(more.dir, "initrd")
-	if err := buildOnce(more.dir, func(part string) error { return g.addAgent(t.Context(), filepath.Join(part, "initrd")) }); err != nil {
+	extended := *g
+	extended.dir = filepath.Join(g.dir, "agent")
+	extended.Initrd = filepath.Join(extended.dir, "initrd")
+	if err := buildOnce(extended.dir, func(part string) error { return g.addAgent(t.Context(), filepath.Join(part, "initrd")) }); err != nil {
 		t.Skipf("no guest with an agent: %v", err)
 	}
-	return &more
+	return &extended
 }
 
 // addAgent writes the guest's initramfs followed by a second archive. The kernel unpacks both.
@@ -76,16 +76,16 @@ func (a *archive) program(name, path, packages string, found map[string]bool) er
 			continue
 		}
 		found[lib] = true
-		at, _ := filepath.Glob(filepath.Join(packages, "lib", "*-linux-gnu", lib))
-		more, _ := filepath.Glob(filepath.Join(packages, "usr", "lib", "*-linux-gnu", lib))
-		if at = append(at, more...); len(at) == 0 {
+		paths, _ := filepath.Glob(filepath.Join(packages, "lib", "*-linux-gnu", lib))
+		usrPaths, _ := filepath.Glob(filepath.Join(packages, "usr", "lib", "*-linux-gnu", lib))
+		if paths = append(paths, usrPaths...); len(paths) == 0 {
 			return fmt.Errorf("no package has %s", lib)
 		}
-		to := "lib/"
+		libDir := "lib/"
 		if strings.HasPrefix(lib, "ld-linux-x86-64") { // programs reference the loader by absolute path
-			to = "lib64/"
+			libDir = "lib64/"
 		}
-		if err := a.program(to+lib, at[0], packages, found); err != nil {
+		if err := a.program(libDir+lib, paths[0], packages, found); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 // first error.
 type archive struct {
 	w    io.Writer
-	size int // so far
+	size int // bytes written
 	ino  int
 	err  error
 }

@@ -83,29 +83,29 @@ func buildDebian(ctx context.Context, dir string) error {
 	g := &Guest{Arch: runtime.GOARCH, Kernel: boot("vmlinuz"), Initrd: boot("initrd.img"), dir: dir}
 	raw := filepath.Join(dir, "debian.img")
 	defer os.Remove(raw)
-	if err := g.debianDisk(ctx, raw, root); err != nil {
+	if err := g.writeDebianDisk(ctx, raw, root); err != nil {
 		return err
 	}
 	_, err = run(ctx, dir, "qemu-img", "convert", "-O", "qcow2", raw, filepath.Join(dir, "debian.qcow2")) // a quarter of the size
 	return err
 }
 
-// debianDisk writes a disk with a boot partition and a root partition.
-func (g *Guest) debianDisk(ctx context.Context, path, root string) error {
+// writeDebianDisk writes a disk with a boot partition and a root partition.
+func (g *Guest) writeDebianDisk(ctx context.Context, path, root string) error {
 	scratch, err := os.MkdirTemp(g.dir, "boot-") // the boot loaders expect these file names
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(scratch)
-	small := &Guest{Arch: g.Arch, Kernel: filepath.Join(scratch, "vmlinuz"), Initrd: filepath.Join(scratch, "initrd"), dir: g.dir}
-	if err := errors.Join(os.Link(g.Kernel, small.Kernel), os.Link(g.Initrd, small.Initrd)); err != nil {
+	bootGuest := &Guest{Arch: g.Arch, Kernel: filepath.Join(scratch, "vmlinuz"), Initrd: filepath.Join(scratch, "initrd"), dir: g.dir}
+	if err := errors.Join(os.Link(g.Kernel, bootGuest.Kernel), os.Link(g.Initrd, bootGuest.Initrd)); err != nil {
 		return err
 	}
-	tools, err := small.tools(ctx)
+	tools, err := bootGuest.tools(ctx)
 	if err != nil {
 		return err
 	}
-	if err := small.writeDisk(ctx, tools, path, small.Cmdline()+" root=LABEL=root rw"); err != nil {
+	if err := bootGuest.writeDisk(ctx, tools, path, bootGuest.Cmdline()+" root=LABEL=root rw"); err != nil {
 		return err
 	}
 	const begin = partitionBegin + partitionSize

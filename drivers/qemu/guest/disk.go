@@ -102,22 +102,22 @@ func (g *Guest) writeDisk(ctx context.Context, tools, path, cmdline string) erro
 
 // writePartitions creates an image with one active EFI system partition.
 func (g *Guest) writePartitions(tools, path string) error {
-	first := make([]byte, sector)
+	mbr := make([]byte, sector)
 	if g.hasBIOS() {
 		code, err := os.ReadFile(filepath.Join(tools, "usr/lib/syslinux/mbr/mbr.bin"))
 		if err != nil {
 			return err
 		}
-		copy(first, code)
+		copy(mbr, code)
 	}
-	p := first[446:]
+	p := mbr[446:]
 	p[0], p[4] = 0x80, 0xef
 	copy(p[1:], "\xfe\xff\xff")
 	copy(p[5:], "\xfe\xff\xff")
 	binary.LittleEndian.PutUint32(p[8:], partitionBegin/sector)
 	binary.LittleEndian.PutUint32(p[12:], partitionSize/sector)
-	copy(first[510:], "\x55\xaa")
-	if err := os.WriteFile(path, first, 0o644); err != nil {
+	copy(mbr[510:], "\x55\xaa")
+	if err := os.WriteFile(path, mbr, 0o644); err != nil {
 		return err
 	}
 	return os.Truncate(path, partitionBegin+partitionSize)

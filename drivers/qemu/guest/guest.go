@@ -62,8 +62,8 @@ func Build(ctx context.Context, arch string) (*Guest, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding the cache directory: %w", err)
 	}
-	content := sha256.Sum256([]byte(string(initScript) + strings.Join(modules, " ") + layout))
-	dir := filepath.Join(caches, "berth-guests", arch+"-"+hex.EncodeToString(content[:6]))
+	sum := sha256.Sum256([]byte(string(initScript) + strings.Join(modules, " ") + layout))
+	dir := filepath.Join(caches, "berth-guests", arch+"-"+hex.EncodeToString(sum[:6]))
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func Build(ctx context.Context, arch string) (*Guest, error) {
 const layout = "2"
 
 // buildOnce creates a directory if it does not exist. It is safe across processes.
-func buildOnce(dir string, make func(part string) error) error {
+func buildOnce(dir string, build func(part string) error) error {
 	lock, err := os.OpenFile(dir+".lock", os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func buildOnce(dir string, make func(part string) error) error {
 	if err := os.Chmod(part, 0o755); err != nil { // VMs may run as another user
 		return err
 	}
-	if err := make(part); err != nil {
+	if err := build(part); err != nil {
 		return err
 	}
 	return os.Rename(part, dir)

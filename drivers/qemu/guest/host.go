@@ -39,12 +39,12 @@ func (g *Guest) withArchive(t testing.TB, files map[string][]byte) *Guest {
 		a.file(name, 0o755, content)
 	}
 	a.end()
-	more := *g
-	more.Initrd = filepath.Join(t.TempDir(), "initrd")
-	if err := os.WriteFile(more.Initrd, out.Bytes(), 0o644); err != nil {
+	extended := *g
+	extended.Initrd = filepath.Join(t.TempDir(), "initrd")
+	if err := os.WriteFile(extended.Initrd, out.Bytes(), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return &more
+	return &extended
 }
 
 // WithFullKernel returns the guest with Debian's generic kernel, which has drivers for physical
@@ -60,9 +60,9 @@ func (g *Guest) WithFullKernel(t testing.TB, modules ...string) *Guest {
 		files["modules/"+m.name+".ko"] = m.content
 		files["modules/order"] = fmt.Appendln(files["modules/order"], m.name)
 	}
-	more := g.withArchive(t, files)
-	more.Kernel = kernel
-	return more
+	extended := g.withArchive(t, files)
+	extended.Kernel = kernel
+	return extended
 }
 
 func (g *Guest) fullKernel(ctx context.Context, modules []string) (string, []module, error) {

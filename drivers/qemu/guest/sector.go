@@ -32,9 +32,9 @@ func Sector(path, text string, off bool) error {
 	at := 0x7c00 + len(code)
 	code[5], code[6] = byte(at), byte(at>>8)
 	code = append(append(code, text...), "\r\n\x00"...)
-	const room = sector - 2 - 64 // the partition table stays empty
-	if len(code) > room {
-		return fmt.Errorf("the text is %d bytes too long for a sector", len(code)-room)
+	const maxCodeBytes = sector - 2 - 64 // the partition table stays empty
+	if len(code) > maxCodeBytes {
+		return fmt.Errorf("the text is %d bytes too long for a sector", len(code)-maxCodeBytes)
 	}
 	image := make([]byte, 1<<20)
 	copy(image, code)

@@ -26,10 +26,10 @@ func (s *Store) MakeDisk(ctx context.Context, base *Base, spec DiskSpec) error {
 	if err != nil {
 		return err
 	}
-	if has, err := diskSize(spec); err != nil {
+	if size, err := diskSize(spec); err != nil {
 		return fmt.Errorf("disk %s: %w", spec.Path, err)
-	} else if has > 0 {
-		if has < spec.SizeBytes {
+	} else if size > 0 {
+		if size < spec.SizeBytes {
 			return s.Grow(ctx, spec.Path, spec.Format, spec.SizeBytes)
 		}
 		return nil
@@ -205,11 +205,11 @@ func copyFile(ctx context.Context, from, to string) error {
 
 // Remove removes a disk or link and the auxiliary files of MakeDisk. Missing files are ignored.
 func (s *Store) Remove(path string) error {
-	var all error
+	var errs error
 	for _, p := range []string{path, path + ".new", path + baseSuffix, path + baseSuffix + ".new"} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			all = errors.Join(all, fmt.Errorf("removing a disk: %w", err))
+			errs = errors.Join(errs, fmt.Errorf("removing a disk: %w", err))
 		}
 	}
-	return all
+	return errs
 }

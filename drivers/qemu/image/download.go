@@ -92,10 +92,10 @@ func (d *download) finish(checksum string) error {
 
 func (d *download) digest() string { return "sha256:" + hex.EncodeToString(d.sha256.Sum(nil)) }
 
-var checksums = regexp.MustCompile(`^(sha256:[0-9a-fA-F]{64}|sha512:[0-9a-fA-F]{128})$`)
+var checksumPattern = regexp.MustCompile(`^(sha256:[0-9a-fA-F]{64}|sha512:[0-9a-fA-F]{128})$`)
 
-func checkSum(text string) error {
-	if text != "" && !checksums.MatchString(text) {
+func validateChecksum(text string) error {
+	if text != "" && !checksumPattern.MatchString(text) {
 		return problem.New(problem.Invalid, "checksum", "invalid checksum %q: must be sha256:<64 hex digits> or sha512:<128 hex digits>", text)
 	}
 	return nil

@@ -18,22 +18,22 @@ import (
 
 // fetch downloads, validates and converts an image, and stores it as a pinned base. It leaves
 // nothing behind on failure.
-func (s *Store) fetch(ctx context.Context, w *resolvedSource, report Progress) (base *Base, release func(), err error) {
+func (s *Store) fetch(ctx context.Context, rs *resolvedSource, report Progress) (base *Base, release func(), err error) {
 	dir, err := os.MkdirTemp(s.path("temp"), "")
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating a temporary directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	d, err := s.download(ctx, w, filepath.Join(dir, "fetched"), report)
+	d, err := s.download(ctx, rs, filepath.Join(dir, "fetched"), report)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer d.file.Close()
 	report("checking the image")
-	if err := s.checkSignature(ctx, w, d, dir); err != nil {
+	if err := s.checkSignature(ctx, rs, d, dir); err != nil {
 		return nil, nil, err
 	}
-	info, path, err := s.inspect(ctx, d, diskimage.Format(w.Format), dir)
+	info, path, err := s.inspect(ctx, d, diskimage.Format(rs.Format), dir)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -51,25 +51,25 @@ func (s *Store) fetch(ctx context.Context, w *resolvedSource, report Progress) (
 	if release, err = s.install(base, path); err != nil {
 		return nil, nil, err
 	}
-	if err := s.recordSource(w, base.Digest); err != nil {
-		s.cfg.Log.Warn("cannot record the image's source", "image", w.origin, "error", err)
+	if err := s.recordSource(rs, base.Digest); err != nil {
+		s.cfg.Log.Warn("cannot record the image's source", "image", rs.origin, "error", err)
 	}
 	return base, release, nil
 }
 
 // download downloads an image to path.
-func (s *Store) download(ctx context.Context, w *resolvedSource, path string, report Progress) (*download, error) {
+func (s *Store) download(ctx context.Context, rs *resolvedSource, path string, report Progress) (*download, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o400)
 	if err != nil {
 		return nil, fmt.Errorf("creating the download file: %w", err)
 	}
 	d := newDownload(f, s.cfg.MaxImageBytes, s.ensureSpace, report)
-	err = w.origin.fetch(ctx, d)
+	err = rs.origin.fetch(ctx, d)
 	if err == nil {
-		err = d.finish(w.Checksum)
+		err = d.finish(rs.Checksum)
 	}
-	if strings.HasPrefix(w.version, "sha256:") && err == nil && d.digest() != w.version {
-		err = problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", d.digest(), w.version)
+	if strings.HasPrefix(rs.version, "sha256:") && err == nil && d.digest() != rs.version {
+		err = problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", d.digest(), rs.version)
 	}
 	if err != nil {
 		return nil, errors.Join(noSpace(err), f.Close())
@@ -79,34 +79,34 @@ func (s *Store) download(ctx context.Context, w *resolvedSource, path string, re
 
 // convert returns the file in dir that becomes the base, and sets the base's format. raw and qcow2
 // images are not converted.
-func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, at, dir string, report Progress) (string, error) {
+func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, path, dir string, report Progress) (string, error) {
 	base.Format = "raw"
 	from := string(info.Format)
 	switch info.Format {
 	case diskimage.Raw, diskimage.ISO, diskimage.File:
-		return at, nil
+		return path, nil
 	case diskimage.QCOW2:
 		base.Format = "qcow2"
-		return at, check(ctx, "qcow2", at)
+		return path, check(ctx, "qcow2", path)
 	case diskimage.OVA:
 		if err := info.Disk.Verify(); err != nil {
 			return "", err
 		}
 		report("extracting the disk from the archive")
-		from, at = string(info.Disk.Info.Format), filepath.Join(dir, "disk")
-		if err := s.extract(info.Disk, at); err != nil {
+		from, path = string(info.Disk.Info.Format), filepath.Join(dir, "disk")
+		if err := s.extract(info.Disk, path); err != nil {
 			return "", err
 		}
 	}
 	base.Format = "qcow2"
 	if from != "raw" {
-		if err := check(ctx, from, at); err != nil {
+		if err := check(ctx, from, path); err != nil {
 			return "", err
 		}
 	}
 	report("converting the image from " + from)
 	to := filepath.Join(dir, "converted")
-	if err := qemuImg(ctx, convertLimits(info.VirtualSize), "convert", "-q", "-f", from, "-O", "qcow2", at, to); err != nil {
+	if err := qemuImg(ctx, convertLimits(info.VirtualSize), "convert", "-q", "-f", from, "-O", "qcow2", path, to); err != nil {
 		return "", noSpace(err)
 	}
 	if base.Hints.Firmware == "" {
@@ -180,12 +180,12 @@ func (s *Store) install(base *Base, path string) (release func(), err error) {
 	return release, nil
 }
 
-func (s *Store) recordSource(w *resolvedSource, digest string) error {
-	b, err := json.Marshal(record{Ref: w.origin.String(), Version: w.version, Digest: digest})
+func (s *Store) recordSource(rs *resolvedSource, digest string) error {
+	b, err := json.Marshal(record{Ref: rs.origin.String(), Version: rs.version, Digest: digest})
 	if err != nil {
 		return err
 	}
-	path := s.path("refs", w.ref)
+	path := s.path("refs", rs.ref)
 	return errors.Join(os.WriteFile(path+".new", b, 0o600), os.Rename(path+".new", path))
 }
 
@@ -202,10 +202,10 @@ const reservedBytes = 256 << 20
 
 // ensureSpace makes sure that need bytes are free, evicting unused bases if necessary.
 func (s *Store) ensureSpace(need int64) error {
-	free, err := s.free()
+	free, err := s.freeBytes()
 	if err == nil && free < need+reservedBytes {
 		if _, err = s.evict(0, need+reservedBytes-free); err == nil {
-			free, err = s.free()
+			free, err = s.freeBytes()
 		}
 	}
 	if err != nil {
@@ -217,7 +217,7 @@ func (s *Store) ensureSpace(need int64) error {
 	return nil
 }
 
-func (s *Store) free() (int64, error) {
+func (s *Store) freeBytes() (int64, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(s.cfg.Dir, &fs); err != nil {
 		return 0, err

@@ -24,12 +24,12 @@ type flight struct {
 
 // fetchShared fetches w, or joins a fetch in progress. The last caller to give up cancels the fetch
 // and waits for its cleanup.
-func (s *Store) fetchShared(ctx context.Context, w *resolvedSource, progress Progress) (*Base, func(), error) {
-	key := w.ref + w.version + w.Format
+func (s *Store) fetchShared(ctx context.Context, rs *resolvedSource, progress Progress) (*Base, func(), error) {
+	key := rs.ref + rs.version + rs.Format
 	s.mu.Lock()
 	f := s.flights[key]
 	if f == nil {
-		f = s.start(context.WithoutCancel(ctx), w)
+		f = s.start(context.WithoutCancel(ctx), rs)
 		s.flights[key] = f
 	}
 	f.waiting++
@@ -47,12 +47,12 @@ func (s *Store) fetchShared(ctx context.Context, w *resolvedSource, progress Pro
 	return f.base, s.pin(f.base.Path), nil
 }
 
-func (s *Store) start(ctx context.Context, w *resolvedSource) *flight {
+func (s *Store) start(ctx context.Context, rs *resolvedSource) *flight {
 	ctx, cancel := context.WithCancel(ctx)
 	f := &flight{cancel: cancel, done: make(chan struct{}), listeners: map[*Progress]Progress{}, release: func() {}}
 	go func() {
 		defer close(f.done)
-		base, release, err := s.fetch(ctx, w, f.report)
+		base, release, err := s.fetch(ctx, rs, f.report)
 		if err != nil {
 			f.err = err
 			return
@@ -94,9 +94,9 @@ func (f *flight) subscribe(p *Progress) (stop func()) {
 
 func (f *flight) report(message string) {
 	f.mu.Lock()
-	reportedAt := slices.Collect(maps.Values(f.listeners))
+	listeners := slices.Collect(maps.Values(f.listeners))
 	f.mu.Unlock()
-	for _, p := range reportedAt {
+	for _, p := range listeners {
 		p(message)
 	}
 }

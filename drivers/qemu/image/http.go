@@ -50,7 +50,7 @@ func newClient(policy *egress.Policy) *http.Client {
 type httpOrigin struct {
 	client *http.Client
 	url    *url.URL
-	// validator is the validator of the partial download.
+	// validator is the ETag or Last-Modified value of the partial download, for If-Range.
 	validator string
 }
 
@@ -175,16 +175,16 @@ func (w *stallReader) Read(p []byte) (int, error) {
 // count.
 func retry(ctx context.Context, d *download, attempt func() error) error {
 	backoff := delay.Doubling(time.Second, stallTimeout)
-	for left, had := maxAttempts, d.size; ; {
+	for remaining, lastSize := maxAttempts, d.size; ; {
 		err := attempt()
 		if err == nil || !problem.Is(err, problem.Unavailable) {
 			return err
 		}
-		if d.size > had {
-			left, had = maxAttempts, d.size
+		if d.size > lastSize {
+			remaining, lastSize = maxAttempts, d.size
 			backoff.Reset()
 		}
-		if left--; left == 0 {
+		if remaining--; remaining == 0 {
 			return err
 		}
 		d.report("retrying: " + problem.From(err).Reason)

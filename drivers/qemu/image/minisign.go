@@ -36,21 +36,21 @@ const maxSignature = 4 << 10
 
 // checkSignature requires a signature if the agent has keys, and verifies any signature that is
 // given.
-func (s *Store) checkSignature(ctx context.Context, w *resolvedSource, d *download, dir string) error {
+func (s *Store) checkSignature(ctx context.Context, rs *resolvedSource, d *download, dir string) error {
 	switch {
-	case w.Signature == "" && !s.needsSignature(w.origin):
+	case rs.Signature == "" && !s.needsSignature(rs.origin):
 		return nil
-	case w.Signature == "":
+	case rs.Signature == "":
 		return problem.New(problem.Denied, "signature", "this host accepts only signed images").
 			WithRemedy("set signature to the image's minisign signature, or use an image from the cluster's store")
 	case len(s.keys) == 0:
 		return problem.New(problem.Denied, "signature", "this host trusts no keys").
 			WithRemedy("add the minisign public key to agent.qemu.image_keys in the agent's configuration")
 	}
-	text := w.Signature
+	text := rs.Signature
 	if !strings.Contains(text, "\n") {
 		var err error
-		if text, err = s.fetchSignature(ctx, w, filepath.Join(dir, "signature")); err != nil {
+		if text, err = s.fetchSignature(ctx, rs, filepath.Join(dir, "signature")); err != nil {
 			return fmt.Errorf("signature: %w", err)
 		}
 	}
@@ -58,8 +58,8 @@ func (s *Store) checkSignature(ctx context.Context, w *resolvedSource, d *downlo
 }
 
 // fetchSignature downloads the signature that w.Signature refers to.
-func (s *Store) fetchSignature(ctx context.Context, w *resolvedSource, path string) (string, error) {
-	o, err := s.origin(Source{Ref: w.Signature, Dir: w.Dir})
+func (s *Store) fetchSignature(ctx context.Context, rs *resolvedSource, path string) (string, error) {
+	o, err := s.origin(Source{Ref: rs.Signature, Dir: rs.Dir})
 	if err != nil {
 		return "", err
 	}

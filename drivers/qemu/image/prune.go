@@ -14,10 +14,10 @@ import (
 
 // evictable is an eviction candidate.
 type evictable struct {
-	path  string
-	bytes int64 // on disk
-	used  time.Time
-	links uint64
+	path     string
+	bytes    int64 // on disk
+	lastUsed time.Time
+	links    uint64
 }
 
 // Tidy evicts the least recently used bases until the unused ones fit in Config.MaxBytes. It
@@ -27,7 +27,7 @@ func (s *Store) Tidy(context.Context) (int64, error) { return s.evict(s.cfg.MaxB
 // evict removes unused bases, least recently used first, until they use at most keep bytes or, if
 // need is set, until need bytes are free.
 func (s *Store) evict(keep, need int64) (freed int64, err error) {
-	unused, err := s.unused()
+	unused, err := s.listUnused()
 	if err != nil {
 		return 0, fmt.Errorf("pruning the image store: %w", err)
 	}
@@ -39,20 +39,20 @@ func (s *Store) evict(keep, need int64) (freed int64, err error) {
 		if total-freed <= keep || need > 0 && freed >= need {
 			break
 		}
-		gone, err := s.removeBase(b.path)
+		removed, err := s.removeBase(b.path)
 		if err != nil {
 			return freed, fmt.Errorf("removing an image: %w", err)
 		}
-		if gone {
+		if removed {
 			freed += b.bytes
 		}
 	}
 	return freed, nil
 }
 
-// unused returns the bases that have no other links, least recently used first. It also removes
+// listUnused returns the bases that have no other links, least recently used first. It also removes
 // orphaned metadata.
-func (s *Store) unused() ([]evictable, error) {
+func (s *Store) listUnused() ([]evictable, error) {
 	entries, err := os.ReadDir(s.path("bases"))
 	if err != nil {
 		return nil, err
@@ -76,11 +76,11 @@ func (s *Store) unused() ([]evictable, error) {
 			continue
 		}
 		if info, err := e.Info(); err == nil {
-			b.used = info.ModTime()
+			b.lastUsed = info.ModTime()
 		}
 		list = append(list, b)
 	}
-	slices.SortFunc(list, func(a, b evictable) int { return a.used.Compare(b.used) })
+	slices.SortFunc(list, func(a, b evictable) int { return a.lastUsed.Compare(b.lastUsed) })
 	return list, nil
 }
 

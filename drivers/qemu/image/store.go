@@ -43,9 +43,9 @@ func New(cfg Config) (*Store, error) {
 	if !filepath.IsAbs(cfg.Dir) {
 		return nil, problem.New(problem.Invalid, "images.dir", "%q is not an absolute path", cfg.Dir)
 	}
-	for value, standard := range map[*int64]int64{&cfg.MaxBytes: 32 << 30, &cfg.MaxImageBytes: 256 << 30, &cfg.MaxVirtualBytes: 16 << 40} {
+	for value, defaultValue := range map[*int64]int64{&cfg.MaxBytes: 32 << 30, &cfg.MaxImageBytes: 256 << 30, &cfg.MaxVirtualBytes: 16 << 40} {
 		if *value == 0 {
-			*value = standard
+			*value = defaultValue
 		}
 	}
 	if cfg.Log == nil {
@@ -88,15 +88,15 @@ func (s *Store) Ensure(ctx context.Context, src Source, progress Progress) (base
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := checkSum(src.Checksum); err != nil {
+	if err := validateChecksum(src.Checksum); err != nil {
 		return nil, nil, err
 	}
-	w, err := s.resolve(ctx, src, o, progress)
-	if err == nil && w.digest != "" {
-		base, release, err = s.find(w.digest, src.Format)
+	rs, err := s.resolve(ctx, src, o, progress)
+	if err == nil && rs.digest != "" {
+		base, release, err = s.find(rs.digest, src.Format)
 	}
 	if err == nil && base == nil {
-		base, release, err = s.fetchShared(ctx, w, progress)
+		base, release, err = s.fetchShared(ctx, rs, progress)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("image %s: %w", o, err)
@@ -120,36 +120,36 @@ type record struct {
 }
 
 func (s *Store) resolve(ctx context.Context, src Source, o origin, progress Progress) (*resolvedSource, error) {
-	w := &resolvedSource{Source: src, origin: o, ref: digestOf(o.String() + "\n" + src.Checksum + "\n" + src.Signature)[len("sha256:"):] + ".json"}
-	var known record
-	if b, err := os.ReadFile(s.path("refs", w.ref)); err == nil && json.Unmarshal(b, &known) != nil {
-		known = record{}
+	rs := &resolvedSource{Source: src, origin: o, ref: digestOf(o.String() + "\n" + src.Checksum + "\n" + src.Signature)[len("sha256:"):] + ".json"}
+	var cached record
+	if b, err := os.ReadFile(s.path("refs", rs.ref)); err == nil && json.Unmarshal(b, &cached) != nil {
+		cached = record{}
 	}
 	if strings.HasPrefix(src.Checksum, "sha256:") && !s.needsSignature(o) {
-		w.digest = strings.ToLower(src.Checksum)
-		return w, nil
+		rs.digest = strings.ToLower(src.Checksum)
+		return rs, nil
 	}
-	if src.Checksum != "" && known.Digest != "" {
-		w.digest = known.Digest // content with a given checksum is immutable
-		return w, nil
+	if src.Checksum != "" && cached.Digest != "" {
+		rs.digest = cached.Digest // content with a given checksum is immutable
+		return rs, nil
 	}
 	version, err := o.version(ctx)
 	switch {
-	case problem.Is(err, problem.Unavailable) && known.Digest != "":
+	case problem.Is(err, problem.Unavailable) && cached.Digest != "":
 		progress("cannot check whether the image has changed; using the cached copy")
-		w.digest = known.Digest
-		return w, nil
+		rs.digest = cached.Digest
+		return rs, nil
 	case err != nil:
 		return nil, err
 	}
-	w.version = version
+	rs.version = version
 	switch {
-	case known.Digest != "" && version != "" && known.Version == version:
-		w.digest = known.Digest
+	case cached.Digest != "" && version != "" && cached.Version == version:
+		rs.digest = cached.Digest
 	case strings.HasPrefix(version, "sha256:") && !s.needsSignature(o):
-		w.digest = version
+		rs.digest = version
 	}
-	return w, nil
+	return rs, nil
 }
 
 // variants returns the file suffixes under which a format may be stored.

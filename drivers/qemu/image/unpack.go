@@ -23,7 +23,7 @@ func (s *Store) inspect(ctx context.Context, d *download, format diskimage.Forma
 			return nil, err
 		}
 		files = append(files, f)
-		return &scratch{store: s, file: f, cancelled: ctx.Err}, nil
+		return &scratch{store: s, file: f, ctxErr: ctx.Err}, nil
 	})
 	for _, f := range files {
 		err = errors.Join(err, f.Close())
@@ -42,7 +42,7 @@ func (s *Store) inspect(ctx context.Context, d *download, format diskimage.Forma
 type scratch struct {
 	store          *Store
 	file           *os.File
-	cancelled      func() error
+	ctxErr         func() error
 	size, reserved int64
 }
 
@@ -55,7 +55,7 @@ func (s *scratch) Write(p []byte) (int, error) {
 	}
 	if s.size > s.reserved {
 		s.reserved += step
-		if err := errors.Join(s.cancelled(), s.store.ensureSpace(step)); err != nil {
+		if err := errors.Join(s.ctxErr(), s.store.ensureSpace(step)); err != nil {
 			return 0, err
 		}
 	}

@@ -30,11 +30,11 @@ func (p props) withIf(cond bool, key string, value any) props {
 func (p props) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteByte('{')
-	for i, at := range p {
+	for i, entry := range p {
 		if i > 0 {
 			b.WriteByte(',')
 		}
-		for j, part := range []any{at.key, at.value} {
+		for j, part := range []any{entry.key, entry.value} {
 			text, err := marshal(part)
 			if err != nil {
 				return nil, err
@@ -84,8 +84,8 @@ func (b *builder) flag(name string, items ...string) {
 	if len(items) == 0 {
 		return
 	}
-	for i, w := range items {
-		items[i] = strings.ReplaceAll(w, ",", ",,")
+	for i, item := range items {
+		items[i] = strings.ReplaceAll(item, ",", ",,")
 	}
 	b.out.Args = append(b.out.Args, strings.Join(items, ","))
 }

@@ -12,11 +12,11 @@ func bootOrder(in *Input) map[string]int {
 		id    string
 		order uint32
 	}
-	var first []entry
+	var explicit []entry
 	kinds := make(map[string][]string)
 	add := func(kind, id string, order uint32) {
 		if order != 0 {
-			first = append(first, entry{id, order})
+			explicit = append(explicit, entry{id, order})
 			return
 		}
 		kinds[kind] = append(kinds[kind], id)
@@ -30,9 +30,9 @@ func bootOrder(in *Input) map[string]int {
 	for _, n := range in.Nics {
 		add("network", NicID(n.Config.GetName()), n.Config.GetBootOrder())
 	}
-	slices.SortStableFunc(first, func(a, b entry) int { return cmp.Compare(a.order, b.order) })
+	slices.SortStableFunc(explicit, func(a, b entry) int { return cmp.Compare(a.order, b.order) })
 	var ids []string
-	for _, e := range first {
+	for _, e := range explicit {
 		ids = append(ids, e.id)
 	}
 	order := in.Config.GetBoot()
@@ -43,9 +43,9 @@ func bootOrder(in *Input) map[string]int {
 		ids = append(ids, kinds[kind]...)
 		delete(kinds, kind)
 	}
-	places := make(map[string]int, len(ids))
+	indexes := make(map[string]int, len(ids))
 	for i, id := range ids {
-		places[id] = i + 1
+		indexes[id] = i + 1
 	}
-	return places
+	return indexes
 }

@@ -58,7 +58,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 		return slices.ContainsFunc(devices, func(d passthroughDevice) bool { return d.node == node })
 	}
 	steps := []func() error{
-		func() error { return b.bridgesFor(c, used) },
+		func() error { return b.hostBridges(c, used) },
 		b.display, b.channels, b.panicAndWatchdog, b.extras,
 		b.disks, b.cdroms,
 		func() error { return b.nics(c) },
@@ -141,11 +141,11 @@ func (b *builder) machineOptions(c *cpus) []string {
 }
 
 // cpuModel returns the configured model, or by default one with all available features.
-func cpuModel(requested string, c Choice, askThreads bool) string {
+func cpuModel(requested string, c Choice, needTopoext bool) string {
 	switch {
 	case requested != "":
 		return requested
-	case c.Accel == "kvm" && askThreads:
+	case c.Accel == "kvm" && needTopoext:
 		return "host,topoext=on"
 	case c.Accel == "kvm":
 		return "host"

@@ -44,32 +44,32 @@ type Command struct {
 // Change returns the steps that turn a running VM into want, except for vCPU pinning and the
 // balloon (see Settle and Balloon). It ignores fields that the schema does not mark as live: the
 // servers replace the VM when those change.
-func Change(now, want *Machine) ([]Step, error) {
+func Change(current, want *Machine) ([]Step, error) {
 	var steps []Step
 	for _, w := range want.Parts {
-		if n := now.Part(w.ID); n != nil && n.host() == w.host() {
+		if n := current.Part(w.ID); n != nil && n.hostAddresses() == w.hostAddresses() {
 			steps = append(steps, adjust(n, w)...)
 		}
 	}
-	for _, n := range slices.Backward(now.Parts) {
-		if w := want.Part(n.ID); !n.Grown() && (w == nil || w.host() != n.host()) {
+	for _, n := range slices.Backward(current.Parts) {
+		if w := want.Part(n.ID); !n.Grown() && (w == nil || w.hostAddresses() != n.hostAddresses()) {
 			steps = append(steps, unplug(n))
 		}
 	}
-	more, err := now.grow(want)
+	added, err := current.grow(want)
 	if err != nil {
 		return nil, err
 	}
 	for _, w := range want.Parts {
-		if n := now.Part(w.ID); n == nil || n.host() != w.host() {
-			more = append(more, w)
+		if n := current.Part(w.ID); n == nil || n.hostAddresses() != w.hostAddresses() {
+			added = append(added, w)
 		}
 	}
-	after := now.clone()
+	after := current.clone()
 	for _, s := range steps {
 		after.Take(&s)
 	}
-	for _, p := range more {
+	for _, p := range added {
 		if err := after.place(&p, want); err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func (m *Machine) Take(s *Step) {
 	switch {
 	case s.Do == Unplug && i >= 0:
 		m.Parts = slices.Delete(m.Parts, i, i+1)
-		if s.Part.port() {
+		if s.Part.inPort() {
 			m.SparePorts = append(m.SparePorts, SparePort{ID: s.Part.Bus, Node: s.Part.Node})
 		}
 	case s.Do == Unplug:
@@ -116,7 +116,7 @@ func (m *Machine) place(p *Part, want *Machine) error {
 			p.Unit++
 		}
 		return nil
-	case !p.port():
+	case !p.inPort():
 		return problem.New(problem.Unsupported, "config", "cannot hotplug %s into a VM of machine type %s", p.ID, want.Type)
 	case len(m.SparePorts) == 0:
 		return problem.New(problem.Unsupported, "config", "no free PCIe port for %s", p.ID).
@@ -139,8 +139,8 @@ func adjust(n *Part, w Part) (steps []Step) {
 			commands = append(commands, command("qom-set", "path", "/objects/"+a.id(), "property", "limits", "value", group.Limits))
 		}
 	}
-	if len(n.Args) != len(w.Args) || isMedium(n) && !bytes.Equal(n.Args[0].Value, w.Args[0].Value) {
-		commands = append(commands, medium(n, &w)...)
+	if len(n.Args) != len(w.Args) || hasMedium(n) && !bytes.Equal(n.Args[0].Value, w.Args[0].Value) {
+		commands = append(commands, changeMedium(n, &w)...)
 	}
 	if w.Down != n.Down {
 		commands = append(commands, command("set_link", "name", w.ID, "up", !w.Down))
@@ -164,20 +164,21 @@ func (m *Machine) First() (out []Command) {
 	return out
 }
 
-// drive reports whether the part is a CD-ROM drive.
-func (p *Part) drive() bool { return p.ID == seedID || strings.HasPrefix(p.ID, CdromID("")) }
+// isDrive reports whether the part is a CD-ROM drive.
+func (p *Part) isDrive() bool { return p.ID == seedID || strings.HasPrefix(p.ID, CdromID("")) }
 
-// isMedium reports whether the part is a drive that holds a medium.
-func isMedium(p *Part) bool { return p.Bus == "" && len(p.Args) == 2 && p.Args[0].id() == p.ID }
+// hasMedium reports whether the part is a drive that holds a medium.
+func hasMedium(p *Part) bool { return p.Bus == "" && len(p.Args) == 2 && p.Args[0].id() == p.ID }
 
-// medium changes a drive's medium. If the guest has locked the tray, it is asked to unlock it.
-func medium(n, w *Part) []Command {
+// changeMedium returns the commands that change a drive's medium. If the guest has locked the tray,
+// it is asked to unlock it.
+func changeMedium(n, w *Part) []Command {
 	out := []Command{
 		command("blockdev-open-tray", "id", w.ID),
 		command("blockdev-remove-medium", "id", w.ID),
 		command("blockdev-del", "node-name", w.ID).allowFailure(),
 	}
-	if isMedium(w) {
+	if hasMedium(w) {
 		out = append(out, w.Args[0].add(w), command("blockdev-insert-medium", "id", w.ID, "node-name", w.ID))
 	}
 	return append(out, command("blockdev-close-tray", "id", w.ID))

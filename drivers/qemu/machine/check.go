@@ -47,17 +47,17 @@ func checkDisks(in *Input) error {
 	seen := make(map[string]bool)
 	for i, d := range in.Disks {
 		name := d.Config.GetName()
-		at := fmt.Sprintf("disk[%d]", i)
-		if err := checkName(at, name, maxSerialLength, seen); err != nil {
+		field := fmt.Sprintf("disk[%d]", i)
+		if err := checkName(field, name, maxSerialLength, seen); err != nil {
 			return err
 		}
 		for _, l := range append([]Layer{{d.Path, d.Format}}, d.Base...) {
 			if l.Format != "raw" && l.Format != "qcow2" {
-				return invalid(at+".format", "disk %q has a layer of format %q; only raw and qcow2 are supported", name, l.Format)
+				return invalid(field+".format", "disk %q has a layer of format %q; only raw and qcow2 are supported", name, l.Format)
 			}
 		}
 		if d.Format == "raw" && len(d.Base) > 0 {
-			return problem.New(problem.Internal, "config."+at, "raw disk %q cannot have a backing image", name)
+			return problem.New(problem.Internal, "config."+field, "raw disk %q cannot have a backing image", name)
 		}
 	}
 	clear(seen)
@@ -73,13 +73,13 @@ func checkNics(in *Input) error {
 	seen := make(map[string]bool)
 	functions := make(map[string]bool)
 	for i, n := range in.Nics {
-		at := fmt.Sprintf("nic[%d]", i)
-		if err := checkName(at, n.Config.GetName(), maxSerialLength, seen); err != nil {
+		field := fmt.Sprintf("nic[%d]", i)
+		if err := checkName(field, n.Config.GetName(), maxSerialLength, seen); err != nil {
 			return err
 		}
 		if n.Config.GetMode() != "vf" {
 			if mac, err := net.ParseMAC(n.MAC); err != nil || len(mac) != 6 || mac[0]&1 != 0 {
-				return invalid(at+".mac", "invalid MAC address %q", n.MAC).WithRemedy(`use the form "52:54:00:12:34:56"`)
+				return invalid(field+".mac", "invalid MAC address %q", n.MAC).WithRemedy(`use the form "52:54:00:12:34:56"`)
 			}
 			continue
 		}
@@ -88,7 +88,7 @@ func checkNics(in *Input) error {
 			granted = granted || d.ID == n.VF
 		}
 		if !granted || functions[n.VF] {
-			return invalid(at+".mode", "the grant has no virtual function for interface %q", n.Config.GetName()).
+			return invalid(field+".mode", "the grant has no virtual function for interface %q", n.Config.GetName()).
 				WithRemedy(`request one more device "vf" in the task's resources`)
 		}
 		functions[n.VF] = true
@@ -103,13 +103,13 @@ func checkNics(in *Input) error {
 	return nil
 }
 
-func checkName(at, name string, longest int, seen map[string]bool) error {
+func checkName(field, name string, maxLength int, seen map[string]bool) error {
 	switch {
-	case !namePattern.MatchString(name) || len(name) > longest:
-		return invalid(at+".name", "invalid name %q", name).
-			WithRemedy("use at most %d letters, digits, dots, hyphens and underscores, starting with a letter or digit", longest)
+	case !namePattern.MatchString(name) || len(name) > maxLength:
+		return invalid(field+".name", "invalid name %q", name).
+			WithRemedy("use at most %d letters, digits, dots, hyphens and underscores, starting with a letter or digit", maxLength)
 	case seen[name]:
-		return invalid(at+".name", "duplicate name %q", name)
+		return invalid(field+".name", "duplicate name %q", name)
 	}
 	seen[name] = true
 	return nil

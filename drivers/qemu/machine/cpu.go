@@ -55,20 +55,20 @@ func planCPUs(in *Input, b *board) (*cpus, error) {
 
 // nodesOf returns a node for each cell in the grant, or one node that spans all cells.
 func nodesOf(in *Input, b *board) []node {
-	var each []node
-	var all node
+	var perCell []node
+	var spanning node
 	for _, g := range in.Grant.GetCells() {
 		if g.GetCpus() == "" && g.GetMemoryMib() == 0 && len(g.GetHugepages()) == 0 {
 			continue
 		}
-		all.cells = append(all.cells, g.GetCell())
-		each = append(each, node{cells: []uint32{g.GetCell()}})
+		spanning.cells = append(spanning.cells, g.GetCell())
+		perCell = append(perCell, node{cells: []uint32{g.GetCell()}})
 	}
 	memory := in.Config.GetMemory()
-	if len(each) > 1 && b.numa && (memory == nil || defaultTrue(memory.Numa)) {
-		return each
+	if len(perCell) > 1 && b.numa && (memory == nil || defaultTrue(memory.Numa)) {
+		return perCell
 	}
-	return []node{all}
+	return []node{spanning}
 }
 
 // nodeOf returns the index of a cell's node, or -1.
@@ -78,7 +78,7 @@ func (c *cpus) nodeOf(cell uint32) int {
 
 // pinExclusive assigns a vCPU to each granted CPU, core by core.
 func (c *cpus) pinExclusive(in *Input) (bool, error) {
-	same := -1 // granted threads per core; 0 if they differ
+	threads := -1 // granted threads per core; 0 if they differ
 	for _, g := range in.Grant.GetCells() {
 		set, err := topology.ParseCPUSet(g.GetCpus())
 		if err != nil {
@@ -87,20 +87,20 @@ func (c *cpus) pinExclusive(in *Input) (bool, error) {
 		if set.Empty() {
 			continue
 		}
-		at := &c.nodes[c.nodeOf(g.GetCell())]
+		n := &c.nodes[c.nodeOf(g.GetCell())]
 		for _, core := range coresOf(in.Cells, g.GetCell(), set) {
-			if same < 0 {
-				same = len(core)
-			} else if same != len(core) {
-				same = 0
+			if threads < 0 {
+				threads = len(core)
+			} else if threads != len(core) {
+				threads = 0
 			}
 			for _, cpu := range core {
-				at.pins = append(at.pins, fmt.Sprint(cpu))
+				n.pins = append(n.pins, fmt.Sprint(cpu))
 				c.count++
 			}
 		}
 	}
-	c.threads = max(1, same)
+	c.threads = max(1, threads)
 	return c.count > 0, nil
 }
 
@@ -137,31 +137,31 @@ func (c *cpus) spread(in *Input) error {
 		return problem.New(problem.Internal, "", "the node's shared CPUs: %v", err)
 	}
 	for i := range c.count {
-		at := &c.nodes[i*len(c.nodes)/c.count]
-		at.pins = append(at.pins, sharedOf(in.Cells, at, shared, len(c.nodes) > 1))
+		n := &c.nodes[i*len(c.nodes)/c.count]
+		n.pins = append(n.pins, sharedCPUsOf(in.Cells, n, shared, len(c.nodes) > 1))
 	}
 	return nil
 }
 
-func sharedOf(cells []*berthv1.Cell, at *node, shared topology.CPUSet, several bool) string {
-	var own topology.CPUSet
+func sharedCPUsOf(cells []*berthv1.Cell, n *node, shared topology.CPUSet, multiNode bool) string {
+	var local topology.CPUSet
 	for _, cell := range cells {
-		if !several || !slices.Contains(at.cells, cell.GetId()) {
+		if !multiNode || !slices.Contains(n.cells, cell.GetId()) {
 			continue
 		}
 		for _, list := range cell.GetCores() {
 			if set, err := topology.ParseCPUSet(list); err == nil {
-				own.AddAll(set)
+				local.AddAll(set)
 			}
 		}
 		if reserved, err := topology.ParseCPUSet(cell.GetReservedCpus()); err == nil {
-			own.RemoveAll(reserved)
+			local.RemoveAll(reserved)
 		}
 	}
 	if !shared.Empty() {
-		own = own.Intersect(shared)
+		local = local.Intersect(shared)
 	}
-	return own.String()
+	return local.String()
 }
 
 func (c *cpus) setMax(config *berthv1.QemuCpu, b *board) error {

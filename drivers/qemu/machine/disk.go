@@ -102,11 +102,11 @@ func (b *builder) scsi(d *Disk, p props, n, i int) error {
 }
 
 func (b *builder) unsupportedBus(d *Disk, i int, bus string) error {
-	at := fmt.Sprintf("disk[%d].bus", i)
+	field := fmt.Sprintf("disk[%d].bus", i)
 	if d.Config.GetReadOnly() {
-		return invalid(at, "read-only disk %q is not supported on the %s bus", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
+		return invalid(field, "read-only disk %q is not supported on the %s bus", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
 	}
-	return invalid(at, "machine type %s has no %s bus", b.board.kind, bus).WithRemedy("use virtio or scsi")
+	return invalid(field, "machine type %s has no %s bus", b.board.kind, bus).WithRemedy("use virtio or scsi")
 }
 
 // blockProps adds the properties of all disks except NVMe.

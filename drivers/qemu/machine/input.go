@@ -102,7 +102,7 @@ type Cdrom struct {
 // Nic is a network interface whose host side exists.
 type Nic struct {
 	Config *berthv1.QemuNic
-	// MAC is resolved; see MAC.
+	// MAC is the configured address, or else the default from the function MAC.
 	MAC string
 	// In mode "bridge", either Tap names the tap for QEMU to open, or TapFDs and VhostFDs are
 	// QEMU's descriptors for the tap and /dev/vhost-net, one per queue.

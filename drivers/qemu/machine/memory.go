@@ -50,8 +50,8 @@ func planHugepages(in *Input, nodes []node, pageKiB uint64) error {
 // planNormalPages divides the memory in proportion to the grant, which also includes QEMU's
 // overhead.
 func planNormalPages(in *Input, nodes []node) {
-	whole := in.Resources.GetMemoryMib()
-	var granted, left uint64 = 0, whole
+	total := in.Resources.GetMemoryMib()
+	var granted, remaining uint64 = 0, total
 	parts := make([]uint64, len(nodes))
 	for _, g := range in.Grant.GetCells() {
 		i := slices.IndexFunc(nodes, func(n node) bool { return slices.Contains(n.cells, g.GetCell()) })
@@ -61,16 +61,16 @@ func planNormalPages(in *Input, nodes []node) {
 		}
 	}
 	if granted == 0 {
-		nodes[0].memoryMiB = whole
+		nodes[0].memoryMiB = total
 		return
 	}
 	for i := range nodes {
-		nodes[i].memoryMiB = whole * parts[i] / granted
-		left -= nodes[i].memoryMiB
+		nodes[i].memoryMiB = total * parts[i] / granted
+		remaining -= nodes[i].memoryMiB
 	}
 	// The rounding remainder goes to the largest node.
 	largest := slices.Index(parts, slices.Max(parts))
-	nodes[largest].memoryMiB += left
+	nodes[largest].memoryMiB += remaining
 }
 
 // memory emits the memory and the NUMA nodes.
@@ -125,7 +125,7 @@ func (b *builder) backend(n node, pageKiB uint64) props {
 	if kind == "memory-backend-memfd" {
 		p = p.with("share", true)
 	}
-	if cells := withMemory(b.in, n.cells); len(b.in.Cells) > 1 && len(cells) > 0 {
+	if cells := cellsWithMemory(b.in, n.cells); len(b.in.Cells) > 1 && len(cells) > 0 {
 		p = p.with("host-nodes", cells).with("policy", "bind")
 	}
 	return p
@@ -136,14 +136,14 @@ const memoryPrefix = "mem"
 
 func memoryID(node int) string { return fmt.Sprint(memoryPrefix, node) }
 
-// withMemory returns the cells in which memory was granted.
-func withMemory(in *Input, cells []uint32) (some []uint32) {
+// cellsWithMemory returns the cells in which memory was granted.
+func cellsWithMemory(in *Input, cells []uint32) (result []uint32) {
 	for _, g := range in.Grant.GetCells() {
 		if slices.Contains(cells, g.GetCell()) && (g.GetMemoryMib() > 0 || len(g.GetHugepages()) > 0) {
-			some = append(some, g.GetCell())
+			result = append(result, g.GetCell())
 		}
 	}
-	return some
+	return result
 }
 
 // numa emits the guest's NUMA nodes, their vCPUs and their distances.
@@ -185,8 +185,8 @@ func (c *cpus) coreNodes() [][]int {
 		}
 	}
 	for spare := 0; len(flat) < c.sockets*c.cores; spare++ {
-		turn := spare / c.cores % len(c.nodes)
-		flat = append(flat, turn)
+		next := spare / c.cores % len(c.nodes)
+		flat = append(flat, next)
 	}
 	return slices.Collect(slices.Chunk(flat, c.cores))
 }
@@ -199,7 +199,7 @@ type distance struct {
 // distances returns the distances between the nodes' cells, or none if the host's data is
 // unusable.
 func distances(cells []*berthv1.Cell, nodes []node) (out []distance) {
-	at := func(n node) int {
+	indexOf := func(n node) int {
 		return slices.IndexFunc(cells, func(c *berthv1.Cell) bool { return c.GetId() == n.cells[0] })
 	}
 	for i, from := range nodes {
@@ -207,7 +207,7 @@ func distances(cells []*berthv1.Cell, nodes []node) (out []distance) {
 			if i == j {
 				continue
 			}
-			a, b := at(from), at(to)
+			a, b := indexOf(from), indexOf(to)
 			if a < 0 || b < 0 || b >= len(cells[a].GetDistances()) {
 				return nil
 			}

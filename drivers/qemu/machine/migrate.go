@@ -21,12 +21,12 @@ func (m *Machine) Like(source *Machine) (*Machine, error) {
 		return nil, problem.New(problem.Conflict, "", "the guest has %d NUMA nodes, but would have %d on this node", len(source.Nodes), len(m.Nodes)).
 			WithRemedy("migrate to a node that grants it the same number of NUMA cells")
 	}
-	like := source.clone()
-	like.Binary = m.Binary
-	like.Args = nil
+	merged := source.clone()
+	merged.Binary = m.Binary
+	merged.Args = nil
 	for _, o := range options(m.Args) {
 		if !guestVisible(o) {
-			like.Args = append(like.Args, o...)
+			merged.Args = append(merged.Args, o...)
 		}
 	}
 	for _, o := range options(source.Args) {
@@ -34,19 +34,19 @@ func (m *Machine) Like(source *Machine) (*Machine, error) {
 			o = []string{o[0], string(m.Nodes[node].object(memoryID(node), bytes))}
 		}
 		if guestVisible(o) {
-			like.Args = append(like.Args, o...)
+			merged.Args = append(merged.Args, o...)
 		}
 	}
-	for i := range like.Nodes {
-		like.Nodes[i].Backend = m.Nodes[i].Backend
+	for i := range merged.Nodes {
+		merged.Nodes[i].Backend = m.Nodes[i].Backend
 	}
-	for i := range like.Parts {
-		if err := m.useLocalBackend(&like.Parts[i]); err != nil {
+	for i := range merged.Parts {
+		if err := m.useLocalBackend(&merged.Parts[i]); err != nil {
 			return nil, err
 		}
 	}
-	like.Settle(m)
-	return like, nil
+	merged.Settle(m)
+	return merged, nil
 }
 
 // useLocalBackend replaces the backend of a migrating part with this host's.
@@ -58,17 +58,17 @@ func (m *Machine) useLocalBackend(p *Part) error {
 		}
 		return nil
 	}
-	here := m.Part(p.ID)
-	if here == nil {
+	local := m.Part(p.ID)
+	if local == nil {
 		return problem.New(problem.Conflict, "", "%s was removed from the job, but the guest has not released it", p.ID).
 			WithRemedy("migrate after the guest has released it")
 	}
 	isDevice := func(a Arg) bool { return a.Option == "device" }
-	if p.drive() { // the device's arguments depend on whether it has a medium
-		p.Args = here.Args
+	if p.isDrive() { // the device's arguments depend on whether it has a medium
+		p.Args = local.Args
 		return nil
 	}
-	p.Args = append(slices.DeleteFunc(slices.Clone(here.Args), isDevice),
+	p.Args = append(slices.DeleteFunc(slices.Clone(local.Args), isDevice),
 		slices.DeleteFunc(p.Args, func(a Arg) bool { return !isDevice(a) })...)
 	return nil
 }

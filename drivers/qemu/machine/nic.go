@@ -20,7 +20,7 @@ func queuesOf(n *berthv1.QemuNic, vcpus int) int {
 	return min(vcpus, defaultMaxQueues)
 }
 
-// nics emits the interfaces, except passed-through functions.
+// nics emits the interfaces, except passed-through virtual functions.
 func (b *builder) nics(c *cpus) error {
 	forwarded := false
 	for i := range b.in.Nics {

@@ -35,8 +35,8 @@ type Arg struct {
 	Value  json.RawMessage `json:"value"`
 }
 
-// port reports whether the part is in a PCIe port, and therefore hotpluggable.
-func (p *Part) port() bool { return strings.HasPrefix(p.Bus, portPrefix) }
+// inPort reports whether the part is in a PCIe port, and therefore hotpluggable.
+func (p *Part) inPort() bool { return strings.HasPrefix(p.Bus, portPrefix) }
 
 // Line returns all of QEMU's arguments, without the program name.
 func (m *Machine) Line() []string {
@@ -71,8 +71,8 @@ func (p *Part) value(a Arg, boot int) json.RawMessage {
 	return append(v, '}')
 }
 
-// host returns the host PCI addresses of a passthrough part, or "".
-func (p *Part) host() string {
+// hostAddresses returns the host PCI addresses of a passthrough part, or "".
+func (p *Part) hostAddresses() string {
 	var all []string
 	for _, a := range p.Args {
 		var v struct{ Driver, Host string }
@@ -85,11 +85,11 @@ func (p *Part) host() string {
 
 // Granted reports whether the part comes from the task's grant: a vCPU, memory or a host PCI
 // function. The servers may reassign such a resource once it has left the grant.
-func (p *Part) Granted() bool { return p.Grown() || p.host() != "" }
+func (p *Part) Granted() bool { return p.Grown() || p.hostAddresses() != "" }
 
 // Has reports whether the VM has the host PCI function at address.
 func (m *Machine) Has(address string) bool {
-	return slices.ContainsFunc(m.Parts, func(p Part) bool { return slices.Contains(strings.Fields(p.host()), address) })
+	return slices.ContainsFunc(m.Parts, func(p Part) bool { return slices.Contains(strings.Fields(p.hostAddresses()), address) })
 }
 
 // Part returns the part with the given ID, or nil.

@@ -90,9 +90,9 @@ func (b *builder) pluggableDevice(p props, node int) error {
 	return nil
 }
 
-// bridgesFor creates a host bridge per node, so that the guest sees the devices' NUMA affinity.
+// hostBridges creates a host bridge per node, so that the guest sees the devices' NUMA affinity.
 // With more than maxBridgedNodes nodes, only those with devices get one.
-func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
+func (b *builder) hostBridges(c *cpus, used func(node int) bool) error {
 	b.bus.main = bridge{id: b.board.root, node: -1}
 	b.bus.bridges = make([]*bridge, len(c.nodes))
 	if !b.board.ports || len(c.nodes) < 2 {
@@ -103,47 +103,47 @@ func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
 		if len(c.nodes) > maxBridgedNodes && !used(i) {
 			continue
 		}
-		at := &bridge{id: fmt.Sprintf("pxb%d", i), node: i}
+		br := &bridge{id: fmt.Sprintf("pxb%d", i), node: i}
 		err := b.integratedDevice(props{
-			{"driver", "pxb-pcie"}, {"id", at.id}, {"bus_nr", first + i*step}, {"numa_node", i},
+			{"driver", "pxb-pcie"}, {"id", br.id}, {"bus_nr", first + i*step}, {"numa_node", i},
 		})
 		if err != nil {
 			return err
 		}
-		b.bus.bridges[i] = at
+		b.bus.bridges[i] = br
 	}
 	return nil
 }
 
 // port creates a PCIe port and returns its ID.
 func (b *builder) port(node int) (string, error) {
-	at := &b.bus.main
+	br := &b.bus.main
 	if node >= 0 && b.bus.bridges[node] != nil {
-		at = b.bus.bridges[node]
+		br = b.bus.bridges[node]
 	}
-	function := at.ports % portsPerSlot
+	function := br.ports % portsPerSlot
 	if function == 0 {
-		at.slot = at.next
-		at.next++
-		if at == &b.bus.main {
+		br.slot = br.next
+		br.next++
+		if br == &b.bus.main {
 			slot, err := b.slot()
 			if err != nil {
 				return "", err
 			}
-			at.slot = slot
+			br.slot = slot
 		}
 	}
-	at.ports++
+	br.ports++
 	id := fmt.Sprintf("%s%d", portPrefix, b.bus.chassis)
 	b.bus.chassis++
 	part := b.part
 	if part != nil {
-		part.Node = at.node
+		part.Node = br.node
 	}
 	b.part = nil // the port remains when its device is unplugged
 	b.device(props{
-		{"driver", "pcie-root-port"}, {"id", id}, {"bus", at.id},
-		{"addr", fmt.Sprintf("%#x.%d", at.slot, function)}, {"chassis", b.bus.chassis},
+		{"driver", "pcie-root-port"}, {"id", id}, {"bus", br.id},
+		{"addr", fmt.Sprintf("%#x.%d", br.slot, function)}, {"chassis", b.bus.chassis},
 	}.withIf(function == 0, "multifunction", true))
 	b.part = part
 	return id, nil
@@ -154,8 +154,8 @@ func (b *builder) spares() error {
 	if !b.board.ports {
 		return nil
 	}
-	for i, at := range b.bus.bridges {
-		if at == nil {
+	for i, br := range b.bus.bridges {
+		if br == nil {
 			continue
 		}
 		if err := b.spare(i); err != nil {

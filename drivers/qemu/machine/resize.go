@@ -45,17 +45,17 @@ func (m *Machine) cpusToAdd(want *Machine) (parts []Part, err error) {
 	if missing > len(m.SpareCPUs) {
 		return nil, invalid("cpu.max", "the running VM can have at most %d vCPUs, not %d", len(m.VCPUs)+len(m.SpareCPUs), len(want.VCPUs))
 	}
-	short := map[int]int{}
+	deficit := map[int]int{}
 	for _, v := range want.VCPUs {
-		short[v.Node]++
+		deficit[v.Node]++
 	}
 	for _, v := range m.VCPUs {
-		short[v.Node]--
+		deficit[v.Node]--
 	}
 	spare := slices.Clone(m.SpareCPUs)
 	for range missing {
-		i := max(0, slices.IndexFunc(spare, func(p Part) bool { return short[p.Node] > 0 }))
-		short[spare[i].Node]--
+		i := max(0, slices.IndexFunc(spare, func(p Part) bool { return deficit[p.Node] > 0 }))
+		deficit[spare[i].Node]--
 		parts = append(parts, spare[i])
 		spare = slices.Delete(spare, i, i+1)
 	}
@@ -78,18 +78,18 @@ func (m *Machine) dimmsToAdd(want *Machine) (parts []Part, err error) {
 		}
 	}
 	for i := range m.Nodes {
-		piece := missing // the last DIMM takes the remainder
+		size := missing // the last DIMM takes the remainder
 		if i < len(m.Nodes)-1 && i < len(want.Nodes) {
-			own := int64(want.Nodes[i].MiB) - int64(m.Nodes[i].MiB)
-			piece = min(missing, max(0, own+dimmMiB/2)/dimmMiB*dimmMiB)
+			deficit := int64(want.Nodes[i].MiB) - int64(m.Nodes[i].MiB)
+			size = min(missing, max(0, deficit+dimmMiB/2)/dimmMiB*dimmMiB)
 		}
-		if missing -= piece; piece == 0 {
+		if missing -= size; size == 0 {
 			continue
 		}
 		if n == memorySlots {
 			return nil, problem.New(problem.Unsupported, "memory", "all %d memory hotplug slots are in use", memorySlots)
 		}
-		parts = append(parts, dimm(n, i, piece, &m.Nodes[i]))
+		parts = append(parts, dimm(n, i, size, &m.Nodes[i]))
 		n++
 	}
 	return parts, nil
@@ -100,9 +100,9 @@ func (n *MemoryNode) object(id string, bytes uint64) json.RawMessage {
 	return fmt.Appendf(slices.Clone(n.Backend[:len(n.Backend)-1]), `,"id":%q,"size":%d}`, id, bytes)
 }
 
-func dimm(n, node int, mib int64, of *MemoryNode) Part {
+func dimm(n, node int, mib int64, memory *MemoryNode) Part {
 	id := fmt.Sprintf("%s%d", dimmPrefix, n)
-	object := of.object(id+"-memory", uint64(mib)<<20)
+	object := memory.object(id+"-memory", uint64(mib)<<20)
 	device := fmt.Appendf(nil, `{"driver":"pc-dimm","id":%q,"memdev":"%s-memory","node":%d}`, id, id, node)
 	return Part{ID: id, Node: node, Bytes: uint64(mib) << 20, Args: []Arg{{"object", object}, {"device", device}}}
 }
@@ -141,13 +141,13 @@ func (m *Machine) Settle(want *Machine) {
 			m.Parts[i].Boot = w.Boot
 		}
 	}
-	left := slices.Clone(want.VCPUs)
+	unassigned := slices.Clone(want.VCPUs)
 	m.Emulator = want.Emulator
 	take := func(v *VCPU, fits func(VCPU) bool) bool {
-		i := slices.IndexFunc(left, fits)
+		i := slices.IndexFunc(unassigned, fits)
 		if i >= 0 {
-			v.CPUs = left[i].CPUs
-			left = slices.Delete(left, i, i+1)
+			v.CPUs = unassigned[i].CPUs
+			unassigned = slices.Delete(unassigned, i, i+1)
 		}
 		return i >= 0
 	}

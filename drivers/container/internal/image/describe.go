@@ -31,7 +31,7 @@ type Image struct {
 
 // describe reads the config of an image and checks its platform. It does not need the layers.
 func (s *Store) describe(ctx context.Context, store content.Provider, record images.Image) (*Image, error) {
-	if cached, ok := s.described.Load(record.Target.Digest); ok {
+	if cached, ok := s.imageCache.Load(record.Target.Digest); ok {
 		img := cached.(Image)
 		img.Name = record.Name
 		return &img, nil
@@ -61,7 +61,7 @@ func (s *Store) describe(ctx context.Context, store content.Provider, record ima
 		}
 	}
 	img := Image{Name: record.Name, Snapshot: identity.ChainID(config.RootFS.DiffIDs).String(), Config: config.Config}
-	s.described.Store(record.Target.Digest, img)
+	s.imageCache.Store(record.Target.Digest, img)
 	return &img, nil
 }
 

@@ -50,12 +50,12 @@ func (s *Store) collect(ctx context.Context, now time.Time, diskFull bool) (dele
 	if err != nil {
 		return nil, err
 	}
-	if !s.unpacking.TryLock() {
+	if !s.unpackMu.TryLock() {
 		return nil, nil
 	}
-	defer s.unpacking.Unlock()
-	s.described.Clear()
-	candidates, err := unused(ctx, client, now)
+	defer s.unpackMu.Unlock()
+	s.imageCache.Clear()
+	candidates, err := listUnused(ctx, client, now)
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func (s *Store) sweep(ctx context.Context, client *containerd.Client) {
 	}
 }
 
-// unused returns the images without a container, least recently used first, and touches the rest.
-func unused(ctx context.Context, client *containerd.Client, now time.Time) ([]images.Image, error) {
+// listUnused returns the images without a container, least recently used first, and touches the rest.
+func listUnused(ctx context.Context, client *containerd.Client, now time.Time) ([]images.Image, error) {
 	containers, err := client.ContainerService().List(ctx)
 	if err != nil {
 		return nil, err

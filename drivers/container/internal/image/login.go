@@ -16,8 +16,8 @@ type LoginFunc func(context.Context) (Login, error)
 // hasLoginFor reports whether the task's credentials apply to host. Mirrors do not receive them.
 func (src source) hasLoginFor(host string) bool {
 	registry, _, _ := strings.Cut(src.name, "/")
-	own, _ := docker.DefaultHost(registry) // never fails
-	return src.login != Login{} && host == own
+	registryHost, _ := docker.DefaultHost(registry) // never fails
+	return src.login != Login{} && host == registryHost
 }
 
 // flightKey keeps tasks with different credentials from sharing a pull and its failure.

@@ -45,7 +45,7 @@ func (s *Store) pull(ctx context.Context, store content.Store, src source, repor
 	}
 }
 
-// download fetches the metadata first, so an image for another platform costs no layer.
+// download fetches the metadata first, so no layer is fetched for an image of another platform.
 func (s *Store) download(ctx context.Context, store content.Store, src source, report func(string)) (ocispec.Descriptor, error) {
 	name := src.name
 	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: func(registry string) ([]docker.RegistryHost, error) {

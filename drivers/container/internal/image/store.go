@@ -54,17 +54,17 @@ type Config struct {
 	MaxDiskPercent int
 }
 
-// Store is the images of one containerd. It is safe for concurrent use.
+// Store manages the images of one containerd. It is safe for concurrent use.
 type Store struct {
 	cfg     Config
 	daemon  *daemon.Daemon
 	flights flights
 	// retryDelay is the first delay between attempts of a pull.
 	retryDelay time.Duration
-	// unpacking is held exclusively to delete an image, whose layers an unpack may be reusing.
-	unpacking sync.RWMutex
-	// described caches an Image by the digest of its manifest or index.
-	described sync.Map
+	// unpackMu is held exclusively to delete an image, whose layers an unpack may be reusing.
+	unpackMu sync.RWMutex
+	// imageCache caches an Image by the digest of its manifest or index.
+	imageCache sync.Map
 }
 
 // New returns a Store. It does no I/O.
@@ -111,7 +111,7 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 		return nil, err
 	}
 	if policy != Always || src.archive != "" {
-		img, err := s.cached(ctx, client, src.name)
+		img, err := s.loadCached(ctx, client, src.name)
 		if !errdefs.IsNotFound(err) {
 			return img, toProblem(ctx, src, err)
 		}
@@ -134,8 +134,8 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 	})
 }
 
-// cached returns an image that containerd already has.
-func (s *Store) cached(ctx context.Context, client *containerd.Client, name string) (*Image, error) {
+// loadCached returns an image that containerd already has.
+func (s *Store) loadCached(ctx context.Context, client *containerd.Client, name string) (*Image, error) {
 	record, err := client.ImageService().Get(ctx, name)
 	if err != nil {
 		return nil, err
@@ -201,7 +201,7 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 }
 
 func (s *Store) unpack(ctx context.Context, client *containerd.Client, record images.Image) error {
-	s.unpacking.RLock()
-	defer s.unpacking.RUnlock()
+	s.unpackMu.RLock()
+	defer s.unpackMu.RUnlock()
 	return containerd.NewImage(client, record).Unpack(ctx, s.cfg.Snapshotter)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// devices creates the granted device nodes for any user and allows them in the device cgroup.
-func (b *Builder) devices() {
+// addDevices creates the granted device nodes for any user and allows them in the device cgroup.
+func (b *Builder) addDevices() {
 	linux := b.Spec.Linux
 	for _, d := range b.task.DeviceNodes {
 		linux.Devices = slices.DeleteFunc(linux.Devices, func(host specs.LinuxDevice) bool { return host.Path == d.Path })
@@ -25,7 +25,7 @@ func (b *Builder) devices() {
 	}
 }
 
-func (b *Builder) hooks() error {
+func (b *Builder) addHooks() error {
 	hooks := &specs.Hooks{}
 	stages := map[string]*[]specs.Hook{
 		"prestart":        &hooks.CreateRuntime, // its replacement in the specification

@@ -34,7 +34,7 @@ func (b *Builder) taskDirs() []drivers.Mount {
 	}, func(m drivers.Mount) bool { return m.Source == "" })
 }
 
-func (b *Builder) mounts() error {
+func (b *Builder) addMounts() error {
 	c := b.Config
 	b.Spec.Root.Readonly = c.GetReadOnlyRootfs()
 	b.unmount("/run") // containerd's tmpfs would hide directories such as /run/postgresql
@@ -69,7 +69,7 @@ func (b *Builder) mounts() error {
 
 // requestedBinds resolves the bind mounts of the config block.
 func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
-	// Not the shared directory: a running sibling could swap in a symlink after the check.
+	// Exclude the shared directory: another task could swap in a symlink after the check.
 	allowed := append([]string{b.task.Dirs.Task, b.task.Dirs.Secrets}, b.policy.HostPaths...)
 	var binds []drivers.Mount
 	for i, m := range b.Config.GetMounts() {

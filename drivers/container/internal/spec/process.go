@@ -92,8 +92,8 @@ func (b *Builder) SetUser(ctx context.Context, client oci.Client, c *containers.
 	return nil
 }
 
-// ulimits replaces containerd's default of 1024 open files: unset limits are inherited from the daemon.
-func (b *Builder) ulimits() {
+// setUlimits replaces containerd's default of 1024 open files: unset limits are inherited from the daemon.
+func (b *Builder) setUlimits() {
 	p := b.Spec.Process
 	p.Rlimits = nil
 	for _, name := range slices.Sorted(maps.Keys(b.Config.GetUlimits())) {

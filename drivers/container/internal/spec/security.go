@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 )
 
-func (b *Builder) security(ctx context.Context) error {
+func (b *Builder) setSecurity(ctx context.Context) error {
 	c, s := b.Config, b.Spec
 	if c.NeedsPrivilege() && !b.policy.Privileged {
 		return invalid("privileged", "this node does not allow privileged containers or custom seccomp settings").
@@ -25,7 +25,7 @@ func (b *Builder) security(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := b.capabilities(); err != nil {
+	if err := b.setCapabilities(); err != nil {
 		return err
 	}
 	switch profile := c.GetSeccomp(); {
@@ -46,7 +46,7 @@ func (b *Builder) security(ctx context.Context) error {
 	return nil
 }
 
-func (b *Builder) capabilities() error {
+func (b *Builder) setCapabilities() error {
 	add, err := Capabilities(b.Config.GetCapAdd())
 	if err != nil {
 		return invalid("cap_add", "%w", err)

@@ -61,16 +61,16 @@ func New(ctx context.Context, t *drivers.Task, policy Policy) (*Builder, error) 
 		return nil, err
 	}
 	b := &Builder{Spec: s, Config: c, task: t, policy: policy}
-	b.network()
-	b.ulimits()
-	if err := b.mounts(); err != nil {
+	b.setNetwork()
+	b.setUlimits()
+	if err := b.addMounts(); err != nil {
 		return nil, err
 	}
-	if err := b.security(ctx); err != nil {
+	if err := b.setSecurity(ctx); err != nil {
 		return nil, err
 	}
-	b.devices()
-	return b, b.hooks()
+	b.addDevices()
+	return b, b.addHooks()
 }
 
 // SetCgroup places the container in an existing cgroup. On cgroup v2 it also gets a cgroup namespace.
@@ -81,7 +81,7 @@ func (b *Builder) SetCgroup(path string, v2 bool) {
 	}
 }
 
-func (b *Builder) network() {
+func (b *Builder) setNetwork() {
 	linux := b.Spec.Linux
 	host, _ := os.Hostname()
 	b.Spec.Hostname = cmp.Or(b.task.Network.Hostname, host)

@@ -37,16 +37,16 @@ func (r *Receiver) Listen(ctx context.Context, o *Offer) error {
 	if err := r.exportDisks(ctx, o); err != nil {
 		return err
 	}
-	var late []string
+	var capabilities []string
 	if r.LateActivate {
-		late = append(late, "late-block-activate")
+		capabilities = append(capabilities, "late-block-activate")
 	}
-	err := configure(ctx, r.Monitor, map[string]any{}, append(late, transport(o.PostCopy))...)
-	var refused *qmp.Error
-	if o.PostCopy && errors.As(err, &refused) {
+	err := configure(ctx, r.Monitor, map[string]any{}, append(capabilities, transport(o.PostCopy))...)
+	var qmpErr *qmp.Error
+	if o.PostCopy && errors.As(err, &qmpErr) {
 		r.Log.Warn("this host does not support post-copy migration", "error", err)
 		o.PostCopy = false
-		err = configure(ctx, r.Monitor, map[string]any{}, append(late, transport(false))...)
+		err = configure(ctx, r.Monitor, map[string]any{}, append(capabilities, transport(false))...)
 	}
 	if err != nil {
 		return err

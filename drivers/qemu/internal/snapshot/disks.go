@@ -71,16 +71,16 @@ func CheckComplete(ctx context.Context, mon *qmp.Monitor, disks []Disk, e *Entry
 	if err != nil {
 		return err
 	}
-	var have []string
+	var tagged []string
 	for _, n := range nodes {
 		for _, s := range n.Image.Snapshots {
 			if s.Name == e.Tag() {
-				have = append(have, n.Name)
+				tagged = append(tagged, n.Name)
 			}
 		}
 	}
 	for _, d := range disks {
-		if !slices.Contains(have, d.FormatNode) {
+		if !slices.Contains(tagged, d.FormatNode) {
 			return problem.New(problem.Conflict, "name", "disk %s was added or replaced after snapshot %q was taken", filepath.Base(d.Path), e.Name).
 				WithRemedy("revert the job to the version that the snapshot was taken with")
 		}
