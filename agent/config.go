@@ -168,12 +168,12 @@ func (c Config) applyDefaults() (Config, error) {
 	return c, problem.Join(problem.Invalid, "invalid agent configuration", causes)
 }
 
-// storageLetters are the characters allowed in a storage name, which specs and attributes use.
-const storageLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+// storageNameChars are the characters allowed in a storage name, which specs and attributes use.
+const storageNameChars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
 func checkStorage(dirs map[string]string, bad func(field, format string, args ...any)) {
 	for name, dir := range dirs {
-		if name == "" || name == berthv1.LocalStorage || strings.Trim(name, storageLetters) != "" {
+		if name == "" || name == berthv1.LocalStorage || strings.Trim(name, storageNameChars) != "" {
 			bad("storage", "invalid storage name %q", name)
 		}
 		if !filepath.IsAbs(dir) {

@@ -20,7 +20,7 @@ func (a *Agent) copies() (access.Copies, error) {
 	if err := os.MkdirAll(temp, 0o700); err != nil {
 		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "creating the directory for disk copies: %w", err)
 	}
-	keeper := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Egress: a.cfg.Egress}
-	keeper.Tidy()
-	return access.Copies{Backups: keeper, Driver: func(name string) drivers.Driver { return a.drivers[name] }}, nil
+	backups := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Egress: a.cfg.Egress}
+	backups.Tidy()
+	return access.Copies{Backups: backups, Driver: func(name string) drivers.Driver { return a.drivers[name] }}, nil
 }

@@ -177,9 +177,9 @@ func (a *Agent) logDeviceProblems(old, hw *berthv1.Hardware) {
 		}
 		return all
 	}
-	known := problems(old)
+	previous := problems(old)
 	for message, present := range problems(hw) {
-		if present && !known[message] {
+		if present && !previous[message] {
 			a.log.Warn("device problem", "reason", message)
 		}
 	}

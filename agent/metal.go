@@ -102,9 +102,9 @@ func (a *Agent) runConductor(ctx context.Context) (session context.Context, stop
 		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	session, stopped := context.WithCancel(context.WithoutCancel(ctx))
+	session, stopSession := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
-		defer stopped()
+		defer stopSession()
 		a.conductor.Run(ctx)
 	}()
 	return session, func() { cancel(); <-session.Done() }

@@ -31,17 +31,17 @@ const (
 	probeRetry = time.Second
 )
 
-// watch fingerprints the node periodically and reports changes until ctx is cancelled. answered is
+// watch fingerprints the node periodically and reports changes until ctx is cancelled. responded is
 // the result of the previous fingerprint.
 func (a *Agent) watch(ctx context.Context, responded bool) {
-	again := probeRetry
+	retryDelay := probeRetry
 	for {
 		wait := a.cfg.Watch
 		if responded {
-			again = probeRetry
+			retryDelay = probeRetry
 		} else {
-			wait = min(again, wait)
-			again = 2 * wait
+			wait = min(retryDelay, wait)
+			retryDelay = 2 * wait
 		}
 		if !a.followHardware(ctx, wait) {
 			return
@@ -79,7 +79,7 @@ func (a *Agent) republish() {
 	a.publish(n)
 }
 
-// publish is called with nodeMu held.
+// publish stores n and notifies the servers if it has changed. The caller holds nodeMu.
 func (a *Agent) publish(n *berthv1.Node) {
 	old := a.node.Swap(n)
 	a.warnUnhealthy(old, n)
@@ -104,32 +104,32 @@ func (a *Agent) warnUnhealthy(old, n *berthv1.Node) {
 
 // changedFields lists the differences between two node descriptions.
 func changedFields(old, n *berthv1.Node) []string {
-	var reloadable []string
+	var fields []string
 	if !proto.Equal(old.GetHardware(), n.GetHardware()) {
-		reloadable = append(reloadable, "hardware")
+		fields = append(fields, "hardware")
 	}
 	for _, d := range n.GetDrivers() {
 		for _, o := range old.GetDrivers() {
 			if o.GetName() == d.GetName() && !proto.Equal(o, d) {
-				reloadable = append(reloadable, "driver "+d.GetName()+": "+d.GetMessage())
+				fields = append(fields, "driver "+d.GetName()+": "+d.GetMessage())
 			}
 		}
 	}
 	for k, v := range n.GetAttributes() {
 		if old.GetAttributes()[k] != v {
-			reloadable = append(reloadable, k)
+			fields = append(fields, k)
 		}
 	}
 	for k := range old.GetAttributes() {
 		if _, ok := n.GetAttributes()[k]; !ok {
-			reloadable = append(reloadable, k)
+			fields = append(fields, k)
 		}
 	}
 	if len(old.GetRetainedDisks()) != len(n.GetRetainedDisks()) {
-		reloadable = append(reloadable, "recycle bin")
+		fields = append(fields, "recycle bin")
 	}
-	sort.Strings(reloadable)
-	return reloadable
+	sort.Strings(fields)
+	return fields
 }
 
 // buildNode builds the node from the inventory, the driver probes and the configuration.
@@ -171,8 +171,8 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 func (a *Agent) addAgentState(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
 	n.Volumes = a.volumes.List()
-	w := a.reloadable.Load()
-	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
+	settings := a.reloadable.Load()
+	n.Meta, n.Taints = settings.meta, a.withPressureTaint(settings.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)
 	if ahead, skewed := a.clock.skew(); skewed {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
@@ -195,7 +195,7 @@ func reserve(hw *berthv1.Hardware, r Reserved) {
 	for _, c := range hw.GetCells() {
 		total += c.GetMemoryMib()
 	}
-	left := r.MemoryMiB
+	remaining := r.MemoryMiB
 	for i, c := range hw.GetCells() {
 		var cpus topology.CPUSet
 		for _, core := range c.GetCores() {
@@ -204,12 +204,12 @@ func reserve(hw *berthv1.Hardware, r Reserved) {
 			}
 		}
 		c.ReservedCpus = cpus.Intersect(reserved).String()
-		part := left
+		part := remaining
 		if total > 0 && i < len(hw.GetCells())-1 {
-			part = min(left, r.MemoryMiB*c.GetMemoryMib()/total)
+			part = min(remaining, r.MemoryMiB*c.GetMemoryMib()/total)
 		}
 		c.ReservedMemoryMib = min(c.GetMemoryMib(), c.GetReservedMemoryMib()+part)
-		left -= part
+		remaining -= part
 	}
 	hw.DiskMib -= min(hw.DiskMib, r.DiskMiB)
 }
@@ -217,20 +217,20 @@ func reserve(hw *berthv1.Hardware, r Reserved) {
 // probe probes all drivers concurrently. all reports whether every driver responded.
 func (a *Agent) probe(ctx context.Context) (infos []*berthv1.DriverInfo, all bool) {
 	infos = make([]*berthv1.DriverInfo, len(a.cfg.Drivers))
-	var silent atomic.Bool
+	var unresponsive atomic.Bool
 	var wg sync.WaitGroup
 	for i, d := range a.cfg.Drivers {
 		wg.Go(func() {
 			var err error
 			if infos[i], err = probeOne(ctx, d); err != nil {
-				silent.Store(true)
+				unresponsive.Store(true)
 				a.log.Warn("a driver probe failed; retrying", "driver", infos[i].GetName(), "error", err)
 			}
 		})
 	}
 	wg.Wait()
 	sort.Slice(infos, func(i, j int) bool { return infos[i].GetName() < infos[j].GetName() })
-	return infos, !silent.Load()
+	return infos, !unresponsive.Load()
 }
 
 // probeOne reports an unresponsive driver as unhealthy, and also returns the error.

@@ -25,10 +25,10 @@ func (s *storageProber) attributes(ctx context.Context) map[string]string {
 	all := map[string]string{}
 	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
 	defer cancel()
-	for name, answer := range s.fingerprint() {
+	for name, result := range s.startProbes() {
 		reason := ""
 		select {
-		case err := <-answer:
+		case err := <-result:
 			if err != nil {
 				reason = err.Error()
 			}
@@ -45,23 +45,23 @@ func (s *storageProber) attributes(ctx context.Context) map[string]string {
 	return all
 }
 
-// fingerprint starts a probe for each storage that has none in flight. A hung probe returns when the
+// startProbes starts a probe for each storage that has none in flight. A hung probe returns when the
 // storage responds.
-func (s *storageProber) fingerprint() map[string]chan error {
+func (s *storageProber) startProbes() map[string]chan error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[string]chan error{}
 	for name, dir := range s.dirs {
-		answer := s.inFlight[name]
-		if answer == nil {
-			answer = make(chan error, 1)
-			s.inFlight[name] = answer
+		result := s.inFlight[name]
+		if result == nil {
+			result = make(chan error, 1)
+			s.inFlight[name] = result
 			go func() {
 				_, err := storage.Open(dir, name)
-				answer <- err
+				result <- err
 			}()
 		}
-		all[name] = answer
+		all[name] = result
 	}
 	return all
 }

@@ -25,7 +25,7 @@ type Allocs interface {
 	Running(prefix, task string) (drivers.Driver, *drivers.Task, error)
 	Signal(ctx context.Context, prefix, task, signal string) error
 	Restart(prefix, task string) error
-	HandOver(ctx context.Context, id, successor string, migrationStream runner.Talk) error
+	HandOver(ctx context.Context, id, successor string, stream runner.Talk) error
 }
 
 // Server serves streams.
@@ -127,12 +127,12 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}
-	if known, err := s.serveCopy(ctx, order, out); known {
+	if handled, err := s.serveCopy(ctx, order, out); handled {
 		return err
 	}
-	answer, err := s.serveVMOrder(ctx, order)
-	if err != nil || answer == nil {
+	response, err := s.serveVMOrder(ctx, order)
+	if err != nil || response == nil {
 		return err
 	}
-	return out.send(answer)
+	return out.send(response)
 }

@@ -189,7 +189,7 @@ type fileSender struct {
 	offset uint64
 }
 
-func (f *fileSender) part(data []byte, size uint64) error {
+func (f *fileSender) sendChunk(data []byte, size uint64) error {
 	return f.out.send(copyFrame(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Chunk{
 		Chunk: &berthv1.CopyChunk{Disk: f.disk, Offset: f.offset, Data: data, Size: size},
 	}}))
@@ -201,7 +201,7 @@ func (f *fileSender) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		part := rest[:min(len(rest), chunkSize)]
 		if !bytes.Equal(part, zeros[:len(part)]) {
-			if err := f.part(part, 0); err != nil {
+			if err := f.sendChunk(part, 0); err != nil {
 				return len(p) - len(rest), err
 			}
 		}
@@ -240,13 +240,13 @@ func (s *sender) sendFile(ctx context.Context, disk, path string) error {
 		return problem.New(problem.Unavailable, "", "opening a copy: %w", err)
 	}
 	f := &fileSender{out: s, disk: disk}
-	if err := f.part(nil, uint64(info.Size())); err != nil {
+	if err := f.sendChunk(nil, uint64(info.Size())); err != nil {
 		return err
 	}
 	if err := copyFile(ctx, f, path); err != nil {
 		return err
 	}
-	return f.part(nil, 0)
+	return f.sendChunk(nil, 0)
 }
 
 // sendOVA sends files as an OVA, which is a tar archive.
@@ -267,7 +267,7 @@ func (s *sender) sendOVA(ctx context.Context, dir string, files []drivers.DiskFi
 		headers = append(headers, h)
 	}
 	f := &fileSender{out: s}
-	if err := f.part(nil, size); err != nil {
+	if err := f.sendChunk(nil, size); err != nil {
 		return err
 	}
 	t := tar.NewWriter(f)
@@ -282,5 +282,5 @@ func (s *sender) sendOVA(ctx context.Context, dir string, files []drivers.DiskFi
 	if err := t.Close(); err != nil {
 		return err
 	}
-	return f.part(nil, 0)
+	return f.sendChunk(nil, 0)
 }

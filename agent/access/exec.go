@@ -31,7 +31,7 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	s.log.Info("exec in a task", "alloc", task.AllocID, "task", task.Name, "command", start.GetCommand()[0])
 	exit, err := execer.Exec(ctx, task.ID, &drivers.ExecRequest{
 		Command: start.GetCommand(), Env: start.GetEnv(), TTY: start.GetTty(),
-		Size: size(start.GetSize()), Resize: resize, Stdin: stdin,
+		Size: terminalSize(start.GetSize()), Resize: resize, Stdin: stdin,
 		Stdout: execWriter(func(b []byte) *berthv1.ExecFrame {
 			return &berthv1.ExecFrame{Body: &berthv1.ExecFrame_Stdout{Stdout: b}}
 		}, out),
@@ -71,12 +71,12 @@ func forwardInput(ctx context.Context, in <-chan *berthv1.StreamFrame, stdin *io
 			case <-resize: // only the latest size matters
 			default:
 			}
-			resize <- size(body.Resize)
+			resize <- terminalSize(body.Resize)
 		}
 	}
 }
 
-func size(s *berthv1.TerminalSize) drivers.TerminalSize {
+func terminalSize(s *berthv1.TerminalSize) drivers.TerminalSize {
 	return drivers.TerminalSize{Columns: uint16(min(s.GetColumns(), 1<<16-1)), Rows: uint16(min(s.GetRows(), 1<<16-1))}
 }
 
@@ -95,7 +95,7 @@ func execWriter(frame func([]byte) *berthv1.ExecFrame, out *sender) io.Writer {
 	})
 }
 
-// sendChunks sends bytes in frames of at most chunk bytes.
+// sendChunks sends bytes in frames of at most chunkSize bytes.
 func sendChunks(b []byte, out *sender, frame func([]byte) *berthv1.StreamFrame) (int, error) {
 	written := 0
 	for len(b) > 0 {

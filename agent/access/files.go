@@ -148,20 +148,20 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 		return err
 	}
 	defer f.Close()
-	offset, left := req.GetOffset(), req.GetLimit()
-	if left == 0 {
-		left = 1<<63 - 1
+	offset, remaining := req.GetOffset(), req.GetLimit()
+	if remaining == 0 {
+		remaining = 1<<63 - 1
 	}
 	buf := make([]byte, chunkSize)
-	for left > 0 {
-		n, err := f.ReadAt(buf[:min(left, chunkSize)], offset)
+	for remaining > 0 {
+		n, err := f.ReadAt(buf[:min(remaining, chunkSize)], offset)
 		if n > 0 {
 			c := &berthv1.FileChunk{Data: buf[:n], Offset: offset}
 			if err := out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: c}}); err != nil {
 				return err
 			}
 			offset += int64(n)
-			left -= int64(n)
+			remaining -= int64(n)
 			continue
 		}
 		if err != nil && err != io.EOF {

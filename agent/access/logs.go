@@ -152,9 +152,9 @@ func (r *logReader) seek(req *berthv1.LogsRequest) error {
 	if req.GetTailLines() > 0 {
 		return r.seekLines(all, req.GetTailLines())
 	}
-	left := req.GetTailBytes()
-	if left == 0 {
-		left = defaultTail
+	remaining := req.GetTailBytes()
+	if remaining == 0 {
+		remaining = defaultTail
 	}
 	for i := len(all) - 1; i >= 0; i-- {
 		if err := r.open(all[i]); err != nil {
@@ -164,11 +164,11 @@ func (r *logReader) seek(req *berthv1.LogsRequest) error {
 		if err != nil {
 			return err
 		}
-		if info.Size() >= left || i == 0 {
-			r.offset = max(0, info.Size()-left)
+		if info.Size() >= remaining || i == 0 {
+			r.offset = max(0, info.Size()-remaining)
 			return nil
 		}
-		left -= info.Size()
+		remaining -= info.Size()
 	}
 	return nil
 }
@@ -232,7 +232,7 @@ func (r *logReader) drain() error {
 			return err
 		}
 		if before >= 0 && all[i] != before+1 {
-			if err := r.notice("output was skipped: it was rotated away before it could be read"); err != nil {
+			if err := r.sendNotice("output was skipped: it was rotated away before it could be read"); err != nil {
 				return err
 			}
 		}
@@ -255,7 +255,7 @@ func (r *logReader) drainFile() error {
 		}
 		if info, err := r.file.Stat(); err == nil && info.Size() < r.offset {
 			r.offset = 0
-			if err := r.notice("the log was truncated"); err != nil {
+			if err := r.sendNotice("the log was truncated"); err != nil {
 				return err
 			}
 			continue
@@ -264,6 +264,6 @@ func (r *logReader) drainFile() error {
 	}
 }
 
-func (r *logReader) notice(message string) error {
+func (r *logReader) sendNotice(message string) error {
 	return r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Notice: message}}})
 }

@@ -69,11 +69,11 @@ func screenshot(ctx context.Context, s drivers.Screenshotter, task *drivers.Task
 }
 
 func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
-	named, ok := snapshotOrder(order)
+	req, ok := snapshotOrder(order)
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "order", "this agent does not support the request").WithRemedy("upgrade the agent")
 	}
-	p, task, err := capableDriver[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
+	p, task, err := capableDriver[drivers.Snapshotter](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return nil, err
 	}
@@ -98,11 +98,11 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	if err != nil {
 		return nil, err
 	}
-	answer := &berthv1.ListAllocSnapshotsResponse{}
-	for _, one := range list {
-		answer.Snapshots = append(answer.Snapshots, snapshotToProto(one))
+	resp := &berthv1.ListAllocSnapshotsResponse{}
+	for _, snapshot := range list {
+		resp.Snapshots = append(resp.Snapshots, snapshotToProto(snapshot))
 	}
-	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: answer}}, nil
+	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: resp}}, nil
 }
 
 // taskOrder is an order that names a task.
@@ -141,8 +141,8 @@ func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *se
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	typed, input := io.Pipe()
-	defer typed.Close()
+	inputReader, input := io.Pipe()
+	defer inputReader.Close()
 	go func() { // returns when ctx is cancelled or the reader is closed
 		defer input.Close()
 		for {
@@ -157,12 +157,12 @@ func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *se
 		}
 	}()
 	s.log.Info("attaching to a VM", "alloc", task.AllocID, "task", task.Name, "channel", start.GetChannel())
-	shown := writerFunc(func(b []byte) (int, error) {
+	output := writerFunc(func(b []byte) (int, error) {
 		return sendChunks(b, out, func(b []byte) *berthv1.StreamFrame {
 			return attachFrame(&berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: b}})
 		})
 	})
-	if err := a.Attach(ctx, task.ID, drivers.Capability(start.GetChannel()), readWriter{typed, shown}); err != nil {
+	if err := a.Attach(ctx, task.ID, drivers.Capability(start.GetChannel()), readWriter{inputReader, output}); err != nil {
 		return err
 	}
 	return out.send(attachFrame(&berthv1.AttachFrame{Body: &berthv1.AttachFrame_Done{Done: true}}))

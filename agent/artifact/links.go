@@ -69,20 +69,20 @@ func (l link) create(root *os.Root) error {
 type linkCollector struct {
 	ctx   context.Context
 	links []link
-	at    map[string]int // by name
+	index map[string]int // by name
 }
 
 func (n *linkCollector) add(name, target string, symbolic, hard bool) error {
 	name = entryPath(name)
-	if i, before := n.at[name]; before {
+	if i, exists := n.index[name]; exists {
 		n.links[i].name = "" // replaced
-		delete(n.at, name)
+		delete(n.index, name)
 	}
 	if hard {
 		target = entryPath(target)
 	}
 	if symbolic || hard {
-		n.at[name] = len(n.links)
+		n.index[name] = len(n.links)
 		n.links = append(n.links, link{name, target, hard})
 	}
 	return n.ctx.Err()
@@ -93,7 +93,7 @@ func (n *linkCollector) add(name, target string, symbolic, hard bool) error {
 func entryPath(name string) string { return path.Clean(strings.TrimLeft(name, "/")) }
 
 func linksOf(ctx context.Context, archive, kind string) ([]link, error) {
-	n := linkCollector{ctx: ctx, at: map[string]int{}}
+	n := linkCollector{ctx: ctx, index: map[string]int{}}
 	var err error
 	if kind == "zip" {
 		err = n.zip(archive)
@@ -109,7 +109,7 @@ func (n *linkCollector) tar(archive, kind string) error {
 		return err
 	}
 	defer f.Close()
-	plain, done, err := uncompressed(f, kind)
+	plain, done, err := decompress(f, kind)
 	if err != nil {
 		return err
 	}
@@ -128,8 +128,8 @@ func (n *linkCollector) tar(archive, kind string) error {
 	}
 }
 
-// uncompressed returns a decompressing reader for a tar archive of the given kind.
-func uncompressed(r io.Reader, kind string) (io.Reader, func(), error) {
+// decompress returns a decompressing reader for a tar archive of the given kind.
+func decompress(r io.Reader, kind string) (io.Reader, func(), error) {
 	none := func() {}
 	switch strings.TrimPrefix(strings.TrimPrefix(kind, "tar."), "t") {
 	case "gz":

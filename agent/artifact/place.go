@@ -16,14 +16,14 @@ import (
 
 // subdirectory returns a directory of the download without following links.
 func subdirectory(tree, sub string) (string, error) {
-	at := tree
+	dir := tree
 	for part := range strings.SplitSeq(filepath.Clean(sub), "/") {
-		at = filepath.Join(at, part)
-		if info, err := os.Lstat(at); err != nil || !info.IsDir() {
+		dir = filepath.Join(dir, part)
+		if info, err := os.Lstat(dir); err != nil || !info.IsDir() {
 			return "", problem.New(problem.Invalid, "source", "the artifact has no directory %q", sub)
 		}
 	}
-	return at, nil
+	return dir, nil
 }
 
 // inspect rejects devices, pipes, sockets, set-ID bits and links that leave the tree, and assigns
@@ -137,11 +137,11 @@ func (j *download) place(tree string) ([]string, error) {
 	if err := makeParents(root, into); err != nil {
 		return nil, err
 	}
-	at, err := root.OpenRoot(into)
+	dst, err := root.OpenRoot(into)
 	if err != nil {
 		return nil, err
 	}
-	defer at.Close()
+	defer dst.Close()
 	entries, err := os.ReadDir(tree)
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (j *download) place(tree string) ([]string, error) {
 	for _, e := range entries {
 		placed = append(placed, filepath.Join(into, e.Name()))
 	}
-	return placed, merge(tree, at)
+	return placed, merge(tree, dst)
 }
 
 // makeParents creates directories that any task user can write to, like the task directory.

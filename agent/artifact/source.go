@@ -25,7 +25,7 @@ type source struct {
 	name string
 	// archive is the archive type to unpack; "" leaves the file as it is.
 	archive string
-	// compressedExts is set for a single compressed file.
+	// singleFile is set for a single compressed file.
 	singleFile bool
 }
 
@@ -108,7 +108,7 @@ func (s *source) applyOptions(options map[string]string) error {
 			n, err := strconv.ParseUint(v, 10, 31)
 			ok = err == nil && n > 0
 		case k == "archive" && !s.git:
-			ok = v == "false" || known(v)
+			ok = v == "false" || isArchiveType(v)
 			query.Del(k)
 		case k == "checksum":
 			return problem.New(problem.Invalid, "source", "the source URL contains a checksum").WithRemedy("move it to the checksum attribute")
@@ -127,7 +127,7 @@ func (s *source) applyOptions(options map[string]string) error {
 	return nil
 }
 
-func known(archive string) bool {
+func isArchiveType(archive string) bool {
 	for _, list := range [][]string{archiveExts, compressedExts} {
 		for _, k := range list {
 			if k == archive {

@@ -83,8 +83,8 @@ func (d *directory) lock() (func(), error) {
 		f.Close()
 		return nil, problem.New(problem.Conflict, "", "another backup of the VM is in progress").WithRemedy("wait for it to finish, or cancel it")
 	}
-	left, _ := os.ReadDir(d.root)
-	for _, e := range left {
+	entries, _ := os.ReadDir(d.root)
+	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), partPrefix) {
 			_ = os.RemoveAll(filepath.Join(d.root, e.Name()))
 		}
@@ -135,8 +135,8 @@ func (k *Keeper) Tidy() {
 		if isURL(place) {
 			continue
 		}
-		left, _ := filepath.Glob(filepath.Join(escapeGlob(place), "*", "*", "*", partPrefix+"*"))
-		for _, part := range left {
+		partial, _ := filepath.Glob(filepath.Join(escapeGlob(place), "*", "*", "*", partPrefix+"*"))
+		for _, part := range partial {
 			if release, err := (&directory{root: filepath.Dir(part)}).lock(); err == nil {
 				release()
 			}

@@ -215,7 +215,7 @@ func (w *httpLocation) deletePartial(ctx context.Context, complete []string) {
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
-	if b, bad := decodeManifest(text); err == nil && bad == nil && isPathElement(b.GetId()) && !slices.Contains(complete, b.GetId()) {
+	if b, decodeErr := decodeManifest(text); err == nil && decodeErr == nil && isPathElement(b.GetId()) && !slices.Contains(complete, b.GetId()) {
 		w.deleteFiles(ctx, b)
 	}
 }

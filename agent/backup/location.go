@@ -81,10 +81,10 @@ func (k *Keeper) location(name, machine string) (location, error) {
 		return nil, problem.New(problem.Invalid, "place", "the backup location is not a valid URL")
 	}
 	client := &http.Client{Transport: k.Egress.Transport(), CheckRedirect: checkRedirect}
-	return &httpLocation{base: base.JoinPath(escaped(parts)...), temp: k.Temp, client: client}, nil
+	return &httpLocation{base: base.JoinPath(escapePathElements(parts)...), temp: k.Temp, client: client}, nil
 }
 
-func escaped(parts []string) []string {
+func escapePathElements(parts []string) []string {
 	out := make([]string, len(parts))
 	for i, p := range parts {
 		out[i] = url.PathEscape(p)

@@ -35,11 +35,11 @@ type Catalog struct {
 
 // topic is one watched topic.
 type topic struct {
-	is          *berthv1.Topic
+	spec        *berthv1.Topic
 	data        *berthv1.Known // nil until the first response
 	lastUsed    time.Time      // time of the last lookup
 	subscribers map[*Subscription]struct{}
-	received    chan struct{} // closed when known is first set
+	received    chan struct{} // closed when data is first set
 }
 
 // New returns an empty catalog.
@@ -57,7 +57,7 @@ func (c *Catalog) Topics() []*berthv1.Topic {
 	c.evict()
 	all := make([]*berthv1.Topic, 0, len(c.topics))
 	for _, t := range c.topics {
-		all = append(all, t.is)
+		all = append(all, t.spec)
 	}
 	return all
 }
@@ -73,7 +73,7 @@ func (c *Catalog) evict() {
 	slices.SortFunc(idle, func(a, b *topic) int { return a.lastUsed.Compare(b.lastUsed) })
 	for _, t := range idle {
 		if len(c.topics) > maxTopics || c.now().Sub(t.lastUsed) > watchTTL {
-			delete(c.topics, t.is.Key())
+			delete(c.topics, t.spec.Key())
 		}
 	}
 }
@@ -91,16 +91,16 @@ func (c *Catalog) Know(k *berthv1.Known) {
 	}
 	t.data = k
 	for s := range t.subscribers {
-		s.poke()
+		s.notify()
 	}
 }
 
 // watch returns a topic and starts watching it.
-func (c *Catalog) watch(is *berthv1.Topic) *topic {
-	key := is.Key()
+func (c *Catalog) watch(spec *berthv1.Topic) *topic {
+	key := spec.Key()
 	t := c.topics[key]
 	if t == nil {
-		t = &topic{is: is, subscribers: map[*Subscription]struct{}{}, received: make(chan struct{})}
+		t = &topic{spec: spec, subscribers: map[*Subscription]struct{}{}, received: make(chan struct{})}
 		c.topics[key] = t
 		t.lastUsed = c.now()
 		c.evict()
@@ -119,9 +119,9 @@ func (c *Catalog) notify() {
 
 // Lookup returns a topic's data, and waits for the servers if the topic is new. It returns
 // Unavailable if ctx is cancelled first.
-func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known, error) {
+func (c *Catalog) Lookup(ctx context.Context, spec *berthv1.Topic) (*berthv1.Known, error) {
 	c.mu.Lock()
-	t := c.watch(is)
+	t := c.watch(spec)
 	c.mu.Unlock()
 	select {
 	case <-t.received:
@@ -129,7 +129,7 @@ func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known
 		select {
 		case <-t.received:
 		case <-ctx.Done():
-			return nil, problem.New(problem.Unavailable, is.Key(), "no server has responded yet")
+			return nil, problem.New(problem.Unavailable, spec.Key(), "no server has responded yet")
 		}
 	}
 	c.mu.Lock()

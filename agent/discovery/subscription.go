@@ -27,9 +27,9 @@ func (s *Subscription) Want(topics []*berthv1.Topic) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	wanted := make(map[string]*berthv1.Topic, len(topics))
-	for _, is := range topics {
-		wanted[is.Key()] = is
-		t := c.watch(is)
+	for _, spec := range topics {
+		wanted[spec.Key()] = spec
+		t := c.watch(spec)
 		t.subscribers[s] = struct{}{}
 	}
 	for key := range s.topics {
@@ -41,10 +41,10 @@ func (s *Subscription) Want(topics []*berthv1.Topic) {
 }
 
 // Get returns a topic's data, or nil if none has arrived or the topic is not watched.
-func (s *Subscription) Get(is *berthv1.Topic) *berthv1.Known {
+func (s *Subscription) Get(spec *berthv1.Topic) *berthv1.Known {
 	s.catalog.mu.Lock()
 	defer s.catalog.mu.Unlock()
-	if t := s.catalog.topics[is.Key()]; t != nil {
+	if t := s.catalog.topics[spec.Key()]; t != nil {
 		return t.data
 	}
 	return nil
@@ -60,7 +60,7 @@ func (s *Subscription) Close() {
 	s.topics = nil
 }
 
-// release is called with the catalog's lock held.
+// release unsubscribes from a topic. The caller holds the catalog's lock.
 func (s *Subscription) release(key string) {
 	if t := s.catalog.topics[key]; t != nil {
 		delete(t.subscribers, s)
@@ -68,7 +68,7 @@ func (s *Subscription) release(key string) {
 	}
 }
 
-func (s *Subscription) poke() {
+func (s *Subscription) notify() {
 	select {
 	case s.c <- struct{}{}:
 	default:

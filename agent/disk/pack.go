@@ -77,7 +77,7 @@ func (p *packer) add(name string, info fs.FileInfo) error {
 	h.Name, h.Uname, h.Gname, h.AccessTime, h.ChangeTime, h.Format = name, "", "", time.Time{}, time.Time{}, tar.FormatPAX
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok && kind == 0 && sys.Nlink > 1 {
 		id := inode{sys.Dev, sys.Ino}
-		if other, again := p.first[id]; again {
+		if other, seen := p.first[id]; seen {
 			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, other, 0
 		} else {
 			p.first[id] = name

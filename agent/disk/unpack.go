@@ -48,7 +48,7 @@ func Unpack(ctx context.Context, r io.Reader, dir string, limit int64, progress 
 		if err != nil {
 			return u.count, fmt.Errorf("reading the disk: %w", err)
 		}
-		if err := u.entry(h); err != nil {
+		if err := u.extract(h); err != nil {
 			return u.count, fmt.Errorf("unpacking %q: %w", h.Name, err)
 		}
 		u.count.Files++
@@ -78,8 +78,8 @@ type unpacker struct {
 	count    Count
 }
 
-// entry extracts one entry.
-func (u *unpacker) entry(h *tar.Header) error {
+// extract extracts one entry.
+func (u *unpacker) extract(h *tar.Header) error {
 	h.Name = path.Clean(h.Name)
 	if !filepath.IsLocal(h.Name) {
 		return problem.New(problem.Invalid, "", "the path is outside the disk")
@@ -92,7 +92,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 		}
 		return u.root.Mkdir(h.Name, 0o700)
 	case tar.TypeReg:
-		return u.file(h)
+		return u.extractFile(h)
 	case tar.TypeSymlink:
 		if err := u.root.Symlink(h.Linkname, h.Name); err != nil { // root never follows it outside the directory
 			return err
@@ -107,23 +107,23 @@ func (u *unpacker) entry(h *tar.Header) error {
 	return problem.New(problem.Invalid, "", "unsupported entry type %q: a disk may contain only files, directories and links", h.Typeflag)
 }
 
-// file extracts a regular file.
-func (u *unpacker) file(h *tar.Header) error {
+// extractFile extracts a regular file.
+func (u *unpacker) extractFile(h *tar.Header) error {
 	f, err := u.root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	err = u.content(f, h.Size)
+	err = u.writeContent(f, h.Size)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
 	return u.finish(h)
 }
 
-// content writes a file's content, with holes for zeros.
-func (u *unpacker) content(f *os.File, size int64) error {
-	for at := int64(0); at < size; {
-		block := u.buf[:min(size-at, blockSize)]
+// writeContent writes a file's content, with holes for zeros.
+func (u *unpacker) writeContent(f *os.File, size int64) error {
+	for offset := int64(0); offset < size; {
+		block := u.buf[:min(size-offset, blockSize)]
 		if _, err := io.ReadFull(u.in, block); err != nil {
 			return err
 		}
@@ -132,11 +132,11 @@ func (u *unpacker) content(f *os.File, size int64) error {
 				return problem.New(problem.Exhausted, "disk", "the data exceeds the group's disk size of %d MiB", u.limit>>20).
 					WithRemedy("increase the group's disk")
 			}
-			if _, err := f.WriteAt(block, at); err != nil {
+			if _, err := f.WriteAt(block, offset); err != nil {
 				return err
 			}
 		}
-		at += int64(len(block))
+		offset += int64(len(block))
 		u.progress(u.count)
 		if err := u.ctx.Err(); err != nil {
 			return err

@@ -41,17 +41,17 @@ func (s *Server) answer(ctx context.Context, q dns.Question) answer {
 	case reverseName:
 		topic = berthv1.AddressTopic(n.address.String())
 	}
-	known, err := s.cfg.Catalog.Lookup(ctx, topic)
+	data, err := s.cfg.Catalog.Lookup(ctx, topic)
 	if err != nil {
 		return answer{rcode: dns.RcodeServerFailure}
 	}
 	switch n.kind {
 	case serviceName:
-		return s.service(q, n, known.GetInstances())
+		return s.service(q, n, data.GetInstances())
 	case nodeName:
-		return s.node(q, known)
+		return s.node(q, data)
 	}
-	return s.reverse(q, known)
+	return s.reverse(q, data)
 }
 
 func (s *Server) apex(q dns.Question) answer {
@@ -66,11 +66,11 @@ func (s *Server) apex(q dns.Question) answer {
 
 // selfAnswer answers for the responder's own name, if it listens on a single address.
 func (s *Server) selfAnswer(q dns.Question) answer {
-	at, err := netip.ParseAddrPort(s.cfg.Address)
-	if err != nil || at.Addr().IsUnspecified() {
+	listen, err := netip.ParseAddrPort(s.cfg.Address)
+	if err != nil || listen.Addr().IsUnspecified() {
 		return answer{}
 	}
-	return answer{answer: s.addresses(q, []netip.Addr{at.Addr()})}
+	return answer{answer: s.addresses(q, []netip.Addr{listen.Addr()})}
 }
 
 // service answers with a service's instances, filtered by tag if the name has one. A name without
@@ -85,55 +85,55 @@ func (s *Server) service(q dns.Question, n name, instances []*berthv1.ServiceIns
 		return answer{rcode: dns.RcodeNameError}
 	}
 	var ready []*berthv1.ServiceInstance
-	var at []netip.Addr
+	var addrs []netip.Addr
 	for _, i := range instances {
 		if a, err := netip.ParseAddr(i.GetAddress()); err == nil && i.GetReady() {
-			ready, at = append(ready, i), append(at, a)
+			ready, addrs = append(ready, i), append(addrs, a)
 		}
 	}
 	if q.Qtype == dns.TypeSRV {
-		return s.ports(q, ready, at)
+		return s.ports(q, ready, addrs)
 	}
-	slices.SortFunc(at, netip.Addr.Compare)
-	return answer{answer: s.addresses(q, slices.Compact(at))}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return answer{answer: s.addresses(q, slices.Compact(addrs))}
 }
 
 // ports returns the instances' SRV records in random order, with their address records.
-func (s *Server) ports(q dns.Question, instances []*berthv1.ServiceInstance, at []netip.Addr) (a answer) {
+func (s *Server) ports(q dns.Question, instances []*berthv1.ServiceInstance, addrs []netip.Addr) (a answer) {
 	seen := map[netip.Addr]bool{}
 	for _, i := range rand.Perm(len(instances)) {
 		if instances[i].GetPort() == 0 {
 			continue
 		}
-		target := targetOf(at[i])
+		target := targetOf(addrs[i])
 		a.answer = append(a.answer, &dns.SRV{Hdr: s.header(q.Name, dns.TypeSRV), Priority: 1, Weight: 1, Port: uint16(instances[i].GetPort()), Target: target})
-		if !seen[at[i]] {
-			seen[at[i]] = true
-			a.extra = append(a.extra, s.address(target, at[i]))
+		if !seen[addrs[i]] {
+			seen[addrs[i]] = true
+			a.extra = append(a.extra, s.address(target, addrs[i]))
 		}
 	}
 	return a
 }
 
-func (s *Server) node(q dns.Question, known *berthv1.Known) answer {
-	at, err := netip.ParseAddr(known.GetNodeAddress())
+func (s *Server) node(q dns.Question, data *berthv1.Known) answer {
+	addr, err := netip.ParseAddr(data.GetNodeAddress())
 	switch {
-	case known.GetNodeName() == "":
+	case data.GetNodeName() == "":
 		return answer{rcode: dns.RcodeNameError}
 	case err != nil:
 		return answer{}
 	}
-	return answer{answer: s.addresses(q, []netip.Addr{at})}
+	return answer{answer: s.addresses(q, []netip.Addr{addr})}
 }
 
 // reverse returns the node and the services that have an address. The responder is not
 // authoritative for other addresses.
-func (s *Server) reverse(q dns.Question, known *berthv1.Known) answer {
+func (s *Server) reverse(q dns.Question, data *berthv1.Known) answer {
 	var names []string
-	if known.GetNodeName() != "" {
-		names = append(names, known.GetNodeName()+".node."+zone)
+	if data.GetNodeName() != "" {
+		names = append(names, data.GetNodeName()+".node."+zone)
 	}
-	for _, i := range known.GetInstances() {
+	for _, i := range data.GetInstances() {
 		if name := i.GetService() + "." + i.GetNamespace() + "." + zone; i.GetReady() && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
@@ -152,12 +152,12 @@ func (s *Server) reverse(q dns.Question, known *berthv1.Known) answer {
 }
 
 // addresses returns the records of the queried type in random order.
-func (s *Server) addresses(q dns.Question, at []netip.Addr) []dns.RR {
+func (s *Server) addresses(q dns.Question, addrs []netip.Addr) []dns.RR {
 	var records []dns.RR
-	for _, i := range rand.Perm(len(at)) {
-		is4 := at[i].Unmap().Is4()
+	for _, i := range rand.Perm(len(addrs)) {
+		is4 := addrs[i].Unmap().Is4()
 		if q.Qtype == dns.TypeANY || q.Qtype == dns.TypeA && is4 || q.Qtype == dns.TypeAAAA && !is4 {
-			records = append(records, s.address(q.Name, at[i]))
+			records = append(records, s.address(q.Name, addrs[i]))
 		}
 	}
 	return records

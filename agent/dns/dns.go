@@ -97,26 +97,26 @@ func (s *Server) serve(ctx context.Context) error {
 	defer s.cfg.Listening("")
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) { s.handle(ctx, w, q) })
 	servers := []*dns.Server{{PacketConn: udp, Handler: handler}, {Listener: tcp, Handler: handler}}
-	ended := make(chan error, len(servers))
-	for _, one := range servers {
-		go func() { ended <- one.ActivateAndServe() }()
+	errs := make(chan error, len(servers))
+	for _, server := range servers {
+		go func() { errs <- server.ActivateAndServe() }()
 	}
 	s.cfg.Log.Info("serving DNS", "address", tcp.Addr().String(), "zone", zone)
-	left := len(servers)
+	running := len(servers)
 	select {
 	case <-ctx.Done():
-	case err = <-ended:
-		left--
+	case err = <-errs:
+		running--
 	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
-	for _, one := range servers {
-		_ = one.ShutdownContext(limited) // one of them may have stopped already
+	for _, server := range servers {
+		_ = server.ShutdownContext(shutdownCtx) // one of them may have stopped already
 	}
 	udp.Close()
 	tcp.Close()
-	for range left {
-		<-ended
+	for range running {
+		<-errs
 	}
 	if err == nil {
 		err = errors.New("the listener stopped")

@@ -30,13 +30,13 @@ func (p *Pool) Wait() { p.wg.Wait() }
 
 // Check runs a probe periodically until it is stopped.
 type Check struct {
-	pool    *Pool
-	probe   Prober
-	rules   Rules
-	changed func(State)
-	started time.Time
-	ctx     context.Context
-	cancel  context.CancelFunc
+	pool     *Pool
+	probe    Prober
+	rules    Rules
+	onChange func(State)
+	started  time.Time
+	ctx      context.Context
+	cancel   context.CancelFunc
 
 	mu      sync.Mutex
 	state   State
@@ -44,11 +44,11 @@ type Check struct {
 	timer   *time.Timer
 }
 
-// Start runs a check from the given state. changed is called, never concurrently, when the status
+// Start runs a check from the given state. onChange is called, never concurrently, when the status
 // changes or the output of a non-passing check changes.
-func (p *Pool) Start(probe Prober, rules Rules, from State, changed func(State)) *Check {
+func (p *Pool) Start(probe Prober, rules Rules, from State, onChange func(State)) *Check {
 	ctx, cancel := context.WithCancel(context.Background()) // cancelled by Stop
-	c := &Check{pool: p, probe: probe, rules: rules, state: from, changed: changed, started: time.Now(), ctx: ctx, cancel: cancel}
+	c := &Check{pool: p, probe: probe, rules: rules, state: from, onChange: onChange, started: time.Now(), ctx: ctx, cancel: cancel}
 	c.counted = c.started
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +58,7 @@ func (p *Pool) Start(probe Prober, rules Rules, from State, changed func(State))
 	return c
 }
 
-// Stop stops the check without waiting, so changed may be called once more.
+// Stop stops the check without waiting, so onChange may be called once more.
 func (c *Check) Stop() {
 	c.cancel()
 	c.mu.Lock()
@@ -85,12 +85,12 @@ func (c *Check) run() {
 	o.Output = clip(o.Output)
 	before, after := c.applyOutcome(o)
 	if before.Status != after.Status || after.Status != berthv1.CheckState_passing && before.Output != after.Output {
-		c.changed(after)
+		c.onChange(after)
 	}
 	c.arm()
 }
 
-// applyOutcome applies an outcome.
+// applyOutcome updates the check's state, and returns the old and the new state.
 func (c *Check) applyOutcome(o Outcome) (before, after State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

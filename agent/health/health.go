@@ -41,15 +41,15 @@ type Rules struct {
 
 // RulesOf returns a check's rules with defaults applied.
 func RulesOf(c *berthv1.Check) Rules {
-	or := func(d, missing time.Duration) time.Duration {
+	or := func(d, fallback time.Duration) time.Duration {
 		if d <= 0 {
-			return missing
+			return fallback
 		}
 		return d
 	}
-	count := func(n uint32, missing int) int {
+	count := func(n uint32, fallback int) int {
 		if n == 0 {
-			return missing
+			return fallback
 		}
 		return int(n)
 	}

@@ -51,21 +51,21 @@ const (
 var Attributes = []Attribute{
 	{AttrAgentVersion, "Version of the agent."},
 	{AttrBIOSVersion, "Firmware version, from DMI."},
-	{AttrBMC, `"true" where the machine shows a management controller (IPMI) to its system.`},
+	{AttrBMC, `"true" if the host has an in-band IPMI interface to its BMC.`},
 	{AttrCgroup, `"1", "2", or "hybrid" (controllers are on version 1).`},
 	{AttrCgroupUsable, "Usable cgroup controllers, separated by commas."},
 	{AttrClockSkew, "How far the servers' clock is ahead of the node's. Set only if they differ by more than 5 s."},
 	{AttrCPUArch, "Architecture, as a GOARCH name: amd64, arm64."},
 	{AttrCPUCores, "Physical cores that are online."},
 	{AttrCPUCount, "Threads (logical CPUs) that are online."},
-	{AttrCPUFlag, `"true" for each of the CPU's abilities that programs ask for, such as cpu.flag.avx512f.`},
+	{AttrCPUFlag, `"true" for each commonly required feature that the CPU has, such as cpu.flag.avx512f.`},
 	{AttrCPUModel, "CPU model name."},
 	{AttrCPUSockets, "Sockets with an online CPU."},
 	{AttrCPUVendor, "CPU vendor ID."},
 	{AttrDiskTotal, "Disk space for allocations, in MiB."},
 	{AttrDNSAddress, "Address and port of the agent's DNS responder."},
 	{AttrHugepages, "Number of hugepages of a size: hugepages.2048k, hugepages.1048576k."},
-	{AttrIOMMU, `"true" where devices can be given to virtual machines.`},
+	{AttrIOMMU, `"true" if the IOMMU is enabled, so that devices can be passed through to VMs.`},
 	{AttrKernelName, "Name of the kernel: linux."},
 	{AttrKernelVersion, "Release of the kernel."},
 	{AttrMachineProduct, "Product name of the host, from DMI."},
@@ -93,23 +93,23 @@ var flags = map[string]bool{
 // attributes collects non-empty values.
 type attributes map[string]string
 
-func (a attributes) text(name, value string) {
+func (a attributes) setText(name, value string) {
 	if value = strings.TrimSpace(value); value != "" {
 		a[name] = value
 	}
 }
 
-func (a attributes) number(name string, n uint64) { a[name] = strconv.FormatUint(n, 10) }
+func (a attributes) setNumber(name string, n uint64) { a[name] = strconv.FormatUint(n, 10) }
 
-func (a attributes) setBool(name string, is bool) {
-	if is {
+func (a attributes) setBool(name string, value bool) {
+	if value {
 		a[name] = "true"
 	}
 }
 
-func (a attributes) system(t tree) {
+func (a attributes) addSystem(t tree) {
 	a[AttrKernelName] = "linux"
-	a.text(AttrKernelVersion, t.text("proc/sys/kernel/osrelease"))
+	a.setText(AttrKernelVersion, t.text("proc/sys/kernel/osrelease"))
 	release := t.text("etc/os-release")
 	if release == "" {
 		release = t.text("usr/lib/os-release")
@@ -124,28 +124,28 @@ func (a attributes) system(t tree) {
 			fields[key] = strings.Trim(value, "'")
 		}
 	}
-	a.text(AttrOSID, fields["ID"])
-	a.text(AttrOSName, fields["PRETTY_NAME"])
-	a.text(AttrOSVersion, fields["VERSION_ID"])
+	a.setText(AttrOSID, fields["ID"])
+	a.setText(AttrOSName, fields["PRETTY_NAME"])
+	a.setText(AttrOSVersion, fields["VERSION_ID"])
 }
 
-func (a attributes) cpu(t tree, c *cpus) {
-	a.number(AttrCPUCount, uint64(c.online.Count()))
-	a.number(AttrCPUCores, uint64(len(c.cores(c.online))))
-	a.number(AttrCPUSockets, uint64(len(c.sockets())))
+func (a attributes) addCPU(t tree, c *cpus) {
+	a.setNumber(AttrCPUCount, uint64(c.online.Count()))
+	a.setNumber(AttrCPUCores, uint64(len(c.cores(c.online))))
+	a.setNumber(AttrCPUSockets, uint64(len(c.sockets())))
 	info := firstCPU(t.text("proc/cpuinfo"))
 	for _, key := range []string{"model name", "cpu model", "Processor", "cpu", "uarch"} {
 		if info[key] != "" {
-			a.text(AttrCPUModel, strings.Join(strings.Fields(info[key]), " "))
+			a.setText(AttrCPUModel, strings.Join(strings.Fields(info[key]), " "))
 			break
 		}
 	}
 	if part := info["CPU part"]; a[AttrCPUModel] == "" && part != "" {
-		a.text(AttrCPUModel, "arm "+info["CPU implementer"]+" "+part)
+		a.setText(AttrCPUModel, "arm "+info["CPU implementer"]+" "+part)
 	}
 	for _, key := range []string{"vendor_id", "CPU implementer", "mvendorid"} {
 		if info[key] != "" {
-			a.text(AttrCPUVendor, info[key])
+			a.setText(AttrCPUVendor, info[key])
 			break
 		}
 	}
@@ -173,12 +173,12 @@ func firstCPU(cpuinfo string) map[string]string {
 // virtualization returns the hypervisor that the node runs on.
 func virtualization(t tree, guest bool) string {
 	vendor := strings.ToLower(t.text("sys/class/dmi/id/sys_vendor") + " " + t.text("sys/class/dmi/id/product_name") + " " + t.text("sys/class/dmi/id/bios_vendor"))
-	for _, known := range []struct{ word, name string }{
+	for _, hypervisor := range []struct{ substring, name string }{
 		{"vmware", "vmware"}, {"virtualbox", "virtualbox"}, {"innotek", "virtualbox"}, {"microsoft corporation virtual", "hyperv"},
 		{"kvm", "kvm"}, {"qemu", "kvm"}, {"amazon ec2", "kvm"}, {"google compute", "kvm"}, {"openstack", "kvm"}, {"xen", "xen"}, {"firecracker", "kvm"},
 	} {
-		if strings.Contains(vendor, known.word) && (guest || known.name != "kvm" || !strings.Contains(vendor, "metal")) {
-			return known.name
+		if strings.Contains(vendor, hypervisor.substring) && (guest || hypervisor.name != "kvm" || !strings.Contains(vendor, "metal")) {
+			return hypervisor.name
 		}
 	}
 	if kind := t.text("sys/hypervisor/type"); kind != "" {
@@ -190,23 +190,23 @@ func virtualization(t tree, guest bool) string {
 	return "none"
 }
 
-func (a attributes) firmware(t tree) {
+func (a attributes) addFirmware(t tree) {
 	dmi := "sys/class/dmi/id/"
-	a.text(AttrMachineVendor, t.text(dmi+"sys_vendor"))
-	a.text(AttrMachineProduct, t.text(dmi+"product_name"))
-	a.text(AttrMachineSerial, t.text(dmi+"product_serial"))
-	a.text(AttrBIOSVersion, t.text(dmi+"bios_version"))
+	a.setText(AttrMachineVendor, t.text(dmi+"sys_vendor"))
+	a.setText(AttrMachineProduct, t.text(dmi+"product_name"))
+	a.setText(AttrMachineSerial, t.text(dmi+"product_serial"))
+	a.setText(AttrBIOSVersion, t.text(dmi+"bios_version"))
 	if a[AttrMachineProduct] == "" {
-		a.text(AttrMachineProduct, t.text("proc/device-tree/model"))
+		a.setText(AttrMachineProduct, t.text("proc/device-tree/model"))
 	}
 	a.setBool(AttrBMC, len(t.names("sys/class/ipmi")) > 0 || t.exists("dev/ipmi0"))
 	a.setBool(AttrIOMMU, len(t.names("sys/kernel/iommu_groups")) > 0)
 }
 
-func (a attributes) cgroups(t tree) {
+func (a attributes) addCgroups(t tree) {
 	if t.exists("sys/fs/cgroup/cgroup.controllers") {
 		a[AttrCgroup] = "2"
-		a.text(AttrCgroupUsable, strings.Join(strings.Fields(t.text("sys/fs/cgroup/cgroup.controllers")), ","))
+		a.setText(AttrCgroupUsable, strings.Join(strings.Fields(t.text("sys/fs/cgroup/cgroup.controllers")), ","))
 		return
 	}
 	var v1 []string
@@ -219,7 +219,7 @@ func (a attributes) cgroups(t tree) {
 		unified = unified || f[2] == "cgroup2"
 		if f[2] == "cgroup" {
 			for _, opt := range strings.Split(f[3], ",") {
-				if known[opt] {
+				if cgroupV1Controllers[opt] {
 					v1 = append(v1, opt)
 				}
 			}
@@ -234,17 +234,17 @@ func (a attributes) cgroups(t tree) {
 		a[AttrCgroup] = "2"
 	}
 	slices.Sort(v1)
-	a.text(AttrCgroupUsable, strings.Join(slices.Compact(v1), ","))
+	a.setText(AttrCgroupUsable, strings.Join(slices.Compact(v1), ","))
 }
 
-// known distinguishes cgroup v1 controllers from other mount options.
-var known = map[string]bool{
+// cgroupV1Controllers distinguishes cgroup v1 controllers from other mount options.
+var cgroupV1Controllers = map[string]bool{
 	"blkio": true, "cpu": true, "cpuacct": true, "cpuset": true, "devices": true, "freezer": true, "hugetlb": true,
 	"memory": true, "net_cls": true, "net_prio": true, "perf_event": true, "pids": true, "rdma": true, "misc": true,
 }
 
-func (a attributes) hardware(hw *berthv1.Hardware) {
-	a.number(AttrNumaCells, uint64(len(hw.GetCells())))
+func (a attributes) addHardware(hw *berthv1.Hardware) {
+	a.setNumber(AttrNumaCells, uint64(len(hw.GetCells())))
 	var memory uint64
 	pages := map[uint64]uint64{}
 	for _, c := range hw.GetCells() {
@@ -253,8 +253,8 @@ func (a attributes) hardware(hw *berthv1.Hardware) {
 			pages[h.GetSizeKib()] += h.GetCount()
 		}
 	}
-	a.number(AttrMemoryTotal, memory)
+	a.setNumber(AttrMemoryTotal, memory)
 	for _, size := range slices.Sorted(maps.Keys(pages)) {
-		a.number(AttrHugepages+strconv.FormatUint(size, 10)+"k", pages[size])
+		a.setNumber(AttrHugepages+strconv.FormatUint(size, 10)+"k", pages[size])
 	}
 }

@@ -34,15 +34,15 @@ func (c *cpus) sockets() map[uint32]bool {
 }
 
 // cores returns the distinct cores of a CPU set, ordered by their lowest thread.
-func (c *cpus) cores(of topology.CPUSet) []topology.CPUSet {
+func (c *cpus) cores(set topology.CPUSet) []topology.CPUSet {
 	var cores []topology.CPUSet
 	var seen topology.CPUSet
-	for cpu := range of.All() {
+	for cpu := range set.All() {
 		if seen.Contains(cpu) {
 			continue
 		}
 		// A core belongs to one cell, so split it if the kernel lists its threads in two.
-		threads := c.core[cpu].Intersect(of).Minus(seen)
+		threads := c.core[cpu].Intersect(set).Minus(seen)
 		threads.Add(cpu)
 		cores = append(cores, threads)
 		seen.AddAll(threads)
@@ -70,7 +70,7 @@ func readCPUs(t tree, allowed topology.CPUSet) *cpus {
 		if n, ok := t.number(dir + "/physical_package_id"); ok && n >= 0 && n < 1<<31 {
 			c.socket[cpu] = uint32(n)
 		} else if siblings, ok := t.cpus(dir+"/core_siblings_list", dir+"/core_siblings"); ok && !siblings.Empty() {
-			if _, known := packages[siblings.First()]; !known {
+			if _, seen := packages[siblings.First()]; !seen {
 				packages[siblings.First()] = uint32(len(packages))
 			}
 			c.socket[cpu] = packages[siblings.First()]

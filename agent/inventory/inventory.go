@@ -62,7 +62,7 @@ func (i *Inventory) Read(ctx context.Context) *Reading {
 	}
 	warnIfEmpty(r.Hardware)
 	r.Hardware.DiskMib = i.disk.readMiB(i.dataDir)
-	attributes(r.Attributes).number(AttrDiskTotal, r.Hardware.GetDiskMib())
+	attributes(r.Attributes).setNumber(AttrDiskTotal, r.Hardware.GetDiskMib())
 	if r.Arch == "" {
 		r.Arch = runtime.GOARCH
 	}
@@ -94,14 +94,14 @@ func (i *Inventory) read(t tree, r *Reading) {
 	r.Hardware.Sockets = uint32(len(cpus.sockets()))
 	r.Hardware.Nics = readNICs(t)
 	r.Hardware.Disks = readDisks(t)
-	where := locator{t, i.cells}
+	loc := locator{t, i.cells}
 	for _, n := range r.Hardware.GetNics() {
-		n.Cell = where.node(n.GetCell())
+		n.Cell = loc.node(n.GetCell())
 	}
 	for _, d := range r.Hardware.GetDisks() {
-		d.Cell = where.node(d.GetCell())
+		d.Cell = loc.node(d.GetCell())
 	}
-	readPCI(t, where, r.Hardware)
+	readPCI(t, loc, r.Hardware)
 	if i.names == nil {
 		i.names = pciNames{}
 	}
@@ -109,11 +109,11 @@ func (i *Inventory) read(t tree, r *Reading) {
 	r.Hostname = t.text("proc/sys/kernel/hostname")
 	r.BootID = t.text("proc/sys/kernel/random/boot_id")
 	a := attributes(r.Attributes)
-	a.system(t)
-	a.cpu(t, cpus)
-	a.firmware(t)
-	a.cgroups(t)
-	a.hardware(r.Hardware)
+	a.addSystem(t)
+	a.addCPU(t, cpus)
+	a.addFirmware(t)
+	a.addCgroups(t)
+	a.addHardware(r.Hardware)
 	if r.Hostname == "" {
 		r.Hostname = t.text("etc/hostname")
 	}

@@ -31,12 +31,12 @@ func readNodes(t tree, c *cpus, mems topology.CPUSet) []*numaNode {
 	present := t.numbered(nodeDir, "node")
 	ids := onlineNodes(t, present)
 	var nodes []*numaNode
-	left, overlap := c.online.Clone(), false
+	unassigned, overlap := c.online.Clone(), false
 	for _, id := range ids {
 		n := readNode(t, id, ids)
 		n.cpus = n.cpus.Intersect(c.online)
-		overlap = overlap || !left.ContainsAll(n.cpus)
-		left.RemoveAll(n.cpus)
+		overlap = overlap || !unassigned.ContainsAll(n.cpus)
+		unassigned.RemoveAll(n.cpus)
 		nodes = append(nodes, n)
 	}
 	if overlap || len(nodes) == 0 || slices.Equal(present, []int{0}) {
@@ -48,7 +48,7 @@ func readNodes(t tree, c *cpus, mems topology.CPUSet) []*numaNode {
 			n.memoryMiB, n.hugepages, n.hidden = 0, nil, true
 		}
 	}
-	nodes = adoptCPUs(nodes, c, left)
+	nodes = adoptCPUs(nodes, c, unassigned)
 	joinInitiators(nodes)
 	return slices.DeleteFunc(nodes, func(n *numaNode) bool { return n.hidden && n.cpus.Empty() })
 }

@@ -15,18 +15,18 @@ const pciDir = "sys/bus/pci/devices"
 var pciRoot = regexp.MustCompile(`^pci[0-9a-f]{4,8}:[0-9a-f]{2}$`)
 
 // readPCI adds the PCI tree to hw.
-func readPCI(t tree, where locator, hw *berthv1.Hardware) {
+func readPCI(t tree, loc locator, hw *berthv1.Hardware) {
 	byAddress := map[string]*berthv1.PciFunction{}
 	for _, address := range t.names(pciDir) {
 		if !pciAddress.MatchString(address) {
 			continue
 		}
-		f := readFunction(t, where, address)
+		f := readFunction(t, loc, address)
 		if f.GetClass() == "" || f.GetVendorId() == "" {
 			hw.Warnings = append(hw.Warnings, fmt.Sprintf("PCI function %s: cannot read its class and vendor from sysfs", address))
 		}
-		if above := byAddress[cmp.Or(f.GetPf(), f.GetParent())]; f.GetCell() < 0 && above != nil {
-			f.Cell = above.GetCell()
+		if parent := byAddress[cmp.Or(f.GetPf(), f.GetParent())]; f.GetCell() < 0 && parent != nil {
+			f.Cell = parent.GetCell()
 		}
 		byAddress[address] = f
 		hw.Pci = append(hw.Pci, f)
@@ -37,7 +37,7 @@ func readPCI(t tree, where locator, hw *berthv1.Hardware) {
 	}
 }
 
-func readFunction(t tree, where locator, address string) *berthv1.PciFunction {
+func readFunction(t tree, loc locator, address string) *berthv1.PciFunction {
 	dir := cmp.Or(t.follow(pciDir+"/"+address), pciDir+"/"+address)
 	f := &berthv1.PciFunction{
 		Address: address, Class: t.hexID(dir+"/class", 8), VendorId: t.hexID(dir+"/vendor", 0), DeviceId: t.hexID(dir+"/device", 0),
@@ -52,8 +52,8 @@ func readFunction(t tree, where locator, address string) *berthv1.PciFunction {
 	if !ok || node < 0 || node >= maxCPU {
 		node = -1
 	}
-	if f.Cell = where.node(int32(node)); f.GetCell() < 0 {
-		f.Cell = where.cpus(dir+"/local_cpulist", dir+"/local_cpus")
+	if f.Cell = loc.node(int32(node)); f.GetCell() < 0 {
+		f.Cell = loc.cpus(dir+"/local_cpulist", dir+"/local_cpus")
 	}
 	for vf := t.base(dir + "/virtfn0"); vf != ""; vf = t.base(dir + "/virtfn" + strconv.Itoa(len(f.GetVfs()))) {
 		f.Vfs = append(f.Vfs, vf)

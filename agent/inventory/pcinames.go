@@ -21,13 +21,13 @@ type pciNames map[string]string
 
 // label sets the vendor and model of each function.
 func (names pciNames) label(t tree, functions []*berthv1.PciFunction) {
-	known := len(names)
+	cached := len(names)
 	for _, f := range functions {
 		for _, id := range []string{f.GetVendorId(), f.GetVendorId() + ":" + f.GetDeviceId()} {
 			names[id] = cmp.Or(names[id], id)
 		}
 	}
-	if len(names) > known {
+	if len(names) > cached {
 		for _, name := range []string{"usr/share/misc/pci.ids", "usr/share/hwdata/pci.ids", "usr/share/pci.ids"} {
 			if file, err := t.fs.Open(name); err == nil {
 				names.scan(file)

@@ -13,9 +13,9 @@ func (r *Reading) Simulate(hw *berthv1.Hardware) {
 		cores, threads = cores+len(c.GetCores()), threads+cpusOf(c).Count()
 	}
 	a := attributes(r.Attributes)
-	a.hardware(hw)
-	a.text(AttrSimulated, hw.GetSimulated())
-	a.number(AttrCPUSockets, uint64(hw.GetSockets()))
-	a.number(AttrCPUCores, uint64(cores))
-	a.number(AttrCPUCount, uint64(threads))
+	a.addHardware(hw)
+	a.setText(AttrSimulated, hw.GetSimulated())
+	a.setNumber(AttrCPUSockets, uint64(hw.GetSockets()))
+	a.setNumber(AttrCPUCores, uint64(cores))
+	a.setNumber(AttrCPUCount, uint64(threads))
 }

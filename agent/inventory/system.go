@@ -25,13 +25,13 @@ func (i *Inventory) querySystem(ctx context.Context, r *Reading) {
 	}
 	for name, value := range i.platform {
 		if v := r.Attributes[name]; v == "" || name == AttrVirtualization && v == "unknown" {
-			attributes(r.Attributes).text(name, value)
+			attributes(r.Attributes).setText(name, value)
 		}
 	}
 	if cells := r.Hardware.GetCells(); len(cells) == 1 && cells[0].GetMemoryMib() == 0 {
 		if vm, err := mem.VirtualMemoryWithContext(ctx); err == nil {
 			cells[0].MemoryMib = vm.Total >> 20
-			attributes(r.Attributes).hardware(r.Hardware)
+			attributes(r.Attributes).addHardware(r.Hardware)
 		}
 	}
 	addAddresses(r.Hardware.GetNics())
@@ -53,9 +53,9 @@ func protectAddressed(functions []*berthv1.PciFunction) {
 }
 
 // queryPlatform queries the properties that do not change until a reboot.
-func queryPlatform(ctx context.Context, known map[string]string) map[string]string {
+func queryPlatform(ctx context.Context, attrs map[string]string) map[string]string {
 	p := map[string]string{}
-	if known[AttrOSID] == "" || known[AttrOSVersion] == "" { // gopsutil may run lsb_release, which is slow
+	if attrs[AttrOSID] == "" || attrs[AttrOSVersion] == "" { // gopsutil may run lsb_release, which is slow
 		if id, _, version, err := host.PlatformInformationWithContext(ctx); err == nil {
 			p[AttrOSID], p[AttrOSVersion] = id, version
 		}

@@ -80,7 +80,7 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 		return nil, nil, problem.New(problem.Invalid, "task", "the allocation has %d tasks: %s", len(ts), a.taskNames()).WithRemedy("specify one")
 	}
 	t := ts[0]
-	if !a.started(t.name) {
+	if !a.isStarted(t.name) {
 		return nil, nil, problem.New(problem.Conflict, t.name, "the task is not running")
 	}
 	d, err := t.driver()
@@ -91,8 +91,8 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 	return d, dt, nil
 }
 
-// started reports whether a task's published state is started.
-func (a *alloc) started(name string) bool {
+// isStarted reports whether a task's published state is started.
+func (a *alloc) isStarted(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.states[name].GetPhase() == berthv1.TaskState_started
@@ -149,7 +149,7 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 	}
 	sent := 0
 	for _, t := range ts {
-		if !a.started(t.name) {
+		if !a.isStarted(t.name) {
 			continue
 		}
 		d, err := t.driver()

@@ -208,23 +208,23 @@ func (a *alloc) stop(reason string, graceful bool) {
 // stopOrderedAt returns when the stop was ordered, which may predate an agent restart because tasks persist
 // it. It is called with mu held.
 func (a *alloc) stopOrderedAt(now time.Time) time.Time {
-	began := now
+	earliest := now
 	for _, t := range a.tasks {
 		t.mu.Lock()
-		if at := notAfter(t.stopTimes.group, now); at.Before(began) {
-			began = at
+		if at := notAfter(t.stopTimes.group, now); at.Before(earliest) {
+			earliest = at
 		}
 		t.mu.Unlock()
 	}
 	for _, t := range a.tasks {
-		t.order(func() { t.stopTimes.group = began })
+		t.order(func() { t.stopTimes.group = earliest })
 	}
-	return began
+	return earliest
 }
 
-// stopping reports whether the group is within its shutdown_delay, in which case a task that exits
+// isStopping reports whether the group is within its shutdown_delay, in which case a task that exits
 // is not restarted. The delay may have begun before an agent restart.
-func (a *alloc) stopping(task string) bool {
+func (a *alloc) isStopping(task string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	role := roleOf(findTask(a.group, task))
@@ -285,13 +285,13 @@ func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 
 // resendStatus resends the allocation's status if the servers' copy differs, as after a snapshot
 // restore.
-func (a *alloc) resendStatus(known *berthv1.Alloc) {
+func (a *alloc) resendStatus(serverCopy *berthv1.Alloc) {
 	a.mu.Lock()
 	defer a.mu.Unlock() // held during Report to keep reports in order
 	u := a.buildStatus()
 	// The servers' copy of its service instances cannot be compared here.
-	otherHealth := u.GetHealth() != known.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
-	if u.GetStatus() != known.GetStatus() || !sameStates(u.GetTasks(), known.GetTasks()) || otherHealth || u.GetHasServices() {
+	healthDiffers := u.GetHealth() != serverCopy.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
+	if u.GetStatus() != serverCopy.GetStatus() || !sameStates(u.GetTasks(), serverCopy.GetTasks()) || healthDiffers || u.GetHasServices() {
 		a.lastReport = u
 		a.m.cfg.Reporter.Report(u, true)
 	}

@@ -76,12 +76,12 @@ func (m *Manager) diff(as *berthv1.Assignments) (*assignmentChange, error) {
 		sent[store.KeyOf(j)] = j
 	}
 	c := &assignmentChange{stored: store.Assignments{Revision: as.GetResultsIn(), Jobs: as.GetJobs()}}
-	named := map[string]bool{}
+	assigned := map[string]bool{}
 	for _, def := range as.GetAllocs() {
 		if err := checkName("alloc", def.GetId()); err != nil {
 			return nil, err
 		}
-		named[def.GetId()] = true
+		assigned[def.GetId()] = true
 		key := store.KeyFor(def)
 		p := assignedAlloc{def, sent[key]}
 		if p.job == nil {
@@ -98,18 +98,18 @@ func (m *Manager) diff(as *berthv1.Assignments) (*assignmentChange, error) {
 		c.stored.Allocs = append(c.stored.Allocs, def)
 	}
 	for id, a := range m.allocs {
-		if as.GetComplete() && !named[id] && !a.removed {
+		if as.GetComplete() && !assigned[id] && !a.removed {
 			c.stored.Removed = append(c.stored.Removed, id)
 		}
 	}
 	for _, id := range as.GetRemoved() {
-		if m.allocs[id] != nil && !named[id] {
+		if m.allocs[id] != nil && !assigned[id] {
 			c.stored.Removed = append(c.stored.Removed, id)
 		}
 	}
 	if as.GetComplete() {
 		for id := range m.refused {
-			if !named[id] {
+			if !assigned[id] {
 				delete(m.refused, id)
 			}
 		}
@@ -132,9 +132,9 @@ func (m *Manager) add(p assignedAlloc) *alloc {
 // refuse keeps an allocation that could not be stored for a retry, and reports it; mu is held.
 func (m *Manager) refuse(p assignedAlloc, cause error) {
 	id := p.alloc.GetId()
-	_, known := m.refused[id]
+	_, reported := m.refused[id]
 	m.refused[id] = p
-	if !known {
+	if !reported {
 		m.cfg.Reporter.Report(&berthv1.AllocStatusUpdate{
 			AllocId: id, Status: berthv1.Alloc_pending, StatusTime: timestamppb.Now(),
 			StatusReason: "the node cannot accept the allocation yet: " + cause.Error(),

@@ -187,13 +187,13 @@ func (s *spec) addPorts(env map[string]string) {
 		if ip == "" {
 			ip = s.node.GetAddress()
 		}
-		inside := p.GetTo()
-		if inside == 0 {
-			inside = p.GetPort()
+		containerPort := p.GetTo()
+		if containerPort == 0 {
+			containerPort = p.GetPort()
 		}
 		port := strconv.Itoa(int(p.GetPort()))
 		for _, name := range []string{p.GetName(), variableName(p.GetName())} {
-			env["BERTH_PORT_"+name] = strconv.Itoa(int(inside))
+			env["BERTH_PORT_"+name] = strconv.Itoa(int(containerPort))
 			env["BERTH_HOST_PORT_"+name] = port
 			env["BERTH_IP_"+name] = ip
 			env["BERTH_ADDR_"+name] = net.JoinHostPort(ip, port)

@@ -73,8 +73,8 @@ func (a *alloc) stopTimers() {
 	defer a.mu.Unlock()
 	a.monitor.active = false
 	a.monitor.alarm.stop()
-	for key, w := range a.monitor.checks {
-		w.check.Stop()
+	for key, rc := range a.monitor.checks {
+		rc.check.Stop()
 		delete(a.monitor.checks, key)
 	}
 }
@@ -86,31 +86,31 @@ func (a *alloc) syncChecks() {
 		return
 	}
 	wanted := a.wantedChecks()
-	for key, w := range a.monitor.checks {
+	for key, rc := range a.monitor.checks {
 		current := wanted[key]
-		if current == nil || current.run != w.run || current.target.Address != w.target.Address || !proto.Equal(current.spec, w.spec) {
-			w.check.Stop()
+		if current == nil || current.run != rc.run || current.target.Address != rc.target.Address || !proto.Equal(current.spec, rc.spec) {
+			rc.check.Stop()
 			delete(a.monitor.checks, key)
-			if current != nil && current.run == w.run && current.target.Address == w.target.Address && sameProbe(current.spec, w.spec) {
-				current.state = w.state
+			if current != nil && current.run == rc.run && current.target.Address == rc.target.Address && sameProbe(current.spec, rc.spec) {
+				current.state = rc.state
 			}
 		}
 	}
-	for key, w := range wanted {
+	for key, rc := range wanted {
 		if a.monitor.checks[key] != nil {
 			continue
 		}
 		if s, ok := a.monitor.restored[key]; ok {
 			delete(a.monitor.restored, key)
-			if s.Since.After(a.lastStart(w.spec)) {
-				w.state = s
+			if s.Since.After(a.lastStart(rc.spec)) {
+				rc.state = s
 			}
 		}
 		if a.monitor.checks == nil {
 			a.monitor.checks = map[checkKey]*runningCheck{}
 		}
-		a.monitor.checks[key] = w
-		w.check = a.m.checks.Start(a.prober(w), health.RulesOf(w.spec), w.state, func(s health.State) { a.onCheckResult(key, w, s) })
+		a.monitor.checks[key] = rc
+		rc.check = a.m.checks.Start(a.prober(rc), health.RulesOf(rc.spec), rc.state, func(s health.State) { a.onCheckResult(key, rc, s) })
 	}
 }
 
@@ -152,25 +152,25 @@ func (a *alloc) lastStart(c *berthv1.Check) time.Time {
 }
 
 // prober returns the prober for a check.
-func (a *alloc) prober(w *runningCheck) health.Prober {
-	if health.Type(w.spec) == "script" {
-		w.target.Exec, w.target.Why = a.scriptRunner(w.spec)
+func (a *alloc) prober(rc *runningCheck) health.Prober {
+	if health.Type(rc.spec) == "script" {
+		rc.target.Exec, rc.target.Why = a.scriptRunner(rc.spec)
 	}
 	if a.m.cfg.Prober != nil {
-		return a.m.cfg.Prober(w.spec, w.target)
+		return a.m.cfg.Prober(rc.spec, rc.target)
 	}
-	return a.m.checks.Prober(w.spec, w.target)
+	return a.m.checks.Prober(rc.spec, rc.target)
 }
 
 // scriptRunner returns a function that runs a script in the check's task, or why that is impossible.
 func (a *alloc) scriptRunner(c *berthv1.Check) (health.ExecFunc, string) {
-	in := targets(a.group, c)
-	if len(in) != 1 {
-		return nil, fmt.Sprintf("the group has %d main tasks, so the script check must specify its task", len(in))
+	tasks := targets(a.group, c)
+	if len(tasks) != 1 {
+		return nil, fmt.Sprintf("the group has %d main tasks, so the script check must specify its task", len(tasks))
 	}
-	t := a.find(in[0])
+	t := a.find(tasks[0])
 	if t == nil {
-		return nil, fmt.Sprintf("the group has no task %q", in[0])
+		return nil, fmt.Sprintf("the group has no task %q", tasks[0])
 	}
 	name := findTask(a.group, t.name).GetDriver()
 	d, ok := drivers.As[drivers.Execer](a.m.cfg.Driver(name), drivers.CapExec)
@@ -184,20 +184,20 @@ func (a *alloc) scriptRunner(c *berthv1.Check) (health.ExecFunc, string) {
 }
 
 // onCheckResult handles a check's new state.
-func (a *alloc) onCheckResult(key checkKey, w *runningCheck, s health.State) {
+func (a *alloc) onCheckResult(key checkKey, rc *runningCheck, s health.State) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.monitor.checks[key] != w {
+	if a.monitor.checks[key] != rc {
 		return // the check was stopped meanwhile
 	}
-	before := w.state
-	w.state = s
+	before := rc.state
+	rc.state = s
 	a.monitor.checkChange = max(a.monitor.checkChange, checkOutputChanged)
 	if before.Status != s.Status {
 		a.monitor.checkChange = checkStatusChanged
-		if s.Status == berthv1.CheckState_failing && isLiveness(w.spec) {
+		if s.Status == berthv1.CheckState_failing && isLiveness(rc.spec) {
 			reason := fmt.Sprintf("check %s of service %s fails: %s", key.check, key.service, s.Output)
-			for _, name := range targets(a.group, w.spec) {
+			for _, name := range targets(a.group, rc.spec) {
 				if t := a.find(name); t != nil {
 					t.failLiveness(reason, a.states[name].GetStartTime().AsTime())
 				}
@@ -210,8 +210,8 @@ func (a *alloc) onCheckResult(key checkKey, w *runningCheck, s health.State) {
 // snapshot returns the inputs of readiness and health. It is called with mu held.
 func (a *alloc) snapshot() groupSnapshot {
 	c := groupSnapshot{stopping: a.stopReason, group: a.members(), checks: make(map[checkKey]health.State, len(a.monitor.checks))}
-	for key, w := range a.monitor.checks {
-		c.checks[key] = w.state
+	for key, rc := range a.monitor.checks {
+		c.checks[key] = rc.state
 	}
 	if !a.monitor.active {
 		for key, s := range a.monitor.restored { // use the stored states until the checks have run
@@ -252,8 +252,8 @@ func (a *alloc) evaluate(now time.Time) (healthTracker, time.Time) {
 
 // scheduleTick sets the alarm for the next due action; mu is held.
 func (a *alloc) scheduleTick() {
-	w := &a.monitor
-	if !w.active || w.ticking {
+	mon := &a.monitor
+	if !mon.active || mon.ticking {
 		return
 	}
 	now := time.Now()
@@ -264,23 +264,23 @@ func (a *alloc) scheduleTick() {
 		}
 	}
 	t, wake := a.evaluate(now)
-	if t.verdict == berthv1.Alloc_undecided || t == w.healthTracker {
-		w.healthTracker = t
+	if t.verdict == berthv1.Alloc_undecided || t == mon.healthTracker {
+		mon.healthTracker = t
 	} else {
 		wake = now // decided; it must be stored before it is reported
 	}
 	soonest(wake)
-	soonest(w.retrySaveAt)
-	switch w.checkChange {
+	soonest(mon.retrySaveAt)
+	switch mon.checkChange {
 	case checkStatusChanged:
-		soonest(later(now, w.lastCheckReport.Add(checkReportInterval)))
+		soonest(later(now, mon.lastCheckReport.Add(checkReportInterval)))
 	case checkOutputChanged:
-		soonest(later(now, w.lastCheckReport.Add(outputReportInterval)))
+		soonest(later(now, mon.lastCheckReport.Add(outputReportInterval)))
 	}
-	if a.stopReason != "" && w.stopAt.After(now) {
-		soonest(w.stopAt)
+	if a.stopReason != "" && mon.stopAt.After(now) {
+		soonest(mon.stopAt)
 	}
-	w.alarm.set(next, now)
+	mon.alarm.set(next, now)
 }
 
 func later(a, b time.Time) time.Time {
@@ -294,23 +294,23 @@ func later(a, b time.Time) time.Time {
 // that a restarted agent neither deregisters a ready instance nor decides twice.
 func (a *alloc) tick() {
 	a.mu.Lock()
-	w := &a.monitor
-	if !w.active || w.ticking {
+	mon := &a.monitor
+	if !mon.active || mon.ticking {
 		a.mu.Unlock()
 		return
 	}
-	w.ticking, w.alarm.timer = true, nil
+	mon.ticking, mon.alarm.timer = true, nil
 	now := time.Now()
-	before := w.healthTracker
+	before := mon.healthTracker
 	evaluated, _ := a.evaluate(now)
 	a.sendDirectives()
-	if due := w.lastCheckReport.Add(checkReportInterval); w.checkChange != checksUnchanged && !now.Before(due) {
-		w.checkChange, w.lastCheckReport = checksUnchanged, now
+	if due := mon.lastCheckReport.Add(checkReportInterval); mon.checkChange != checksUnchanged && !now.Before(due) {
+		mon.checkChange, mon.lastCheckReport = checksUnchanged, now
 	}
-	w.healthTracker = evaluated
+	mon.healthTracker = evaluated
 	u := a.buildStatus()
-	w.healthTracker = before // until it is stored
-	save := !proto.Equal(u, a.lastReport) || !w.retrySaveAt.IsZero()
+	mon.healthTracker = before // until it is stored
+	save := !proto.Equal(u, a.lastReport) || !mon.retrySaveAt.IsZero()
 	a.mu.Unlock()
 	var retry time.Time
 	if save {
@@ -327,12 +327,12 @@ func (a *alloc) tick() {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	w.ticking, w.retrySaveAt = false, retry
-	if !w.active {
+	mon.ticking, mon.retrySaveAt = false, retry
+	if !mon.active {
 		return
 	}
 	if evaluated.version == a.cur.GetJobVersion() {
-		w.healthTracker = evaluated
+		mon.healthTracker = evaluated
 	}
 	a.reportIfChanged(false)
 	a.scheduleTick()
@@ -365,22 +365,22 @@ func sameReady(a, b []*berthv1.ServiceInstance) bool {
 
 // restoreHealth loads the health that the previous agent stored, or else the servers' copy.
 func (a *alloc) restoreHealth(u *berthv1.AllocStatusUpdate) {
-	w := &a.monitor
+	mon := &a.monitor
 	switch {
 	case u.GetHealth() != berthv1.Alloc_undecided && u.GetHealthVersion() == a.cur.GetJobVersion():
-		w.healthTracker = healthTracker{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
+		mon.healthTracker = healthTracker{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
 	case a.cur.GetHealth() != berthv1.Alloc_undecided: // possibly from an earlier, equivalent version
-		w.healthTracker = healthTracker{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
+		mon.healthTracker = healthTracker{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
 	}
-	w.hasServices = u.GetHasServices()
+	mon.hasServices = u.GetHasServices()
 	for _, i := range u.GetServices() {
 		for _, c := range i.GetChecks() {
 			// A failing check must fail again before it has any effect.
 			if c.GetStatus() == berthv1.CheckState_passing {
-				if w.restored == nil {
-					w.restored = map[checkKey]health.State{}
+				if mon.restored == nil {
+					mon.restored = map[checkKey]health.State{}
 				}
-				w.restored[checkKey{c.GetService(), c.GetCheck()}] = health.State{Status: c.GetStatus(), Output: c.GetOutput(), Since: c.GetSince().AsTime()}
+				mon.restored[checkKey{c.GetService(), c.GetCheck()}] = health.State{Status: c.GetStatus(), Output: c.GetOutput(), Since: c.GetSince().AsTime()}
 			}
 		}
 	}

@@ -40,11 +40,11 @@ type healthTracker struct {
 	version uint64
 	verdict berthv1.Alloc_Health
 	at      time.Time // time of the result
-	// began is when this agent started tracking, and healthySince is the start of the current
+	// startedAt is when this agent started tracking, and healthySince is the start of the current
 	// healthy period. Both use the monotonic clock and are not stored, so a restarted agent starts
 	// over.
-	began, healthySince time.Time
-	run                 string // identifies the run that has been healthy
+	startedAt, healthySince time.Time
+	run                     string // identifies the run that has been healthy
 }
 
 // healthInput is the input of a health decision.
@@ -60,11 +60,11 @@ type healthInput struct {
 // evaluate returns the state after new evidence, and the time of the next evaluation or zero. It is
 // pure.
 func (t healthTracker) evaluate(s *healthStrategy, e healthInput) (healthTracker, time.Time) {
-	if t.version != e.version || t.began.IsZero() && t.verdict == berthv1.Alloc_undecided {
+	if t.version != e.version || t.startedAt.IsZero() && t.verdict == berthv1.Alloc_undecided {
 		if t.version != e.version {
 			t = healthTracker{version: e.version}
 		}
-		t.began = e.now
+		t.startedAt = e.now
 	}
 	if s == nil || t.verdict != berthv1.Alloc_undecided {
 		return t, time.Time{}
@@ -72,7 +72,7 @@ func (t healthTracker) evaluate(s *healthStrategy, e healthInput) (healthTracker
 	if e.run != t.run {
 		t.run, t.healthySince = e.run, e.now
 	}
-	healthyAt, deadline := t.healthySince.Add(s.minHealthy), t.began.Add(s.deadline)
+	healthyAt, deadline := t.healthySince.Add(s.minHealthy), t.startedAt.Add(s.deadline)
 	switch {
 	case e.ended:
 		t.verdict, t.at = berthv1.Alloc_unhealthy, e.now

@@ -93,11 +93,11 @@ func directives(group []member, stop string) []directive {
 	})
 	mainsUp := all(group, func(m member) bool { return m.role != roleMain || m.up() })
 	othersDead := all(group, func(m member) bool { return m.role == rolePoststop || m.dead() })
-	awaited := slices.ContainsFunc(group, func(m member) bool { return m.incoming })
+	migrating := slices.ContainsFunc(group, func(m member) bool { return m.incoming })
 	out := make([]directive, len(group))
 	for i, m := range group {
 		d := &out[i]
-		if awaited && (m.incoming || stop == "") {
+		if migrating && (m.incoming || stop == "") {
 			d.hold, d.stop = !m.incoming, stop
 			continue
 		}
@@ -155,9 +155,9 @@ func sidecarMayStop(group []member, i int) bool {
 	return true
 }
 
-func all(group []member, is func(member) bool) bool {
+func all(group []member, pred func(member) bool) bool {
 	for _, m := range group {
-		if !is(m) {
+		if !pred(m) {
 			return false
 		}
 	}
@@ -167,18 +167,18 @@ func all(group []member, is func(member) bool) bool {
 // allocStatus derives the allocation's status from its tasks. It is running once every main task has
 // started, and terminal once every task has exited. Poststop tasks do not affect the outcome.
 func allocStatus(group []member) (berthv1.Alloc_Status, string) {
-	var failed, failedLast, waiting *berthv1.TaskState
-	before, condition := "", ""
+	var failed, failedPoststop, waiting *berthv1.TaskState
+	prestart, condition := "", ""
 	for _, m := range group {
 		switch {
 		case m.failed() && m.role == rolePoststop:
-			failedLast = m.state
+			failedPoststop = m.state
 		case m.failed() && failed == nil:
 			failed = m.state
 		case m.state.GetPhase() == berthv1.TaskState_waiting && m.state.GetRestarts() > 0:
 			waiting = m.state
 		case m.role == rolePrestart && !m.dead():
-			before = m.state.GetTask()
+			prestart = m.state.GetTask()
 		case condition == "":
 			condition = formatCondition(m.state)
 		}
@@ -187,8 +187,8 @@ func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 		switch {
 		case failed != nil:
 			return berthv1.Alloc_failed, formatFailure(failed)
-		case failedLast != nil:
-			return berthv1.Alloc_complete, formatFailure(failedLast)
+		case failedPoststop != nil:
+			return berthv1.Alloc_complete, formatFailure(failedPoststop)
 		}
 		return berthv1.Alloc_complete, ""
 	}
@@ -199,8 +199,8 @@ func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 	switch {
 	case waiting != nil:
 		reason = fmt.Sprintf("task %q is waiting to restart", waiting.GetTask())
-	case status == berthv1.Alloc_pending && before != "":
-		reason = fmt.Sprintf("waiting for the prestart task %q", before)
+	case status == berthv1.Alloc_pending && prestart != "":
+		reason = fmt.Sprintf("waiting for the prestart task %q", prestart)
 	case status == berthv1.Alloc_running:
 		reason = condition
 	}

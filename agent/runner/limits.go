@@ -28,14 +28,14 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	dt, _ := t.build()
-	text := formatLimits(dt)
-	if !t.takeCPUs(ctx, exclusiveCPUs(text)) {
+	limits := formatLimits(dt)
+	if !t.takeCPUs(ctx, exclusiveCPUs(limits)) {
 		t.mu.Lock()
 		t.outdated = true
 		t.mu.Unlock()
 		return nil
 	}
-	changed := t.rec.Limits != "" && t.rec.Limits != text
+	changed := t.rec.Limits != "" && t.rec.Limits != limits
 	err = errors.New("the driver does not support live updates")
 	if u, ok := drivers.As[drivers.Updater](d, drivers.CapUpdate); ok {
 		opCtx, release := t.interruptible(ctx, wakes, true)
@@ -52,22 +52,22 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	switch {
 	case changed && !applied:
 		t.rec.Restart = "its limits could not be changed live"
-		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, text, err))
+		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, limits, err))
 	case err != nil:
 		t.updateLater(err)
 	default:
 		t.resetRetry()
 	}
 	if applied {
-		t.m.cpuOwners.set(t, exclusiveCPUs(text)) // otherwise it keeps both sets until it exits
+		t.m.cpuOwners.set(t, exclusiveCPUs(limits)) // otherwise it keeps both sets until it exits
 	}
-	if t.rec.Limits == text || !applied && !changed {
+	if t.rec.Limits == limits || !applied && !changed {
 		return nil // only its shared CPUs or its config changed
 	}
 	if changed && applied {
-		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, text))
+		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, limits))
 	}
-	t.rec.Limits = text
+	t.rec.Limits = limits
 	return t.commit("limits changed")
 }
 
@@ -94,29 +94,29 @@ const cpuPrefix = "CPUs "
 // formatLimits formats the limits that can change while a task runs. The result is stored and
 // compared, so its format must not change.
 func formatLimits(t *drivers.Task) string {
-	var text []string
+	var parts []string
 	var memory uint64
 	for _, c := range t.Grant.GetCells() {
 		memory += c.GetMemoryMib()
 		if c.GetCpus() != "" {
-			text = append(text, cpuPrefix+c.GetCpus())
+			parts = append(parts, cpuPrefix+c.GetCpus())
 		}
 	}
 	if n := t.Resources.GetCpuMilli(); n > 0 {
-		text = append(text, fmt.Sprintf("%dm of CPU", n))
+		parts = append(parts, fmt.Sprintf("%dm of CPU", n))
 	}
 	if memory == 0 {
 		memory = t.Resources.GetMemoryMib()
 	}
-	text = append(text, fmt.Sprintf("%d MiB", memory))
+	parts = append(parts, fmt.Sprintf("%d MiB", memory))
 	if limit := t.Resources.GetMemoryMaxMib(); limit > 0 {
-		text = append(text, fmt.Sprintf("up to %d MiB", limit))
+		parts = append(parts, fmt.Sprintf("up to %d MiB", limit))
 	}
 	for _, d := range t.Grant.GetDevices() {
-		text = append(text, d.GetKind()+" "+d.GetId())
+		parts = append(parts, d.GetKind()+" "+d.GetId())
 	}
 	if n := t.Resources.GetPids(); n > 0 {
-		text = append(text, fmt.Sprintf("%d processes", n))
+		parts = append(parts, fmt.Sprintf("%d processes", n))
 	}
-	return strings.Join(text, ", ")
+	return strings.Join(parts, ", ")
 }

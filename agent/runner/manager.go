@@ -242,7 +242,7 @@ func (m *Manager) fault(point string) error {
 	return m.cfg.Fault(point)
 }
 
-// wakeHousekeeping wakes housekeeping.
+// wakeHousekeeping schedules a housekeeping pass without blocking.
 func (m *Manager) wakeHousekeeping() {
 	select {
 	case m.wake <- struct{}{}:

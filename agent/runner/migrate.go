@@ -66,12 +66,12 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, control Ta
 	stream := &handoverStream{cancel, make(chan struct{})}
 	defer close(stream.done)
 	a.mu.Lock()
-	before, t := a.handover, a.tasks[a.migratingTask()]
+	previous, t := a.handover, a.tasks[a.migratingTask()]
 	a.handover = stream
 	a.mu.Unlock()
-	if before != nil {
-		before.cancel()
-		<-before.done
+	if previous != nil {
+		previous.cancel()
+		<-previous.done
 	}
 	return t.handOver(ctx, successor, control)
 }
@@ -87,7 +87,7 @@ func (a *alloc) migratingTask() int {
 }
 
 func (t *task) handOver(ctx context.Context, successor string, control Talk) error {
-	if done, err := t.handedOver(successor); err != nil {
+	if done, err := t.isHandedOver(successor); err != nil {
 		return err
 	} else if done {
 		return control.Send(handedOverFrame(nil))
@@ -115,18 +115,18 @@ func (t *task) handOver(ctx context.Context, successor string, control Talk) err
 		return err
 	}
 	var pausedAt time.Time
-	dep := &outgoingMigration{ctx: ctx, to: successor, offer: answer.GetOffer(), done: make(chan error, 1)}
-	dep.onProgress = throttleProgress(func(p drivers.MoveProgress) {
+	migration := &outgoingMigration{ctx: ctx, to: successor, offer: answer.GetOffer(), done: make(chan error, 1)}
+	migration.onProgress = throttleProgress(func(p drivers.MoveProgress) {
 		_ = control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Progress{Progress: &berthv1.Migration{
 			Phase: p.Phase, TotalBytes: p.TotalBytes, SentBytes: p.SentBytes,
 		}}}) // a broken stream cancels ctx
 	}, &pausedAt)
-	t.order(func() { t.outgoing = dep })
+	t.order(func() { t.outgoing = migration })
 	select {
-	case err = <-dep.done:
+	case err = <-migration.done:
 	case <-t.done:
 		select {
-		case err = <-dep.done:
+		case err = <-migration.done:
 		default:
 			err = problem.New(problem.Unavailable, "", "the agent is stopping, or the task has exited")
 		}
@@ -160,8 +160,8 @@ func handedOverFrame(pausedAt *time.Time) *berthv1.MoveFrame {
 	return &berthv1.MoveFrame{Body: &berthv1.MoveFrame_HandedOver{HandedOver: h}}
 }
 
-// handedOver reports whether the task was handed over to this successor.
-func (t *task) handedOver(successor string) (bool, error) {
+// isHandedOver reports whether the task was handed over to this successor.
+func (t *task) isHandedOver(successor string) (bool, error) {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
 	switch to := t.alloc.states[t.name].GetMovedTo(); to {
@@ -177,31 +177,31 @@ func (t *task) handedOver(successor string) (bool, error) {
 // migrateOut transfers the task and hands it over to the successor.
 func (t *task) migrateOut(ctx context.Context, wakes uint64) error {
 	t.mu.Lock()
-	dep := t.outgoing
+	migration := t.outgoing
 	t.outgoing = nil
 	t.mu.Unlock()
-	err := t.send(ctx, wakes, dep)
+	err := t.send(ctx, wakes, migration)
 	if err == nil {
 		if err := t.m.fault("sent"); err != nil {
 			return err
 		}
-		err = t.commitHandover(dep.to)
+		err = t.commitHandover(migration.to)
 	}
 	if err != nil {
 		t.attached = false // Recover resumes the task if it is paused
 		t.event("migration", "the task stays on this node: "+err.Error())
 		t.publish(false)
-		dep.done <- err
+		migration.done <- err
 		return nil
 	}
 	if err := t.m.fault("handed over"); err != nil {
 		return err
 	}
-	dep.done <- nil
+	migration.done <- nil
 	return nil
 }
 
-func (t *task) send(ctx context.Context, wakes uint64, dep *outgoingMigration) error {
+func (t *task) send(ctx context.Context, wakes uint64, migration *outgoingMigration) error {
 	d, err := t.driver()
 	if err != nil {
 		return err
@@ -210,20 +210,20 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *outgoingMigration) e
 	if !ok {
 		return problem.New(problem.Unsupported, t.name, "the driver %q does not support live migration", d.Info().Name)
 	}
-	t.event("migration", "migrating to allocation "+dep.to)
+	t.event("migration", "migrating to allocation "+migration.to)
 	t.publish(false)
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	defer release()
 	opCtx, cancel := context.WithCancel(opCtx)
 	defer cancel()
-	defer context.AfterFunc(dep.ctx, cancel)()
-	if err := m.Send(opCtx, taskID(t.key.Alloc, t.key.Task), dep.offer, dep.onProgress); err != nil {
+	defer context.AfterFunc(migration.ctx, cancel)()
+	if err := m.Send(opCtx, taskID(t.key.Alloc, t.key.Task), migration.offer, migration.onProgress); err != nil {
 		if opCtx.Err() != nil {
 			return problem.New(problem.Unavailable, "", "the migration was cancelled")
 		}
 		return err
 	}
-	if dep.ctx.Err() != nil {
+	if migration.ctx.Err() != nil {
 		return problem.New(problem.Unavailable, "", "the other node disconnected")
 	}
 	return nil
@@ -245,19 +245,19 @@ func (t *task) commitHandover(to string) error {
 	return nil
 }
 
-// rejectMigration rejects a departure that is currently impossible.
+// rejectMigration rejects an outgoing migration that is currently impossible.
 func (t *task) rejectMigration() {
 	t.mu.Lock()
-	dep := t.outgoing
+	migration := t.outgoing
 	t.outgoing = nil
 	t.mu.Unlock()
-	if dep != nil {
-		dep.done <- problem.New(problem.Unavailable, "", "the task is starting or stopping")
+	if migration != nil {
+		migration.done <- problem.New(problem.Unavailable, "", "the task is starting or stopping")
 	}
 }
 
-// incoming reports whether the task is being migrated to this node and has not arrived.
-func (t *task) incoming() bool {
+// isIncoming reports whether the task is being migrated to this node and has not arrived.
+func (t *task) isIncoming() bool {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
 	return t.alloc.cur.GetIncoming() && !t.rec.Arrived && t.alloc.tasks[t.alloc.migratingTask()] == t

@@ -74,13 +74,13 @@ func (t *task) unwatchCondition() {
 
 func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct{}, onReport func()) {
 	defer close(done)
-	var spent time.Time // the rate limit is used up until this time
+	var limitedUntil time.Time // the rate limit is used up until this time
 	backoff := delay.Doubling(retryMin, retryMax)
 	for {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
-			spent = later(spent, now).Add(conditionInterval)
-			sleep(ctx, spent.Sub(now)-conditionBurst*conditionInterval)
+			limitedUntil = later(limitedUntil, now).Add(conditionInterval)
+			sleep(ctx, limitedUntil.Sub(now)-conditionBurst*conditionInterval)
 			t.order(func() { t.conditions = append(t.conditions, c) })
 			onReport()
 		})

@@ -68,7 +68,7 @@ func (t *task) reconfigure(ctx context.Context) {
 		t.followReconfigure()
 	case t.rec.Config == "" || t.rec.Config == configDigest(s.task):
 		t.rec.Config, t.unsaved = configDigest(s.task), true
-		t.applied(s)
+		t.markApplied(s)
 	default:
 		t.rec.State.Update = &berthv1.TaskUpdate{AppliedVersion: t.rec.State.GetUpdate().GetAppliedVersion()}
 		t.unsaved = true
@@ -76,8 +76,8 @@ func (t *task) reconfigure(ctx context.Context) {
 	}
 }
 
-// applied records that the task runs the config of s.
-func (t *task) applied(s *spec) {
+// markApplied records that the task runs the config of s.
+func (t *task) markApplied(s *spec) {
 	if s.task.RestartsInPlace() {
 		t.rec.State.Update = &berthv1.TaskUpdate{AppliedVersion: s.alloc.GetJobVersion()}
 	}

@@ -56,7 +56,7 @@ type attachment struct {
 	portsMapped bool
 }
 
-// attachment must be called with a.mu held.
+// attachment returns the address that the most recently started task reports; a.mu is held.
 func (a *alloc) attachment() attachment {
 	var newest *berthv1.TaskState // after a reboot, tasks that have not restarted have a stale address
 	for _, t := range a.tasks {

@@ -41,10 +41,10 @@ func (m *Manager) Stats(ctx context.Context, prefix string) (*berthv1.AllocStats
 // Allocs returns the node's allocations in no particular order.
 func (m *Manager) Allocs() []*berthv1.Alloc {
 	m.mu.Lock()
-	running := slices.Collect(maps.Values(m.allocs))
+	all := slices.Collect(maps.Values(m.allocs))
 	m.mu.Unlock()
-	allocs := make([]*berthv1.Alloc, len(running))
-	for i, a := range running {
+	allocs := make([]*berthv1.Alloc, len(all))
+	for i, a := range all {
 		allocs[i] = a.current()
 	}
 	return allocs

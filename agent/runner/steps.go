@@ -68,7 +68,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		t.rec.GiveUp = err.Error()
 		return nil
 	}
-	if t.incoming() {
+	if t.isIncoming() {
 		return t.receive(ctx, wakes, d, dt)
 	}
 	opCtx, release := t.interruptible(ctx, wakes, true)
@@ -166,7 +166,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	}
 	t.event("started", formatPID(handle))
 	t.recordArrival()
-	t.applied(s)
+	t.markApplied(s)
 	t.rec.Limits = formatLimits(dt)
 	t.attached = true
 	t.resetRetry()
@@ -306,10 +306,10 @@ func (t *task) remove(ctx context.Context) error {
 		t.log.Warn("cannot delete the backup copy of the task's handle", "error", err)
 	}
 	s := t.stepInput()
-	v := decideRestart(t.rec, t.alloc.restartPolicy(t.name), s.stop || t.alloc.stopping(t.name), s.now)
-	if !v.restart {
-		if v.failed {
-			t.rec.GiveUp = v.reason // keeps the verdict while teardown is retried
+	decision := decideRestart(t.rec, t.alloc.restartPolicy(t.name), s.stop || t.alloc.isStopping(t.name), s.now)
+	if !decision.restart {
+		if decision.failed {
+			t.rec.GiveUp = decision.reason // keeps the verdict while teardown is retried
 		}
 		if err := t.alloc.release(ctx, t.name); err != nil {
 			if ctx.Err() == nil {
@@ -319,7 +319,7 @@ func (t *task) remove(ctx context.Context) error {
 		}
 		t.hooks.discard()
 	}
-	t.applyDecision(v, s.now)
+	t.applyDecision(decision, s.now)
 	if t.rec.Phase == store.Dead {
 		if err := t.m.cfg.Layout.dropSecrets(t.key); err != nil {
 			t.log.Warn("cannot delete the task's secrets directory", "error", err)
@@ -329,35 +329,35 @@ func (t *task) remove(ctx context.Context) error {
 	return t.commit("removed")
 }
 
-func (t *task) applyDecision(v restartDecision, now time.Time) {
+func (t *task) applyDecision(decision restartDecision, now time.Time) {
 	st := t.rec.State
 	t.rec.Handle, st.Pid = nil, 0
-	if v.restart {
-		if v.counts {
+	if decision.restart {
+		if decision.counts {
 			keep := recentRestarts(t.rec.Restarts, t.alloc.restartPolicy(t.name).interval, now)
 			t.rec.Restarts = append(keep, now)
 		}
-		t.rec.Phase, t.rec.NotBefore, t.rec.Exit, t.rec.Restart, t.rec.Unhealthy = store.Waiting, v.at, nil, "", ""
+		t.rec.Phase, t.rec.NotBefore, t.rec.Exit, t.rec.Restart, t.rec.Unhealthy = store.Waiting, decision.at, nil, "", ""
 		st.Phase = berthv1.TaskState_waiting
 		st.Restarts++
 		text := "now"
-		if d := v.at.Sub(now); d > 0 {
+		if d := decision.at.Sub(now); d > 0 {
 			text = "in " + d.Round(time.Millisecond).String()
 		}
-		if v.reason != "" {
-			text += ": " + v.reason
+		if decision.reason != "" {
+			text += ": " + decision.reason
 		}
 		t.event("restarting", text)
 		return
 	}
-	t.rec.Phase, st.Phase, st.Failed = store.Dead, berthv1.TaskState_dead, v.failed
+	t.rec.Phase, st.Phase, st.Failed = store.Dead, berthv1.TaskState_dead, decision.failed
 	st.FinishTime = timestamppb.New(now)
 	if t.rec.Exit != nil && !t.rec.Exit.At.IsZero() {
 		st.FinishTime = timestamppb.New(t.rec.Exit.At)
 	}
-	if v.failed {
-		t.event("failed", v.reason)
-		t.log.Warn("task failed permanently", "why", v.reason)
+	if decision.failed {
+		t.event("failed", decision.reason)
+		t.log.Warn("task failed permanently", "why", decision.reason)
 	}
 }
 

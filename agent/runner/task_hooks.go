@@ -77,7 +77,7 @@ func (s *taskHooks) setup(ctx context.Context, wakes uint64, d drivers.Driver) (
 		case interrupted:
 			return false, nil
 		case err != nil:
-			return false, s.failed(ctx, h, err)
+			return false, s.handleSetupError(ctx, h, err)
 		}
 	}
 	s.active, s.refreshAt = true, time.Time{}
@@ -93,8 +93,8 @@ func (s *taskHooks) reportNetwork(n drivers.Network) {
 	}
 }
 
-// failed handles an error of h.Setup as hook.Hook specifies.
-func (s *taskHooks) failed(ctx context.Context, h hook.Hook, err error) error {
+// handleSetupError handles an error of h.Setup as hook.Hook specifies.
+func (s *taskHooks) handleSetupError(ctx context.Context, h hook.Hook, err error) error {
 	t, kind := s.t, eventSetupFailed
 	if n, ok := h.(hook.EventNamer); ok {
 		kind = n.FailureEvent()

@@ -113,11 +113,11 @@ func (b *mailbox) sleep(ctx context.Context, d time.Duration) {
 type stopTimes struct{ group, own time.Time }
 
 // notAfter returns a stored start time, or now if it is unset or in the future.
-func notAfter(began, now time.Time) time.Time {
-	if began.IsZero() || began.After(now) {
+func notAfter(start, now time.Time) time.Time {
+	if start.IsZero() || start.After(now) {
 		return now
 	}
-	return began
+	return start
 }
 
 // livenessFailure is a failed liveness check.

@@ -28,9 +28,9 @@ func (v variables) ReadVariable(ctx context.Context, name string) (map[string]st
 	sub.Want([]*berthv1.Topic{topic})
 	for {
 		wait, err := variableTimeout, problem.New(problem.Unavailable, "", "cannot read variable %q: no server has answered", name)
-		if known := sub.Get(topic); known.GetVariable() != nil {
-			return known.GetVariable().GetItems(), nil
-		} else if known != nil {
+		if data := sub.Get(topic); data.GetVariable() != nil {
+			return data.GetVariable().GetItems(), nil
+		} else if data != nil {
 			wait, err = absentGrace, problem.New(problem.NotFound, "", "variable %q does not exist in namespace %q", name, v.namespace)
 		}
 		select {

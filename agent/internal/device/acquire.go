@@ -18,8 +18,8 @@ const (
 	pollInterval = 250 * time.Millisecond
 )
 
-// grants claims the task's devices.
-func (m *Manager) grants(ctx context.Context, t *hook.Task) (grants []*Grant, err error) {
+// claimDevices claims the task's devices and returns their grants.
+func (m *Manager) claimDevices(ctx context.Context, t *hook.Task) (grants []*Grant, err error) {
 	for _, granted := range t.Resolved.Grant.GetDevices() {
 		// Two device blocks can get shares of one device.
 		if i := slices.IndexFunc(grants, func(g *Grant) bool { return g.GetId() == granted.GetId() }); i >= 0 {
@@ -87,7 +87,7 @@ func (m *Manager) tryClaim(t *hook.Task, granted *berthv1.DeviceGrant) (c *claim
 	case d == nil:
 		return nil, "the node does not offer " + name, false
 	case d.failed:
-		return nil, d.unhealthy(), true
+		return nil, d.unhealthyMessage(), true
 	}
 	shared := granted.GetShareMilli() > 0 && granted.GetShareMilli() < topology.WholeDevice
 	for _, other := range m.claims {
@@ -103,7 +103,7 @@ func (m *Manager) tryClaim(t *hook.Task, granted *berthv1.DeviceGrant) (c *claim
 	case m.locked[d.Function]:
 		return nil, name + " is being reconfigured", false
 	case !d.GetHealthy():
-		return nil, d.unhealthy(), false
+		return nil, d.unhealthyMessage(), false
 	}
 	c = &claim{Alloc: t.ID, Task: t.Resolved.Name, BootID: m.bootID, Device: d, Shared: shared, fail: t.Fail}
 	m.claims = append(m.claims, c)

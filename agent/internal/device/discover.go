@@ -130,7 +130,7 @@ func (m *Manager) failHolders() {
 	for _, c := range m.claims {
 		if d, fail := m.devices[c.Device.GetId()], c.fail; d != nil && d.failed && fail != nil && !c.revoked {
 			c.fail = nil
-			calls = append(calls, func() { fail(d.unhealthy()) })
+			calls = append(calls, func() { fail(d.unhealthyMessage()) })
 		}
 	}
 	m.mu.Unlock()
@@ -139,6 +139,6 @@ func (m *Manager) failHolders() {
 	}
 }
 
-func (d *Device) unhealthy() string {
+func (d *Device) unhealthyMessage() string {
 	return fmt.Sprintf("%s %s is unhealthy: %s", d.GetKind(), d.GetId(), d.GetHealthReason())
 }

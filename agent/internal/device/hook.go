@@ -25,7 +25,7 @@ func (m *Manager) attach(ctx context.Context, t *hook.Task, running bool) (hook.
 	if len(t.Resolved.Grant.GetDevices()) == 0 {
 		return hook.Result{}, nil
 	}
-	grants, err := m.grants(ctx, t)
+	grants, err := m.claimDevices(ctx, t)
 	if err != nil {
 		return hook.Result{}, err
 	}

@@ -62,7 +62,7 @@ type StatsReader interface {
 
 // Partitioner is a Provider whose devices can be divided into instances.
 type Partitioner interface {
-	// Partition replaces the instances of a device. No profiles make it whole again.
+	// Partition replaces the instances of a device. An empty list of profiles removes them.
 	Partition(ctx context.Context, host Host, id string, profiles []string) (function string, err error)
 }
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const current = "/proc/thread-self/ns/net"
+const threadNamespace = "/proc/thread-self/ns/net"
 
 // Namespace is the path of a pinned network namespace. The empty value is the host's namespace.
 type Namespace string
@@ -44,7 +44,7 @@ func (n Namespace) Create() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
-		return unix.Mount(current, string(n), "", unix.MS_BIND, "")
+		return unix.Mount(threadNamespace, string(n), "", unix.MS_BIND, "")
 	})
 }
 
@@ -91,7 +91,7 @@ func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		host, err := os.Open(current)
+		host, err := os.Open(threadNamespace)
 		if err != nil {
 			runtime.UnlockOSThread()
 			done <- err

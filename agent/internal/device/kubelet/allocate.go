@@ -39,8 +39,8 @@ func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.Contain
 	return edits, nil
 }
 
-// connected returns the client of a plugin, waiting for a plugin that is restarting.
-func (p *Provider) connected(ctx context.Context, resource string) (api.DevicePluginClient, error) {
+// awaitClient returns the client of a plugin, waiting for a plugin that is restarting.
+func (p *Provider) awaitClient(ctx context.Context, resource string) (api.DevicePluginClient, error) {
 	for {
 		p.mu.Lock()
 		pl := p.plugins[resource]
@@ -58,7 +58,7 @@ func (p *Provider) connected(ctx context.Context, resource string) (api.DevicePl
 func (p *Provider) allocate(ctx context.Context, resource string, ids []string) (*api.ContainerAllocateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
-	client, err := p.connected(ctx, resource)
+	client, err := p.awaitClient(ctx, resource)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,7 @@ func (p *Provider) Run(ctx context.Context, host device.Host) {
 		}
 		hw := p.currentHardware()
 		for _, pf := range p.pfs {
-			i := slices.IndexFunc(hw.GetPci(), pf.is)
+			i := slices.IndexFunc(hw.GetPci(), pf.matches)
 			if i < 0 || pf.VFs == 0 || time.Now().Before(notBefore[pf.Name]) {
 				continue
 			}

@@ -27,7 +27,7 @@ type PF struct {
 	FirstAddress             netip.Prefix
 }
 
-func (pf PF) is(f *berthv1.PciFunction) bool {
+func (pf PF) matches(f *berthv1.PciFunction) bool {
 	return pf.Name == f.GetAddress() || slices.Contains(f.GetInterfaces(), pf.Name)
 }
 
@@ -52,7 +52,7 @@ func (*Provider) Name() string { return "sriov" }
 
 // config returns the configuration of a PF, which is zero if the operator manages it.
 func (p *Provider) config(f *berthv1.PciFunction) PF {
-	if i := slices.IndexFunc(p.pfs, func(pf PF) bool { return pf.is(f) }); i >= 0 {
+	if i := slices.IndexFunc(p.pfs, func(pf PF) bool { return pf.matches(f) }); i >= 0 {
 		return p.pfs[i]
 	}
 	return PF{}
@@ -75,7 +75,7 @@ func (p *Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, war
 	defer p.mu.Unlock()
 	p.hardware = hw
 	for _, pf := range p.pfs {
-		if !slices.ContainsFunc(hw.GetPci(), pf.is) {
+		if !slices.ContainsFunc(hw.GetPci(), pf.matches) {
 			warnings = append(warnings, fmt.Sprintf("sriov %q: no such PCI function or interface", pf.Name))
 		} else if problem := p.problems[pf.Name]; problem != "" {
 			warnings = append(warnings, fmt.Sprintf("sriov %q: %s", pf.Name, problem))

@@ -33,8 +33,8 @@ func (r *record) newBinEntry(reason string) *record {
 func (r *record) retire(o *Owner) {
 	const maxReason = 80
 	r.Reason, r.Expires = "the allocation ended", r.expiry(o.Ended)
-	if why := []rune(o.Alloc.GetDesiredReason()); len(why) > 0 {
-		r.Reason = string(why[:min(len(why), maxReason)])
+	if reason := []rune(o.Alloc.GetDesiredReason()); len(reason) > 0 {
+		r.Reason = string(reason[:min(len(reason), maxReason)])
 	}
 	if r.CopiedTo != "" {
 		r.Reason = "outdated copy: the instance moved"
@@ -91,7 +91,7 @@ func (m *Manager) rekeyEntry(id string) error {
 // put adds an entry to the bin; m.mu is held. The directory from may be absent if the entry
 // stands for directories on shared storage, which stay in place.
 func (m *Manager) put(e *record, from string) error {
-	m.changed()
+	m.scheduleScan()
 	if err := e.write(m.binDir(e.ID)); err != nil || !exists(from) {
 		return err
 	}

@@ -37,7 +37,7 @@ func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Trac
 // Teardown leaves the data in place, and schedules a report of it.
 func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
 	if exists(filepath.Join(m.privateDir(a.ID), recordFile)) {
-		m.changed()
+		m.scheduleScan()
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
 			return err
 		}
 	}
-	m.changed()
+	m.scheduleScan()
 	r.Attached = true
 	return m.save(r)
 }
@@ -101,7 +101,7 @@ func (m *Manager) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err er
 	switch {
 	case t.Group.Leased() || exists(m.dataDir(r.ID)):
 	case len(m.strayDisks(r)) > 0, o.Alloc.GetIncoming() && !r.RanBefore && !o.Started: // a live migration brings the disks
-		err = m.makeData(r.ID)
+		err = m.createDataDir(r.ID)
 	case r.StartEmpty:
 		err = m.startEmpty(t, "requested with berth alloc start-empty")
 	case o.Started:
@@ -118,10 +118,10 @@ func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 	var lineage []string
 	for p := o; p != nil; p = m.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
 		if p != o && !p.ended() {
-			return nil, stillRunning(p.id())
+			return nil, errStillRunning(p.id())
 		}
 		src, err := m.source(p.id())
-		if err == nil && src.current(lineage) {
+		if err == nil && src.isCurrent(lineage) {
 			return nil, m.take(src, t)
 		}
 		if err != nil && p != o && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Denied) {
@@ -142,7 +142,7 @@ func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 		if required || p.ran() {
 			return &remoteDisks{required: required}, nil
 		}
-		return nil, m.makeData(t.ID) // a new instance
+		return nil, m.createDataDir(t.ID) // a new instance
 	}
 	return &remoteDisks{}, nil
 }
@@ -181,15 +181,15 @@ func (m *Manager) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDi
 	return persist.Move(part, m.dataDir(t.ID))
 }
 
-func (m *Manager) startEmpty(t *hook.Task, why string) error {
-	t.Event(eventKind, "starting with empty disks: "+why)
-	m.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", why)
-	return m.makeData(t.ID)
+func (m *Manager) startEmpty(t *hook.Task, reason string) error {
+	t.Event(eventKind, "starting with empty disks: "+reason)
+	m.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", reason)
+	return m.createDataDir(t.ID)
 }
 
-// makeData creates an empty persistent directory, which tasks of any user can write to, unless
+// createDataDir creates an empty persistent directory, which tasks of any user can write to, unless
 // the allocation has one.
-func (m *Manager) makeData(id string) error {
+func (m *Manager) createDataDir(id string) error {
 	if exists(m.dataDir(id)) {
 		return nil
 	}

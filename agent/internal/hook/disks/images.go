@@ -97,11 +97,11 @@ func (m *Manager) recycleDisk(e *record, data string) (found bool, err error) {
 	if !isDir(data) || !isDir(dir) || !persist.HasDisk(dir, e.Single.Name) {
 		return false, nil
 	}
-	kept, err := persist.Detach(dir, e.Single.Name)
+	detached, err := persist.Detach(dir, e.Single.Name)
 	if err != nil {
 		return true, err
 	}
-	return true, m.put(e, kept)
+	return true, m.put(e, detached)
 }
 
 // returnDisk moves a single disk from its own directory back among a task's disks.
@@ -121,10 +121,10 @@ func (m *Manager) collectReplaced(r *record) error {
 		}
 	}
 	for task, dir := range dirs {
-		for kept, name := range persist.Preserved(dir) {
+		for preserved, name := range persist.Preserved(dir) {
 			e := r.newBinEntry(reasonRestored)
 			e.Single = berthv1.PersistentDisk{Task: task, Name: name}
-			if err := m.put(e, kept); err != nil {
+			if err := m.put(e, preserved); err != nil {
 				return err
 			}
 		}

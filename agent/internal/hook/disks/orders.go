@@ -13,7 +13,7 @@ import (
 
 // Serve carries out an operator's request. node is the id of this node.
 func (m *Manager) Serve(ctx context.Context, node string, order *berthv1.RecycleOrder) error {
-	defer m.changed()
+	defer m.scheduleScan()
 	switch d := order.GetRestore(); {
 	case d != nil:
 		return m.restore(ctx, order.GetAllocId(), d, d.GetNodeId() == node)

@@ -170,7 +170,7 @@ func (m *Manager) Track(o *Owner) error {
 	defer m.mu.Unlock()
 	r := m.load(o)
 	if !r.Attached && o.Job.KeepsLocalDisks(r.Group) {
-		if err := m.makeData(r.ID); err != nil {
+		if err := m.createDataDir(r.ID); err != nil {
 			return err
 		}
 	}

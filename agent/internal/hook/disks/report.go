@@ -23,8 +23,8 @@ const (
 	maxReportBytes = 32 << 10
 )
 
-// changed schedules a scan.
-func (m *Manager) changed() {
+// scheduleScan makes Run scan the node's disks again.
+func (m *Manager) scheduleScan() {
 	select {
 	case m.wake <- struct{}{}:
 	default:

@@ -61,7 +61,7 @@ func (m *Manager) seal(r *record, ran bool) error {
 // adoptStray moves a task's disks into the persistent directory. If that has disks for the task
 // too, the VM was using those, and the stray ones go to the bin.
 func (m *Manager) adoptStray(r *record, task, dir string) error {
-	if err := m.makeData(r.ID); err != nil {
+	if err := m.createDataDir(r.ID); err != nil {
 		return err
 	}
 	if to := persist.DiskDir(m.dataDir(r.ID), task); isDir(m.dataDir(r.ID)) && !exists(to) {

@@ -21,16 +21,16 @@ const progressPeriod = 10 * time.Second
 // source is data that can be handed on: an ended allocation's, or a bin entry's.
 type source struct {
 	*record
-	// data is the directory of the data, and home that of the record.
-	data, home string
+	// data is the directory of the data, and recordDir that of the record.
+	data, recordDir string
 }
 
-// current reports whether no allocation outside lineage has a newer copy.
-func (s *source) current(lineage []string) bool {
+// isCurrent reports whether no allocation outside lineage has a newer copy.
+func (s *source) isCurrent(lineage []string) bool {
 	return s.CopiedTo == "" || slices.Contains(lineage, s.CopiedTo)
 }
 
-func stillRunning(id string) error {
+func errStillRunning(id string) error {
 	return problem.New(problem.Conflict, "", "allocation %s has not stopped yet", id)
 }
 
@@ -44,7 +44,7 @@ func (m *Manager) source(id string) (*source, error) {
 	}
 	if r != nil && m.hasData(r) && !r.Discard {
 		if !o.ended() {
-			return nil, stillRunning(id)
+			return nil, errStillRunning(id)
 		}
 		return &source{r, m.dataDir(id), m.privateDir(id)}, m.seal(r, o.ran() && !r.RanBefore || o.Started)
 	}
@@ -52,7 +52,7 @@ func (m *Manager) source(id string) (*source, error) {
 	case src != nil:
 		return src, nil
 	case o != nil && !o.ended():
-		return nil, stillRunning(id)
+		return nil, errStillRunning(id)
 	case r != nil && r.RanBefore:
 		return nil, problem.New(problem.Denied, "", "the disks of allocation %s have left this node", id)
 	}
@@ -68,7 +68,7 @@ func (m *Manager) Send(ctx context.Context, id string, lineage []string, w io.Wr
 	if err != nil {
 		return err
 	}
-	if len(lineage) > 0 && !src.current(lineage) {
+	if len(lineage) > 0 && !src.isCurrent(lineage) {
 		return problem.New(problem.Denied, "", "the disks of allocation %s are outdated: allocation %s has a newer copy", id, src.CopiedTo)
 	}
 	before, err := os.Lstat(src.data)
@@ -86,9 +86,9 @@ func (m *Manager) Send(ctx context.Context, id string, lineage []string, w io.Wr
 	if src, err = m.source(id); err != nil || len(lineage) == 0 {
 		return err
 	}
-	m.changed()
+	m.scheduleScan()
 	src.CopiedTo = lineage[0]
-	return src.write(src.home)
+	return src.write(src.recordDir)
 }
 
 // receive unpacks a tar durably into the scratch directory part. On failure it leaves nothing.
@@ -97,8 +97,8 @@ func receive(ctx context.Context, stream io.Reader, part string, limit int64, pr
 		return err
 	}
 	progress("copying from another node")
-	began := time.Now()
-	reported := began
+	start := time.Now()
+	reported := start
 	count, err := disk.Unpack(ctx, stream, part, limit, func(c disk.Count) {
 		if time.Since(reported) >= progressPeriod {
 			reported = time.Now()
@@ -112,7 +112,7 @@ func receive(ctx context.Context, stream io.Reader, part string, limit int64, pr
 		_ = os.RemoveAll(part) // the next attempt removes it otherwise
 		return err
 	}
-	progress(fmt.Sprintf("copied from another node: %s, in %s", formatCount(count), time.Since(began).Round(10*time.Millisecond)))
+	progress(fmt.Sprintf("copied from another node: %s, in %s", formatCount(count), time.Since(start).Round(10*time.Millisecond)))
 	return nil
 }
 

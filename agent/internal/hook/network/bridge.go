@@ -81,9 +81,9 @@ func (b *bridge) cniConfig(vm bool, capabilities object) (*libcni.NetworkConfigL
 // bridgeMu makes the goroutines of this process wait without occupying a thread each in flock.
 var bridgeMu sync.Mutex
 
-// locked runs f with exclusive access to the bridge. The lock also covers the plugins, which
+// withLock runs f with exclusive access to the bridge. The lock also covers the plugins, which
 // check for an iptables rule and add it in separate steps.
-func (b *bridge) locked(f func() error) error {
+func (b *bridge) withLock(f func() error) error {
 	bridgeMu.Lock()
 	defer bridgeMu.Unlock()
 	if err := os.MkdirAll(b.usersDir(), 0o755); err != nil {
@@ -102,7 +102,7 @@ func (b *bridge) locked(f func() error) error {
 
 // join registers an allocation as a user, creates the bridge if necessary, and calls connect.
 func (b *bridge) join(id string, vm bool, connect func() error) error {
-	return b.locked(func() error {
+	return b.withLock(func() error {
 		if err := b.checkConflicts(); err != nil {
 			return err
 		}
@@ -122,7 +122,7 @@ func (b *bridge) join(id string, vm bool, connect func() error) error {
 // leave calls disconnect and unregisters the allocation. The last user removes the bridge, unless
 // other interfaces have been attached to it.
 func (b *bridge) leave(id string, disconnect func() error) error {
-	return b.locked(func() error {
+	return b.withLock(func() error {
 		if err := disconnect(); err != nil {
 			return err
 		}

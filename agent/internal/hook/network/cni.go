@@ -161,9 +161,9 @@ func (a *attachment) cniDel(ctx context.Context) error {
 	// A plugin that rejected its configuration in ADD also rejects it in DEL. The others must
 	// still release their resources.
 	for _, plugin := range slices.Backward(list.Plugins) {
-		one := *list
-		one.Plugins = []*libcni.PluginConfig{plugin}
-		_ = a.cni.DelNetworkList(ctx, &one, a.runtimeConf())
+		single := *list
+		single.Plugins = []*libcni.PluginConfig{plugin}
+		_ = a.cni.DelNetworkList(ctx, &single, a.runtimeConf())
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func capabilityArgs(t *hook.Task, b *bridge) object {
 	for _, p := range t.Resolved.Ports {
 		for _, ip := range hostIPs {
 			for _, protocol := range []string{"tcp", "udp"} {
-				mappings = append(mappings, object{"hostIP": ip, "hostPort": p.GetPort(), "containerPort": insidePort(p), "protocol": protocol})
+				mappings = append(mappings, object{"hostIP": ip, "hostPort": p.GetPort(), "containerPort": containerPort(p), "protocol": protocol})
 			}
 		}
 	}
@@ -106,4 +106,4 @@ func capabilityArgs(t *hook.Task, b *bridge) object {
 	return args
 }
 
-func insidePort(p *berthv1.PortGrant) uint32 { return cmp.Or(p.GetTo(), p.GetPort()) }
+func containerPort(p *berthv1.PortGrant) uint32 { return cmp.Or(p.GetTo(), p.GetPort()) }

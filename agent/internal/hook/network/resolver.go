@@ -72,7 +72,7 @@ func (h *Hook) listen(t *hook.Task, a *attachment) (stop func(), err error) {
 		e.Gateway = a.Bridge.gateway()
 	}
 	// A listener on port 53 would keep a task from binding the wildcard address.
-	if slices.ContainsFunc(t.Resolved.Ports, func(p *berthv1.PortGrant) bool { return insidePort(p) == dnsPort }) {
+	if slices.ContainsFunc(t.Resolved.Ports, func(p *berthv1.PortGrant) bool { return containerPort(p) == dnsPort }) {
 		if a.onHost() {
 			return nil, errors.New(`the group uses the node's port 53 (set mode = "bridge")`)
 		}

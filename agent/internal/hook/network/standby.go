@@ -57,7 +57,7 @@ func (s *standby) remove(allocID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.endpoints, allocID)
-	_ = s.send(standbyUpdate{Alloc: allocID}) // only frees memory: the permit decides
+	_ = s.send(standbyUpdate{Alloc: allocID}) // best effort: an endpoint without a permit is not served
 }
 
 // activate makes the process take over, as the agent's exit does.
@@ -68,7 +68,7 @@ func (s *standby) activate() {
 	s.pipe, s.endpoints = nil, nil
 }
 
-// send fails if no process is running.
+// send writes an update to the standby process. It fails if no process is running.
 func (s *standby) send(u standbyUpdate) error {
 	if err := s.pipe.SetWriteDeadline(time.Now().Add(standbyTimeout)); err != nil {
 		return err

@@ -54,7 +54,7 @@ func (r *renderer) render(t *hook.Task) (output, error) {
 	}
 }
 
-func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic, first error) {
+func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic, firstErr error) {
 	in := r.input(t)
 	out.env = map[string]string{}
 	var missing, unknown []string
@@ -63,7 +63,7 @@ func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic
 		if d.GetSource() != "" {
 			var err error
 			if source, err = taskfile.Read(t.Resolved.Dirs.Task, d.GetSource(), template.MaxSource); err != nil {
-				first = cmp.Or[error](first, problem.New(problem.Invalid, d.GetDestination(), "reading the template: %w", err))
+				firstErr = cmp.Or[error](firstErr, problem.New(problem.Invalid, d.GetDestination(), "reading the template: %w", err))
 				continue
 			}
 		}
@@ -75,7 +75,7 @@ func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic
 			maps.Copy(out.env, env)
 		}
 		if err != nil {
-			first = cmp.Or[error](first, fmt.Errorf("template for %s: %w", d.GetDestination(), err))
+			firstErr = cmp.Or[error](firstErr, fmt.Errorf("template for %s: %w", d.GetDestination(), err))
 			continue
 		}
 		missing, unknown = append(missing, result.Missing...), append(unknown, result.Unknown...)
@@ -84,7 +84,7 @@ func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic
 		out.files = append(out.files, file{d, result.Text, hex.EncodeToString(sum[:])})
 	}
 	out.missing, out.awaited = joinSorted(missing), joinSorted(append(unknown, missing...))
-	return out, topics, first
+	return out, topics, firstErr
 }
 
 func joinSorted(items []string) string {
@@ -107,15 +107,15 @@ func (r *renderer) input(t *hook.Task) template.Input {
 	}
 	ports := map[string]any{}
 	for _, p := range t.Assigned.GetAssignment().GetPorts() {
-		ip, inside := p.GetAddress(), p.GetTo()
+		ip, containerPort := p.GetAddress(), p.GetTo()
 		if ip == "" {
 			ip = t.Node.GetAddress()
 		}
-		if inside == 0 {
-			inside = p.GetPort()
+		if containerPort == 0 {
+			containerPort = p.GetPort()
 		}
 		ports[p.GetName()] = map[string]any{
-			"port": int(inside), "host_port": int(p.GetPort()), "ip": ip, "address": net.JoinHostPort(ip, strconv.Itoa(int(p.GetPort()))),
+			"port": int(containerPort), "host_port": int(p.GetPort()), "ip": ip, "address": net.JoinHostPort(ip, strconv.Itoa(int(p.GetPort()))),
 		}
 	}
 	return template.Input{

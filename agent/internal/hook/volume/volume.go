@@ -32,7 +32,7 @@ type Manager struct {
 	log    *slog.Logger
 	probes singleflight.Group
 
-	changing sync.Mutex // serializes Create, Delete and Resume
+	opMu sync.Mutex // serializes Create, Delete and Resume
 
 	mu       sync.Mutex
 	probed   []*berthv1.Volume                 // hosts with their last known status
@@ -52,7 +52,7 @@ func New(root string, hosts map[string]string, log *slog.Logger) (*Manager, erro
 
 // List returns the named volumes, and the host volumes as of the last Probe.
 func (m *Manager) List() []*berthv1.Volume {
-	named := m.named()
+	named := m.listNamed()
 	if len(named) > berthv1.MaxNodeVolumes {
 		m.log.Warn("too many named volumes; the excess is not reported", "dir", m.root, "found", len(named), "limit", berthv1.MaxNodeVolumes)
 		named = named[:berthv1.MaxNodeVolumes]
@@ -62,7 +62,7 @@ func (m *Manager) List() []*berthv1.Volume {
 	return slices.Concat(named, m.probed)
 }
 
-func (m *Manager) named() (all []*berthv1.Volume) {
+func (m *Manager) listNamed() (all []*berthv1.Volume) {
 	for _, namespace := range m.subdirs(m.root, validNamespace) {
 		for _, name := range m.subdirs(filepath.Join(m.root, namespace), berthv1.ValidVolumeName) {
 			all = append(all, &berthv1.Volume{Namespace: namespace, Name: name, Type: berthv1.VolumeNamed, Path: filepath.Join(m.root, namespace, name)})
@@ -105,12 +105,12 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 	if err != nil {
 		return err
 	}
-	m.changing.Lock()
-	defer m.changing.Unlock()
+	m.opMu.Lock()
+	defer m.opMu.Unlock()
 	if checkDir(path) == nil {
 		return nil
 	}
-	if len(m.named()) >= berthv1.MaxNodeVolumes {
+	if len(m.listNamed()) >= berthv1.MaxNodeVolumes {
 		return problem.New(problem.Exhausted, "node", "the node has reached the limit of %d named volumes", berthv1.MaxNodeVolumes).
 			WithRemedy("delete a volume, or select another node")
 	}
@@ -135,9 +135,9 @@ func permissions(q *berthv1.CreateVolumeRequest) (uid, gid int, mode uint32, err
 	uid, gid, fallback := -1, -1, "0777"
 	if q.GetOwner() != "" {
 		user, group, _ := strings.Cut(q.GetOwner(), ":")
-		u, badUser := strconv.ParseUint(user, 10, 31)
-		g, badGroup := strconv.ParseUint(group, 10, 31)
-		if badUser != nil || badGroup != nil {
+		u, userErr := strconv.ParseUint(user, 10, 31)
+		g, groupErr := strconv.ParseUint(group, 10, 31)
+		if userErr != nil || groupErr != nil {
 			return 0, 0, 0, problem.New(problem.Invalid, "owner", "invalid owner %.80q", q.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
 		}
 		uid, gid, fallback = int(u), int(g), "0700"
@@ -156,8 +156,8 @@ func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
 	if err != nil {
 		return err
 	}
-	m.changing.Lock()
-	defer m.changing.Unlock()
+	m.opMu.Lock()
+	defer m.opMu.Unlock()
 	m.mu.Lock()
 	user := m.holder("", func(held *berthv1.VolumeGrant) bool {
 		return held.GetNamespace() == q.GetNamespace() && held.GetName() == q.GetName()
@@ -177,8 +177,8 @@ func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
 
 // Resume completes deletions that a crash interrupted.
 func (m *Manager) Resume() {
-	m.changing.Lock()
-	defer m.changing.Unlock()
+	m.opMu.Lock()
+	defer m.opMu.Unlock()
 	for _, namespace := range m.subdirs(m.root, validNamespace) {
 		if err := persist.Resume(filepath.Join(m.root, namespace)); err != nil {
 			m.log.Warn("cannot finish deleting a volume", "error", err)

@@ -237,12 +237,12 @@ func (c *Client) do(ctx context.Context, operation string, timeout time.Duration
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	commandCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reused := c.connected
-	err := c.try(limited, command)
-	if err != nil && reused && !c.connected && limited.Err() == nil {
-		err = c.try(limited, command)
+	err := c.try(commandCtx, command)
+	if err != nil && reused && !c.connected && commandCtx.Err() == nil {
+		err = c.try(commandCtx, command)
 	}
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()

@@ -196,7 +196,7 @@ var thresholdStatus = map[string]string{
 func (p *ipmi) sensors(ctx context.Context) (sensors []Sensor, err error) {
 	for result := range p.session.GetSensorsStream(ctx) {
 		if result.Err != nil {
-			if err = completionError(result.Err); !isAnswer(result.Err) {
+			if err = completionError(result.Err); !isResponseError(result.Err) {
 				return nil, err
 			}
 			continue
@@ -218,7 +218,7 @@ func (p *ipmi) sensors(ctx context.Context) (sensors []Sensor, err error) {
 	return sensors, err
 }
 
-func isAnswer(err error) bool {
+func isResponseError(err error) bool {
 	_, ok := types.IsResponseError(err)
 	return ok
 }
@@ -267,7 +267,7 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 		PayloadType: types.PayloadTypeSOL, PayloadInstance: 1, EnableEncryption: true, EnableAuthentication: true,
 	}
 	deactivate := &transport.DeactivatePayloadRequest{PayloadType: types.PayloadTypeSOL, PayloadInstance: 1}
-	if _, err = session.ActivatePayload(ctx, activate); isAnswer(err) {
+	if _, err = session.ActivatePayload(ctx, activate); isResponseError(err) {
 		// The session of a conductor that died may still hold the console.
 		_, _ = session.DeactivatePayload(ctx, deactivate)
 		_, err = session.ActivatePayload(ctx, activate)
@@ -275,15 +275,15 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return completionError(err)
 	}
-	streaming, stop := context.WithCancel(ctx)
+	streamCtx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { keepAlive(streaming, session) })
-	err = session.SOLStream(streaming, in, out, &client.SOLStreamOptions{PollInterval: consolePoll})
+	wg.Go(func() { keepAlive(streamCtx, session) })
+	err = session.SOLStream(streamCtx, in, out, &client.SOLStreamOptions{PollInterval: consolePoll})
 	stop()
 	wg.Wait()
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
-	_, _ = session.DeactivatePayload(closing, deactivate)
+	_, _ = session.DeactivatePayload(closeCtx, deactivate)
 	if ctx.Err() != nil {
 		return nil
 	}

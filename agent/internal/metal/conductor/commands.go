@@ -16,19 +16,19 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 	c.mu.Lock()
 	m := c.machines[command.GetMachineId()]
 	c.mu.Unlock()
-	lost := problem.New(problem.Unavailable, "", "the machine is changing conductors").WithRemedy("try again in a few seconds")
+	errMoved := problem.New(problem.Unavailable, "", "the machine is changing conductors").WithRemedy("try again in a few seconds")
 	term := c.lease.current()
 	if m == nil || term == nil {
-		return lost
+		return errMoved
 	}
 	order, conn := m.current()
 	if order.GetMachine().GetEpoch() != command.GetEpoch() {
-		return lost
+		return errMoved
 	}
 	if conn.err != nil {
 		return conn.err
 	}
-	held, cancel := m.termContext(term)
+	termCtx, cancel := m.termContext(term)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 
@@ -36,22 +36,22 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 	switch q := command.GetCommand().(type) {
 	case *berthv1.MachineCommand_Power:
 		var power berthv1.Machine_Power
-		if power, err = c.power(held, conn.bmc, q.Power.GetAction()); err == nil {
-			_ = m.reportPower(held, order.GetMachine(), power) // the next poll repeats it
+		if power, err = c.power(termCtx, conn.bmc, q.Power.GetAction()); err == nil {
+			_ = m.reportPower(termCtx, order.GetMachine(), power) // the next poll repeats it
 			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachinePower{MachinePower: &berthv1.PowerMachineResponse{Power: power}}})
 		}
 	case *berthv1.MachineCommand_Sensors:
 		var response *berthv1.GetMachineSensorsResponse
-		if response, err = health(held, conn.bmc, q.Sensors.GetEvents()); err == nil {
+		if response, err = health(termCtx, conn.bmc, q.Sensors.GetEvents()); err == nil {
 			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachineSensors{MachineSensors: response}})
 		}
 	case *berthv1.MachineCommand_Console:
-		err = attach(held, conn.console, q.Console.GetRecorded(), send, in)
+		err = attach(termCtx, conn.console, q.Console.GetRecorded(), send, in)
 	default:
 		err = problem.New(problem.Unsupported, "", "the conductor does not support this command").WithRemedy("upgrade the conductor")
 	}
-	if err != nil && held.Err() != nil {
-		return lost
+	if err != nil && termCtx.Err() != nil {
+		return errMoved
 	}
 	return err
 }

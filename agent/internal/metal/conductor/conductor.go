@@ -155,20 +155,20 @@ func (c *Conductor) Run(ctx context.Context) {
 // manage pulls machines and renews the lease until ctx is cancelled.
 func (c *Conductor) manage(ctx context.Context) {
 	var wg sync.WaitGroup
-	var failing string
+	var lastError string
 	for ctx.Err() == nil {
 		sent := time.Now()
 		response, err := c.sync(ctx, rpcTimeout, false)
 		if err != nil {
-			if ctx.Err() == nil && err.Error() != failing && !problem.Is(err, problem.Unavailable) {
+			if ctx.Err() == nil && err.Error() != lastError && !problem.Is(err, problem.Unavailable) {
 				c.cfg.Log.Warn("cannot pull machines from the servers", "error", err)
 			}
-			failing = err.Error()
+			lastError = err.Error()
 			_ = sleep(ctx, retryDelay)
 			continue
 		}
-		failing = ""
-		// Changes come first: a renewed lease must not revive a machine that has moved on.
+		lastError = ""
+		// Changes come first: a renewed lease must not revive a machine that was reassigned.
 		c.apply(ctx, &wg, response)
 		c.lease.extend(ctx, sent.Add(response.GetLease().AsDuration()))
 	}
@@ -207,8 +207,8 @@ func (c *Conductor) apply(ctx context.Context, wg *sync.WaitGroup, response *ber
 			m.update(o)
 			continue
 		}
-		held, remove := context.WithCancel(ctx)
-		m := &machine{c: c, held: held, remove: remove, interrupt: func() {}}
+		machineCtx, remove := context.WithCancel(ctx)
+		m := &machine{c: c, ctx: machineCtx, remove: remove, interrupt: func() {}}
 		m.update(o)
 		c.machines[id] = m
 		wg.Go(m.run)

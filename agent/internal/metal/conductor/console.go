@@ -50,13 +50,13 @@ func (c *console) hold(ctx context.Context) {
 	}
 	if c.holders++; c.holders == 1 || c.failure != nil {
 		c.disconnect()
-		connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+		sessionCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 		previous, ended := c.ended, make(chan struct{})
 		c.disconnect, c.ended, c.failure = disconnect, ended, nil
 		c.wg.Go(func() {
 			defer close(ended)
 			<-previous
-			c.connect(connected)
+			c.connect(sessionCtx)
 		})
 	}
 	context.AfterFunc(ctx, func() {
@@ -88,10 +88,10 @@ func (c *console) connect(ctx context.Context) {
 	backoff := delay.Doubling(minReconnect, maxReconnect)
 	for failures := 0; ctx.Err() == nil; {
 		session, end := context.WithCancel(ctx)
-		began, offset := time.Now(), c.offset()
+		start, offset := time.Now(), c.offset()
 		err := c.bmc.Console(session, &consoleInput{ctx: session, input: c.input}, c)
 		end()
-		if failures++; c.offset() != offset || time.Since(began) > maxReconnect {
+		if failures++; c.offset() != offset || time.Since(start) > maxReconnect {
 			backoff.Reset()
 			failures = 0
 		}

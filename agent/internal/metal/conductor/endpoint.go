@@ -44,7 +44,7 @@ func newEndpoint(l *lease) *endpoint {
 	return &endpoint{lease: l, machines: map[*machine]*expectation{}, tokens: map[string]*boot{}}
 }
 
-// expect sets a machine's only valid boot. The ramdisk of any other is told to stop.
+// expect sets a machine's only valid boot. The ramdisk of any other boot is rejected, and stops.
 func (e *endpoint) expect(m *machine, mac string, b *boot) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -71,8 +71,8 @@ func (e *endpoint) drop(m *machine) {
 func (e *endpoint) ramdiskHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+order.PathHello, e.hello)
-	mux.HandleFunc("POST "+order.PathReport, e.authenticated(report))
-	mux.HandleFunc("GET "+order.PathImage, e.authenticated(func(b *boot, w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST "+order.PathReport, e.requireToken(report))
+	mux.HandleFunc("GET "+order.PathImage, e.requireToken(func(b *boot, w http.ResponseWriter, r *http.Request) {
 		if image := b.snapshot().image; image != nil {
 			image.ServeHTTP(w, r)
 		} else {
@@ -98,7 +98,7 @@ func tokenHash(r *http.Request) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (e *endpoint) authenticated(serve func(*boot, http.ResponseWriter, *http.Request)) http.HandlerFunc {
+func (e *endpoint) requireToken(serve func(*boot, http.ResponseWriter, *http.Request)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		token := tokenHash(r)
 		e.mu.Lock()

@@ -41,10 +41,10 @@ func (i *images) acquire(ctx context.Context, img *berthv1.Image) (source *image
 	i.mu.Lock()
 	s := i.open[img.GetDigest()]
 	if s == nil {
-		used, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		imageCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		s = &sharedImage{close: cancel, ready: make(chan struct{})}
 		i.open[img.GetDigest()] = s
-		i.wg.Go(func() { i.keep(used, s, img) })
+		i.wg.Go(func() { i.holdOpen(imageCtx, s, img) })
 	}
 	s.users++
 	i.mu.Unlock()
@@ -69,8 +69,8 @@ func (i *images) acquire(ctx context.Context, img *berthv1.Image) (source *image
 	return s.source, release, nil
 }
 
-// keep opens an image and closes it when its last user has released it.
-func (i *images) keep(ctx context.Context, s *sharedImage, img *berthv1.Image) {
+// holdOpen opens an image and closes it when its last user has released it.
+func (i *images) holdOpen(ctx context.Context, s *sharedImage, img *berthv1.Image) {
 	path, release, err := i.fetch(ctx, img, true)
 	if err == nil {
 		defer release()

@@ -51,7 +51,7 @@ func (l *lease) current() context.Context {
 	return term
 }
 
-func (l *lease) state() (term context.Context, begun <-chan struct{}) {
+func (l *lease) state() (term context.Context, started <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term != nil && !time.Now().Before(l.until) {
@@ -66,12 +66,12 @@ func (l *lease) state() (term context.Context, begun <-chan struct{}) {
 // wait blocks until the lease is valid and returns its term, or nil if ctx is cancelled.
 func (l *lease) wait(ctx context.Context) context.Context {
 	for ctx.Err() == nil {
-		term, begun := l.state()
+		term, started := l.state()
 		if term != nil {
 			return term
 		}
 		select {
-		case <-begun:
+		case <-started:
 		case <-ctx.Done():
 		}
 	}

@@ -25,7 +25,7 @@ const (
 // machine is a machine that the conductor holds. One goroutine executes its operations.
 type machine struct {
 	c      *Conductor
-	held   context.Context // cancelled by remove
+	ctx    context.Context // cancelled by remove
 	remove context.CancelFunc
 	// revision is the order's revision, or 0 to have the order sent again.
 	revision atomic.Uint64
@@ -51,7 +51,7 @@ func (c *connection) close() {
 	}
 }
 
-// update takes a new order, and interrupts the work in progress if the order changes it.
+// update stores a new order, and interrupts the work in progress if the order changes it.
 func (m *machine) update(o *berthv1.MachineOrder) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,8 +87,8 @@ func (m *machine) current() (*berthv1.MachineOrder, *connection) {
 // termContext returns a context that is cancelled when the term ends or the machine is removed.
 func (m *machine) termContext(term context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(term)
-	stop := context.AfterFunc(m.held, cancel)
-	if m.held.Err() != nil {
+	stop := context.AfterFunc(m.ctx, cancel)
+	if m.ctx.Err() != nil {
 		cancel()
 	}
 	return ctx, func() { stop(); cancel() }
@@ -104,7 +104,7 @@ func (m *machine) run() {
 		m.c.endpoint.unregister(m)
 		conn.close()
 	}()
-	for term := m.c.lease.wait(m.held); term != nil; term = m.c.lease.wait(m.held) {
+	for term := m.c.lease.wait(m.ctx); term != nil; term = m.c.lease.wait(m.ctx) {
 		ctx, cancel := m.termContext(term)
 		m.mu.Lock()
 		order, latest := m.order, m.conn
@@ -138,8 +138,8 @@ func (m *machine) execute(ctx, term context.Context, op *operation, conn *connec
 		return op
 	}
 	if conn.err == nil && op.kind() != berthv1.MachineOperation_verify {
-		recording, stop := context.WithCancel(term)
-		conn.console.hold(recording)
+		recordCtx, stop := context.WithCancel(term)
+		conn.console.hold(recordCtx)
 		defer func() {
 			if op.power == berthv1.Machine_on && op.failure == nil {
 				conn.console.linger(term, consoleLinger)

@@ -95,7 +95,7 @@ var kernelPanic = regexp.MustCompile(`Kernel panic - [^\r\n]*[\r\n]`)
 
 func (o *operation) errPanic(line string) error {
 	remedy := "read the recorded console, and rebuild the ramdisk with a kernel that supports the machine"
-	if o.installer() != nil || o.steps[o.at].final {
+	if o.installer() != nil || o.steps[o.stepIndex].final {
 		remedy = "read the recorded console, and check that the job's image supports the machine"
 	}
 	return problem.New(problem.Internal, "", "the console shows: %s", line).WithRemedy("%s", remedy)
@@ -114,7 +114,7 @@ func (o *operation) stepElapsed() time.Duration {
 // stage passed while the conductor was restarting.
 func (o *operation) awaitNetboot(stage netboot.Stage) func(context.Context) (string, error) {
 	return func(ctx context.Context) (evidence string, err error) {
-		began := time.Now()
+		start := time.Now()
 		err = o.await(ctx, func(s bootState) (bool, error) {
 			if stage == netboot.Offered {
 				evidence = s.offer
@@ -123,7 +123,7 @@ func (o *operation) awaitNetboot(stage netboot.Stage) func(context.Context) (str
 				return true, nil
 			}
 			return false, s.refused
-		}, func() error { return o.errNetboot(began) })
+		}, func() error { return o.errNetboot(start) })
 		return evidence, err
 	}
 }
@@ -192,11 +192,11 @@ func (o *operation) checkHello(hello *order.Hello) error {
 		return problem.New(problem.Invalid, "", "the image boots only with %s, but the machine booted with %s", firmware, hello.Firmware).
 			WithRemedy("change the machine's firmware mode, or use another image")
 	}
-	known, system := o.machine.GetInventory(), hello.System
+	inventory, system := o.machine.GetInventory(), hello.System
 	differs := func(inspected, booted string) bool { return inspected != "" && inspected != printable(booted) }
-	if o.kind() != berthv1.MachineOperation_inspect && (differs(known.GetSystemUuid(), system.UUID) || differs(known.GetSerial(), system.Serial)) {
+	if o.kind() != berthv1.MachineOperation_inspect && (differs(inventory.GetSystemUuid(), system.UUID) || differs(inventory.GetSerial(), system.Serial)) {
 		return problem.New(problem.Invalid, "", "another machine booted with MAC %s: it has UUID %q and serial %q, but inspection found %q and %q",
-			o.mac(), system.UUID, system.Serial, known.GetSystemUuid(), known.GetSerial()).
+			o.mac(), system.UUID, system.Serial, inventory.GetSystemUuid(), inventory.GetSerial()).
 			WithRemedy("if hardware was replaced, run: berth machine inspect %s", o.machine.GetName())
 	}
 	return nil

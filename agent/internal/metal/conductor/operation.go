@@ -69,11 +69,11 @@ type operation struct {
 	log     *slog.Logger
 	steps   []step
 
-	progress *berthv1.MachineProgress
-	state    savedState
-	at       int // index of the current step; len(steps) after the last
-	failure  *berthv1.MachineFailure
-	reported bool // the servers have the result
+	progress  *berthv1.MachineProgress
+	state     savedState
+	stepIndex int // index of the current step; len(steps) after the last
+	failure   *berthv1.MachineFailure
+	reported  bool // the servers have the result
 
 	// Observations that accompany the next report.
 	power     berthv1.Machine_Power
@@ -97,13 +97,13 @@ func newOperation(m *machine, order *berthv1.MachineOrder) *operation {
 	}
 	o.steps = o.plan()
 	o.progress.Attempt, o.progress.MaxAttempts = max(o.progress.Attempt, 1), uint32(o.c.cfg.Attempts)
-	o.at = slices.IndexFunc(o.steps, func(s step) bool { return s.name == o.progress.Step })
+	o.stepIndex = slices.IndexFunc(o.steps, func(s step) bool { return s.name == o.progress.Step })
 	switch {
-	case o.at < 0 || json.Unmarshal(o.progress.State, &o.state) != nil:
+	case o.stepIndex < 0 || json.Unmarshal(o.progress.State, &o.state) != nil:
 		o.restart(0)
 	case o.state.Pin == o.c.pin:
 		o.expectBoot()
-	case !o.steps[o.at].bound:
+	case !o.steps[o.stepIndex].bound:
 		o.state.Pin = o.c.pin
 		o.expectBoot()
 	default:
@@ -131,13 +131,13 @@ func (o *operation) kind() berthv1.MachineOperation_Kind { return o.machine.GetO
 func (o *operation) mac() string { return o.machine.GetSpec().GetBootMac() }
 
 // restart moves back to a step. Starting over invalidates the previous boot.
-func (o *operation) restart(at int) {
-	if at == 0 {
+func (o *operation) restart(index int) {
+	if index == 0 {
 		o.progress.Nonce, o.progress.Stages = rand.Text(), nil
 		o.state = savedState{Pin: o.c.pin, Takeovers: o.state.Takeovers}
 		o.expectBoot()
 	}
-	o.enter(at)
+	o.enter(index)
 }
 
 func (o *operation) expectBoot() {
@@ -146,11 +146,11 @@ func (o *operation) expectBoot() {
 }
 
 // enter makes a step the current one.
-func (o *operation) enter(at int) {
-	if o.at = at; at == len(o.steps) {
+func (o *operation) enter(index int) {
+	if o.stepIndex = index; index == len(o.steps) {
 		return
 	}
-	p, s, now := o.progress, o.steps[at], time.Now()
+	p, s, now := o.progress, o.steps[index], time.Now()
 	p.Step, p.Deadline, p.DoneBytes, p.TotalBytes = s.name, timestamppb.New(now.Add(s.timeout)), 0, 0
 	p.Stages = append(p.Stages[max(0, len(p.Stages)+1-maxStages):], &berthv1.MachineStage{Name: s.name, StartTime: timestamppb.New(now)})
 	p.DisksWritten = p.DisksWritten || s.writes
@@ -167,8 +167,8 @@ func (o *operation) run(ctx context.Context, conn *connection) error {
 	if o.conn = conn; conn.err != nil && o.failure == nil {
 		o.fail(conn.err)
 	}
-	for o.failure == nil && o.at < len(o.steps) {
-		evidence, err := o.runStep(ctx, o.steps[o.at])
+	for o.failure == nil && o.stepIndex < len(o.steps) {
+		evidence, err := o.runStep(ctx, o.steps[o.stepIndex])
 		switch {
 		case o.c.lease.check(ctx) != nil:
 			return ctx.Err()
@@ -214,25 +214,25 @@ func (o *operation) finishStep(evidence string) {
 	if stages := o.progress.Stages; len(stages) > 0 {
 		stages[len(stages)-1].FinishTime, stages[len(stages)-1].Evidence = timestamppb.Now(), printable(evidence)
 	}
-	o.enter(o.at + 1)
+	o.enter(o.stepIndex + 1)
 }
 
 // retry starts the next attempt after a step has failed, or fails the operation.
 func (o *operation) retry(ctx context.Context, cause error) error {
 	o.closeGate()
-	if isPermanent(cause) || o.steps[o.at].final || o.progress.Attempt >= o.progress.MaxAttempts {
+	if isPermanent(cause) || o.steps[o.stepIndex].final || o.progress.Attempt >= o.progress.MaxAttempts {
 		o.fail(cause)
 		return nil
 	}
 	o.log.Warn("attempt failed", "step", o.progress.Step, "attempt", o.progress.Attempt, "error", cause)
 	o.progress.LastError = formatFailure(cause)
 	o.progress.LastError.Field = o.progress.Step
-	at := o.at
-	for at > 0 && !o.steps[at].checkpoint {
-		at--
+	index := o.stepIndex
+	for index > 0 && !o.steps[index].checkpoint {
+		index--
 	}
 	o.progress.Attempt++
-	o.restart(at)
+	o.restart(index)
 	return sleep(ctx, attemptDelay*time.Duration(o.progress.Attempt-1))
 }
 

@@ -47,7 +47,7 @@ func (o *operation) plan() []step {
 	case berthv1.MachineOperation_deploy:
 		return o.deploySteps(stopRamdisk)
 	}
-	return []step{refuse(problem.New(problem.Unsupported, "", "the conductor does not support operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
+	return []step{failingStep(problem.New(problem.Unsupported, "", "the conductor does not support operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
 }
 
 // shutDownSteps let a running system unmount its disks before the power is cut.
@@ -59,18 +59,18 @@ func (o *operation) shutDownSteps() []step {
 	return []step{{name: "shut down", timeout: grace, run: o.shutDown}}
 }
 
-func refuse(cause error) step {
+func failingStep(cause error) step {
 	return step{name: "prepare", timeout: bmcTimeout, run: func(context.Context) (string, error) { return "", cause }}
 }
 
 // netbootSteps take a machine from any state, always through off, to a loaded kernel.
 func (o *operation) netbootSteps() []step {
 	if len(o.c.cfg.Networks) == 0 {
-		return []step{refuse(problem.New(problem.Unsupported, "", "the conductor has no provisioning network").
+		return []step{failingStep(problem.New(problem.Unsupported, "", "the conductor has no provisioning network").
 			WithRemedy(`add a network block to agent.metal in the conductor's configuration`))}
 	}
 	if o.mac() == "" {
-		return []step{refuse(problem.New(problem.Invalid, "", "the machine has no boot MAC address").WithRemedy("set it with berth machine enroll -update -boot-mac MAC"))}
+		return []step{failingStep(problem.New(problem.Invalid, "", "the machine has no boot MAC address").WithRemedy("set it with berth machine enroll -update -boot-mac MAC"))}
 	}
 	// An installer may write to any disk as soon as it can boot.
 	timeout, installer := o.c.cfg.BootTimeout, o.installer() != nil
@@ -100,7 +100,7 @@ func (o *operation) diskBootSteps() []step {
 
 func (o *operation) deploySteps(stopRamdisk step) []step {
 	if err := o.checkConfigDrive(); err != nil {
-		return []step{refuse(err)}
+		return []step{failingStep(err)}
 	}
 	steps := []step{{name: "fetch image", timeout: fetchTimeout, run: o.fetch}}
 	if o.installer() != nil {

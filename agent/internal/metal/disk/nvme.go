@@ -46,13 +46,13 @@ func (d *Device) nvmeAdmin(c *nvmeCommand) error {
 	return err
 }
 
-func (d *Device) identify(namespace, what uint32) (*[4096]byte, error) {
+func (d *Device) identify(namespace, structure uint32) (*[4096]byte, error) {
 	data := new([4096]byte)
 	var pinner runtime.Pinner
 	pinner.Pin(data)
 	defer pinner.Unpin()
 	return data, d.nvmeAdmin(&nvmeCommand{
-		opcode: nvmeIdentify, namespace: namespace, dword10: what,
+		opcode: nvmeIdentify, namespace: namespace, dword10: structure,
 		address: uint64(uintptr(unsafe.Pointer(data))), dataLength: uint32(len(data)),
 	})
 }

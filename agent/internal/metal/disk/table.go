@@ -65,8 +65,8 @@ func (l layout) read(off, n int64) ([]byte, error) {
 	return p, err
 }
 
-func badTable(why string) error {
-	return problem.New(problem.Invalid, "", "cannot use the image's partition table: %s", why).
+func badTable(reason string) error {
+	return problem.New(problem.Invalid, "", "cannot use the image's partition table: %s", reason).
 		WithRemedy("use a whole-disk image with a GPT or MBR, built for the disk's sector size")
 }
 
@@ -155,25 +155,25 @@ func (l layout) readGPT() (*gpt, error) {
 		return nil, err
 	}
 	length, count, entrySize := int64(le.Uint32(h[gptHeaderSize:])), uint64(le.Uint32(h[gptEntryCount:])), uint64(le.Uint32(h[gptEntrySize:]))
-	at := le.Uint64(h[gptEntriesAt:])
+	entriesAt := le.Uint64(h[gptEntriesAt:])
 	switch {
 	case string(h[:8]) != "EFI PART":
 		return nil, badTable("the disk's second sector has no GPT header")
-	case length < 92 || length > l.sector || entrySize < 128 || count == 0 || count*entrySize > maxGPTEntries || at < 2 || at > uint64(l.imageSize/l.sector):
+	case length < 92 || length > l.sector || entrySize < 128 || count == 0 || count*entrySize > maxGPTEntries || entriesAt < 2 || entriesAt > uint64(l.imageSize/l.sector):
 		return nil, badTable("the GPT header is invalid")
 	}
 	g := &gpt{header: h, entrySize: int(entrySize)}
-	if g.entries, err = l.read(int64(at)*l.sector, int64(count*entrySize)); err != nil {
+	if g.entries, err = l.read(int64(entriesAt)*l.sector, int64(count*entrySize)); err != nil {
 		return nil, err
 	}
-	if !bytes.Equal(h, g.sealed(1, le.Uint64(h[gptOther:]), at)) {
+	if !bytes.Equal(h, g.encodeHeader(1, le.Uint64(h[gptOther:]), entriesAt)) {
 		return nil, badTable("a GPT checksum is wrong")
 	}
 	return g, nil
 }
 
-// sealed returns a copy of the header with the given sector numbers and current checksums.
-func (g *gpt) sealed(self, other, entriesAt uint64) []byte {
+// encodeHeader returns a copy of the header with the given sector numbers and current checksums.
+func (g *gpt) encodeHeader(self, other, entriesAt uint64) []byte {
 	h := slices.Clone(g.header)
 	le.PutUint64(h[gptSelf:], self)
 	le.PutUint64(h[gptOther:], other)
@@ -222,8 +222,8 @@ func (l layout) planGPT(config []byte) ([]write, error) {
 	}
 	le.PutUint64(g.header[gptLastUsable:], backupAt-1)
 	return append(writes,
-		write{int64(backupAt * sector), g.entries}, write{int64(last * sector), g.sealed(last, 1, backupAt)},
-		write{int64(entriesAt * sector), g.entries}, write{l.sector, g.sealed(1, last, entriesAt)}), nil
+		write{int64(backupAt * sector), g.entries}, write{int64(last * sector), g.encodeHeader(last, 1, backupAt)},
+		write{int64(entriesAt * sector), g.entries}, write{l.sector, g.encodeHeader(1, last, entriesAt)}), nil
 }
 
 func setConfigEntry(e []byte, first, sectors uint64) {

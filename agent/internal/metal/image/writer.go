@@ -148,16 +148,16 @@ func (w *Writer) writeRange(ctx context.Context, from, to int, resume bool) erro
 	for i := from; resume && i < to && ctx.Err() == nil; i++ {
 		present[i] = w.isPresent(w.manifest.Chunks[i])
 	}
-	writes, writing := errgroup.WithContext(ctx)
-	for from < to && writing.Err() == nil {
+	writes, writeCtx := errgroup.WithContext(ctx)
+	for from < to && writeCtx.Err() == nil {
 		end := from
 		for end < to && !present[end] {
 			end++
 		}
 		if end == from {
 			from++
-		} else if from = w.download(writing, writes, from, end); from < end {
-			_ = pause(writing)
+		} else if from = w.download(writeCtx, writes, from, end); from < end {
+			_ = pause(writeCtx)
 		}
 	}
 	if err := writes.Wait(); err != nil {

@@ -67,7 +67,7 @@ func (g *Gate) Answer(n *Network, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 		}
 		return nil
 	}
-	if n.proxy() {
+	if n.isProxy() {
 		if kind != dhcpv4.MessageTypeDiscover {
 			return nil
 		}
@@ -181,7 +181,7 @@ func (g *Gate) addBootFile(n *Network, request, reply *dhcpv4.DHCPv4) bool {
 	reply.ServerIPAddr = server.AsSlice()
 	reply.UpdateOption(dhcpv4.OptClassIdentifier(f.class))
 	// UEFI firmware stalls without this option, except with proxy DHCP, where it asks the boot server port.
-	if f.class == pxeClient && (!n.proxy() || !f.uefi) {
+	if f.class == pxeClient && (!n.isProxy() || !f.uefi) {
 		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, skipDiscovery))
 	}
 	detail := fmt.Sprintf("%s on %s", f, n.Interface)

@@ -63,8 +63,8 @@ func (g *Gate) hasLoader(arch, name string) bool {
 type file struct {
 	io.ReadCloser
 	size int64
-	// sent must be called once the file was sent completely.
-	sent func()
+	// onSent must be called once the file was sent completely.
+	onSent func()
 }
 
 func textFile(text string) *file {
@@ -115,7 +115,7 @@ func (g *Gate) open(path string, server netip.Addr) (*file, error) {
 	case kernelFile, initrdFile:
 		f, err := diskFile(map[string]string{kernelFile: payload.Kernel, initrdFile: payload.Initrd}[name])
 		if err == nil && (name == initrdFile || payload.Initrd == "") {
-			f.sent = func() { target.Observe(Event{Stage: Loaded}) }
+			f.onSent = func() { target.Observe(Event{Stage: Loaded}) }
 		}
 		return f, err
 	}
@@ -140,7 +140,7 @@ func (g *Gate) Handler(n *Network) http.Handler {
 			return
 		}
 		if _, err := io.Copy(w, f.ReadCloser); err == nil {
-			f.sent()
+			f.onSent()
 		}
 	})
 }

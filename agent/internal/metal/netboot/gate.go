@@ -1,7 +1,7 @@
 // Package netboot boots machines over the network with DHCP, TFTP, HTTP and iPXE or GRUB.
 //
 // The Gate is shut by default: a MAC address gets a boot file only while it is armed, so a machine
-// that netboots unexpectedly falls through to its disk, whatever its BMC was told. Only the
+// that netboots unexpectedly falls through to its disk, regardless of its boot device. Only the
 // configured interfaces are served. Anyone on those networks can fetch what is armed, so a Payload
 // must not contain secrets. The conductor is the only caller.
 package netboot

@@ -48,7 +48,7 @@ func loadLeases(path string) (*leases, error) {
 
 // assign returns the address of mac on n, and stores it first. A new machine gets the address that
 // it asks for if that is free, or the first free one, or an expired one of an unknown machine.
-func (l *leases) assign(n *Network, mac string, wanted netip.Addr, known func(mac string) bool) (netip.Addr, error) {
+func (l *leases) assign(n *Network, mac string, wanted netip.Addr, isKnown func(mac string) bool) (netip.Addr, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	used, expired := map[netip.Addr]bool{}, -1
@@ -63,7 +63,7 @@ func (l *leases) assign(n *Network, mac string, wanted netip.Addr, known func(ma
 			return held.Address, l.store(mac, held.Address)
 		}
 		used[held.Address] = true
-		if time.Since(held.Renewed) > leaseTime+time.Hour && !known(held.MAC) {
+		if time.Since(held.Renewed) > leaseTime+time.Hour && !isKnown(held.MAC) {
 			expired = i
 		}
 	}

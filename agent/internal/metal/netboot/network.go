@@ -22,7 +22,7 @@ type Network struct {
 	Address netip.Prefix
 }
 
-func (n *Network) proxy() bool { return !n.First.IsValid() }
+func (n *Network) isProxy() bool { return !n.First.IsValid() }
 
 func (n *Network) inRange(a netip.Addr) bool {
 	return n.First.Compare(a) <= 0 && a.Compare(n.Last) <= 0
@@ -51,12 +51,12 @@ func (n *Network) resolve() (*net.Interface, error) {
 	}
 	for _, address := range addresses {
 		prefix, err := netip.ParsePrefix(address.String())
-		if err == nil && prefix.Addr().Is4() && (n.proxy() || prefix.Contains(n.First) && prefix.Contains(n.Last)) {
+		if err == nil && prefix.Addr().Is4() && (n.isProxy() || prefix.Contains(n.First) && prefix.Contains(n.Last)) {
 			n.Address = prefix
 			return link, nil
 		}
 	}
-	if n.proxy() {
+	if n.isProxy() {
 		return nil, problem.New(problem.Invalid, "metal.network", "interface %s has no IPv4 address", n.Interface).
 			WithRemedy("give the interface a static address")
 	}

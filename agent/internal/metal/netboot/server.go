@@ -103,7 +103,7 @@ func (s *Server) sendFile(path string, to io.ReaderFrom) error {
 	defer f.Close()
 	to.(tftp.OutgoingTransfer).SetSize(f.size)
 	if _, err = to.ReadFrom(f); err == nil {
-		f.sent()
+		f.onSent()
 	}
 	return err
 }

@@ -48,17 +48,17 @@ func init() {
 		}
 		os.Exit(0)
 	}
-	log := slog.New(slog.NewTextHandler(prefixed{}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
+	log := slog.New(slog.NewTextHandler(consoleWriter{}, &slog.HandlerOptions{ReplaceAttr: withoutTime}))
 	log.Error("stopped", "err", boot(context.Background(), loader, log))
 	for { // the kernel panics if init exits, which would scroll the reason off the console
 		time.Sleep(time.Hour)
 	}
 }
 
-// prefixed writes log lines to the console.
-type prefixed struct{}
+// consoleWriter writes prefixed log lines to the console.
+type consoleWriter struct{}
 
-func (prefixed) Write(p []byte) (int, error) {
+func (consoleWriter) Write(p []byte) (int, error) {
 	_, err := os.Stdout.Write(append([]byte("berth ramdisk: "), p...))
 	return len(p), err
 }

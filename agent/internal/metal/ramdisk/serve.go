@@ -59,25 +59,25 @@ func (m *machine) serve(ctx context.Context, c *client) error {
 	m.started = time.Now()
 	current := &execution{}
 	defer func() { current.stop() }()
-	var introduced bool
+	var helloSent bool
 	var lastError string
 	var finished chan struct{}
 	started := map[string]bool{}
 	for {
 		var reply order.Reply
 		var err error
-		if !introduced {
+		if !helloSent {
 			if err = c.post(ctx, order.PathHello, m.hello, nil); err == nil {
-				introduced = true
+				helloSent = true
 				m.log.Info("connected", "conductor", c.url, "disks", len(m.hello.Disks))
 			}
 		}
-		if introduced {
+		if helloSent {
 			err = c.post(ctx, order.PathReport, current.snapshot(), &reply)
 		}
 		switch {
 		case hasStatus(err, http.StatusUnauthorized):
-			introduced = false
+			helloSent = false
 		case hasStatus(err, http.StatusForbidden):
 			// A rescue shell needs no conductor, so only an unfinished order is cancelled.
 			if current.snapshot().Result == nil {
