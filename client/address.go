@@ -28,8 +28,8 @@ func ParseAddress(text string) ([]string, error) {
 		return []string{DefaultAddress}, nil
 	}
 	var addresses []string
-	for one := range strings.SplitSeq(text, ",") {
-		address, err := parseOne(strings.TrimSpace(one))
+	for entry := range strings.SplitSeq(text, ",") {
+		address, err := parseOne(strings.TrimSpace(entry))
 		if err != nil {
 			return nil, err
 		}

@@ -22,7 +22,7 @@ type CopyWriter struct {
 	To io.Writer
 	// Size is the file's total size, known after the first chunk. Done counts the bytes received.
 	Size, Done uint64
-	whole      bool
+	complete   bool
 }
 
 // Take writes the next chunk.
@@ -39,7 +39,7 @@ func (w *CopyWriter) Take(c *berthv1.CopyChunk) (err error) {
 	if err == nil {
 		w.Done, err = c.AppendTo(w.To, w.Done)
 	}
-	w.whole = w.Size > 0 && w.Done == w.Size
+	w.complete = w.Size > 0 && w.Done == w.Size
 	if err != nil {
 		return problem.New(problem.Invalid, "", "writing the file: %w", err)
 	}
@@ -48,7 +48,7 @@ func (w *CopyWriter) Take(c *berthv1.CopyChunk) (err error) {
 
 // Close returns an error if the file is incomplete.
 func (w *CopyWriter) Close() error {
-	if !w.whole {
+	if !w.complete {
 		return problem.New(problem.Unavailable, "", "the copy is incomplete: received %d of %d bytes", w.Done, w.Size)
 	}
 	return nil

@@ -32,7 +32,7 @@ func convertError(err error, addresses []string, encrypted bool) error {
 	if !ok || fromServer(err) || s.Code() != codes.Unavailable {
 		return p
 	}
-	where := strings.Join(addresses, ", ")
+	servers := strings.Join(addresses, ", ")
 	text := s.Message()
 	has := func(parts ...string) bool {
 		for _, part := range parts {
@@ -43,7 +43,7 @@ func convertError(err error, addresses []string, encrypted bool) error {
 		return false
 	}
 	unreachable := func(reason, remedy string, args ...any) error {
-		e := problem.New(problem.Unavailable, where, "%s", reason).WithRemedy(remedy, args...)
+		e := problem.New(problem.Unavailable, servers, "%s", reason).WithRemedy(remedy, args...)
 		return e
 	}
 	switch {

@@ -38,14 +38,14 @@ func (c *Client) Exec(ctx context.Context, e Exec) (*berthv1.ExecExit, error) {
 		return nil, err
 	}
 	go s.copyStdin(ctx, e.Stdin)
-	resized := make(chan struct{})
+	resizeDone := make(chan struct{})
 	go func() {
-		defer close(resized)
+		defer close(resizeDone)
 		s.sendSizes(ctx, e.Resize)
 	}()
 	exit, err := receiveExec(stream, e.Stdout, e.Stderr)
 	cancel()
-	<-resized
+	<-resizeDone
 	return exit, err
 }
 

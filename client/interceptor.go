@@ -32,9 +32,9 @@ func (c *interceptor) unary(ctx context.Context, method string, req, reply any, 
 	if err := checkFeatures(ctx, conn, req); err != nil {
 		return err
 	}
-	c.fill(req)
+	c.applyDefaults(req)
 	ctx = c.authorize(ctx)
-	giveUp := time.Now().Add(c.cfg.RetryFor)
+	deadline := time.Now().Add(c.cfg.RetryFor)
 	var header metadata.MD
 	if c.cfg.Observe != nil {
 		opts = append(opts, grpc.Header(&header))
@@ -49,7 +49,7 @@ func (c *interceptor) unary(ctx context.Context, method string, req, reply any, 
 			return nil
 		}
 		retry := isRead(method) && c.isTransient(err) || isRateLimited(err)
-		if !retry || time.Now().Add(delay).After(giveUp) || !sleep(ctx, delay) {
+		if !retry || time.Now().Add(delay).After(deadline) || !sleep(ctx, delay) {
 			return c.decode(context.Cause(ctx), err)
 		}
 	}
@@ -73,7 +73,7 @@ type decodingStream struct {
 }
 
 func (s *decodingStream) SendMsg(m any) error {
-	s.interceptor.fill(m)
+	s.interceptor.applyDefaults(m)
 	return s.interceptor.decode(s.cancelCause(), s.ClientStream.SendMsg(m))
 }
 
@@ -90,8 +90,8 @@ func (s *decodingStream) RecvMsg(m any) error {
 	return s.interceptor.decode(s.cancelCause(), err)
 }
 
-// fill applies the configured defaults to requests that have the matching fields.
-func (c *interceptor) fill(req any) {
+// applyDefaults applies the configured defaults to requests that have the matching fields.
+func (c *interceptor) applyDefaults(req any) {
 	m, ok := req.(proto.Message)
 	if !ok {
 		return

@@ -97,13 +97,13 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 func (c *Client) Events(ctx context.Context, req *berthv1.StreamEventsRequest, each func(*berthv1.Event) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	at := &berthv1.StreamEventsRequest{Index: req.GetIndex(), Topics: req.GetTopics(), Job: req.GetJob(), Namespace: req.GetNamespace()}
+	cursor := &berthv1.StreamEventsRequest{Index: req.GetIndex(), Topics: req.GetTopics(), Job: req.GetJob(), Namespace: req.GetNamespace()}
 	lastReceived := time.Now()
 	for received := false; ; {
-		err := c.eventsOnce(ctx, at, func(e *berthv1.Event) error {
+		err := c.eventsOnce(ctx, cursor, func(e *berthv1.Event) error {
 			received, lastReceived = true, time.Now()
 			if e.GetIndex() != 0 {
-				at.Index = e.GetIndex()
+				cursor.Index = e.GetIndex()
 			}
 			if e.GetItem() == nil && e.GetType() == "" {
 				return nil
@@ -114,7 +114,7 @@ func (c *Client) Events(ctx context.Context, req *berthv1.StreamEventsRequest, e
 			err = problem.New(problem.Unavailable, "", "the server closed the event stream")
 		}
 		// Without an index to resume from, a retry would miss events.
-		retry := received && at.Index != 0 && problem.Is(err, problem.Unavailable) && time.Since(lastReceived) < c.retryFor
+		retry := received && cursor.Index != 0 && problem.Is(err, problem.Unavailable) && time.Since(lastReceived) < c.retryFor
 		if !retry || !sleep(ctx, 200*time.Millisecond) {
 			return err
 		}

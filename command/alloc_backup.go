@@ -76,8 +76,8 @@ func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default the newest)")
 }
 
-// backupsOf sets ref's allocation from args and returns the API client.
-func (a *app) backupsOf(ref *berthv1.BackupRef, args []string) (*client.Client, error) {
+// prepareBackupRef sets ref's allocation from args and returns the API client.
+func (a *app) prepareBackupRef(ref *berthv1.BackupRef, args []string) (*client.Client, error) {
 	if len(args) > 0 {
 		ref.AllocId = args[0]
 	} else if ref.GetNode() == "" {
@@ -91,7 +91,7 @@ func (a *app) allocBackupList() *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	cmd := a.leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination", "",
 		func(ctx context.Context, args []string) error {
-			c, err := a.backupsOf(ref, args)
+			c, err := a.prepareBackupRef(ref, args)
 			if err != nil {
 				return err
 			}
@@ -132,7 +132,7 @@ func (a *app) allocBackupVerify() *cobra.Command {
 	cmd := a.leaf("verify [ALLOC]", "Verify a backup against its checksums",
 		"Also verifies the backups that it depends on.",
 		func(ctx context.Context, args []string) error {
-			c, err := a.backupsOf(ref, args)
+			c, err := a.prepareBackupRef(ref, args)
 			if err != nil {
 				return err
 			}
@@ -162,7 +162,7 @@ func (a *app) allocBackupRestore() *cobra.Command {
 		"Without -job, the VM restarts with the disks of the backup and loses its snapshots. Replaced persistent disks on the node go to the recycle bin. "+
 			"Disks on shared storage and ephemeral disks are overwritten permanently.\nWith -job, a new VM starts, as with berth alloc clone.",
 		func(ctx context.Context, args []string) error {
-			c, err := a.backupsOf(ref, args)
+			c, err := a.prepareBackupRef(ref, args)
 			if err != nil {
 				return err
 			}

@@ -68,11 +68,11 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 		if !ok {
 			return problem.New(problem.Internal, "", "standard input is not a file")
 		}
-		before, err := term.MakeRaw(int(in.Fd()))
+		oldState, err := term.MakeRaw(int(in.Fd()))
 		if err != nil {
 			return problem.New(problem.Unsupported, "", "cannot put the terminal in raw mode: %w", err)
 		}
-		defer func() { _ = term.Restore(int(in.Fd()), before) }()
+		defer func() { _ = term.Restore(int(in.Fd()), oldState) }()
 		// In raw mode, lines need a carriage return.
 		fmt.Fprintf(a.Err, "Attached to the console of %s. Press Ctrl-] to detach.\r\n", name)
 		input := &escapeReader{from: a.In, detach: cancel, atLineStart: true}
@@ -130,7 +130,7 @@ func (k *escapeReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// scan scans typed input for the escape sequence.
+// scan appends typed input to k.ready, and detaches at the escape sequence.
 func (k *escapeReader) scan(typed []byte) {
 	for _, b := range typed {
 		switch {

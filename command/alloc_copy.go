@@ -202,7 +202,7 @@ func onlyTask(job *berthv1.Job, group, task string) (string, error) {
 // runClone captures disks as images and runs a new job that boots from them. source returns the
 // job, group and task that the disks belong to; a backup records its own.
 func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), o *output, w *watchFlags) error {
-	if taken, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name}); err == nil && !taken.GetStopped() {
+	if existing, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name}); err == nil && !existing.GetStopped() {
 		return problem.New(problem.Conflict, "JOB", "job %q already exists", name).WithRemedy("choose another name")
 	} else if err != nil && !problem.Is(err, problem.NotFound) {
 		return err

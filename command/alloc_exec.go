@@ -103,7 +103,7 @@ func (a *app) rawTerminal(start *berthv1.ExecStart) (restore func(), resize <-ch
 	if _, set := start.Env["TERM"]; !set && a.Getenv("TERM") != "" {
 		start.Env["TERM"] = a.Getenv("TERM")
 	}
-	before, err := term.MakeRaw(int(in.Fd()))
+	oldState, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
 		return nil, nil, problem.New(problem.Unsupported, "-t", "cannot put the terminal in raw mode: %w", err)
 	}
@@ -130,7 +130,7 @@ func (a *app) rawTerminal(start *berthv1.ExecStart) (restore func(), resize <-ch
 		signal.Stop(signals)
 		close(stop)
 		<-stopped
-		_ = term.Restore(int(in.Fd()), before)
+		_ = term.Restore(int(in.Fd()), oldState)
 	}, sizes, nil
 }
 

@@ -78,7 +78,7 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 			}
 			return current, nil
 		case current.Terminal() || !current.Wanted():
-			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(reason(current)), "no reason given")).
+			return nil, problem.New(problem.Conflict, "", "the migration failed and the VM keeps running on its current node: %s", cmp.Or(ui.OneLine(allocReason(current)), "no reason given")).
 				WithRemedy("for details, run: berth alloc status %s", ui.ShortID(id))
 		}
 	}

@@ -147,14 +147,14 @@ func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 	}
 	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
 	for _, s := range snapshots {
-		has := "disks"
+		content := "disks"
 		if s.GetMemory() {
-			has += ", memory"
+			content += ", memory"
 		}
 		if s.GetConsistent() {
-			has += ", consistent"
+			content += ", consistent"
 		}
-		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), ui.Bytes(s.GetBytes()), has, ui.OneLine(s.GetDescription()))
+		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), ui.Bytes(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
 	}
 	return a.table(t)
 }

@@ -37,7 +37,7 @@ func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 	for _, alloc := range allocs {
 		row := []any{formatID(alloc.GetId(), long), alloc.GetJob(), instanceName(alloc),
 			nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(allocStatusText(alloc)),
-			ui.Ago(firstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
+			ui.Ago(firstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), allocReason(alloc)}
 		if !withJob {
 			row = append(row[:1], row[2:]...)
 		}
@@ -71,19 +71,19 @@ func firstNonNil[T any](a, b *T) *T {
 	return b
 }
 
-func reason(alloc *berthv1.Alloc) string {
+func allocReason(alloc *berthv1.Alloc) string {
 	if alloc.GetDesired() != berthv1.Alloc_run && alloc.GetDesiredReason() != "" {
 		return alloc.GetDesiredReason()
 	}
-	if at := replacedAt(alloc); at != nil {
+	if at := rescheduleTime(alloc); at != nil {
 		return "replaced " + ui.Ago(at, time.Now()) + "; " + alloc.GetStatusReason()
 	}
 	return alloc.GetStatusReason()
 }
 
-// replacedAt returns when a failed allocation will be rescheduled. It returns nil if it has been
-// replaced already or never will be.
-func replacedAt(alloc *berthv1.Alloc) *timestamppb.Timestamp {
+// rescheduleTime returns when a failed allocation will be rescheduled. It returns nil if it has
+// been replaced already or never will be.
+func rescheduleTime(alloc *berthv1.Alloc) *timestamppb.Timestamp {
 	at := alloc.GetRescheduleAfter()
 	if at == nil || alloc.GetNextAlloc() != "" || alloc.GetDesired() != berthv1.Alloc_run || time.Until(at.AsTime()) < time.Second {
 		return nil
@@ -153,23 +153,23 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 		a.printf("%s since %s\n", a.status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}
 	if alloc.GetDesired() != berthv1.Alloc_run {
-		verb := "desired status " + alloc.GetDesired().String()
+		label := "desired status " + alloc.GetDesired().String()
 		if alloc.GetDesired() == berthv1.Alloc_evict {
-			verb = "evicted"
+			label = "evicted"
 		}
-		a.printf("%s: %s\n", verb, cmp.Or(ui.OneLine(alloc.GetDesiredReason()), "no reason given"))
+		a.printf("%s: %s\n", label, cmp.Or(ui.OneLine(alloc.GetDesiredReason()), "no reason given"))
 	}
 	if p := alloc.GetPreviousAlloc(); p != "" {
-		what := "replaces"
+		relation := "replaces"
 		if alloc.Awaits() {
-			what = "will take over from"
+			relation = "will take over from"
 		}
-		a.printf("%s %s\n", what, ui.ShortID(p))
+		a.printf("%s %s\n", relation, ui.ShortID(p))
 	}
 	if n := alloc.GetNextAlloc(); n != "" {
 		a.printf("replaced by %s\n", ui.ShortID(n))
 	}
-	if at := replacedAt(alloc); at != nil {
+	if at := rescheduleTime(alloc); at != nil {
 		a.printf("will be rescheduled %s, after %s\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "previous attempt"))
 	}
 	for _, p := range alloc.GetAssignment().GetPorts() {
@@ -217,8 +217,8 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 	if m := t.GetMigration(); m != nil {
 		a.printf("  %s\n", formatMigration(m))
 	}
-	if why := t.GetStays(); why != nil {
-		a.printf("  cannot migrate live: %s\n", ui.OneLine(problem.FromProto(why).Error()))
+	if blocker := t.GetStays(); blocker != nil {
+		a.printf("  cannot migrate live: %s\n", ui.OneLine(problem.FromProto(blocker).Error()))
 	}
 	if g := formatGrant(grant); g != "" {
 		a.printf("  granted %s\n", g)
@@ -243,20 +243,20 @@ func formatGuest(g *berthv1.Guest) string {
 func formatGrant(g *berthv1.TaskGrant) string {
 	var parts []string
 	for _, c := range g.GetCells() {
-		var what []string
+		var resources []string
 		if c.GetCpus() != "" {
-			what = append(what, "CPUs "+c.GetCpus())
+			resources = append(resources, "CPUs "+c.GetCpus())
 		}
 		if c.GetCpuMilli() > 0 {
-			what = append(what, ui.Millicores(c.GetCpuMilli())+" shared")
+			resources = append(resources, ui.Millicores(c.GetCpuMilli())+" shared")
 		}
 		if c.GetMemoryMib() > 0 {
-			what = append(what, ui.MiB(c.GetMemoryMib()))
+			resources = append(resources, ui.MiB(c.GetMemoryMib()))
 		}
 		for _, h := range c.GetHugepages() {
-			what = append(what, fmt.Sprintf("%d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+			resources = append(resources, fmt.Sprintf("%d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 		}
-		parts = append(parts, strings.Join(what, " + ")+fmt.Sprintf(" on cell %d", c.GetCell()))
+		parts = append(parts, strings.Join(resources, " + ")+fmt.Sprintf(" on cell %d", c.GetCell()))
 	}
 	for _, d := range g.GetDevices() {
 		parts = append(parts, d.GetKind()+" "+d.GetId())
@@ -321,8 +321,8 @@ func (a *app) allocRestart() *cobra.Command {
 	return cmd
 }
 
-func registerTask(cmd *cobra.Command, task *string, empty string) {
-	cmd.Flags().StringVar(task, "task", "", "`task` of the allocation (default "+empty+")")
+func registerTask(cmd *cobra.Command, task *string, defaultText string) {
+	cmd.Flags().StringVar(task, "task", "", "`task` of the allocation (default "+defaultText+")")
 }
 
 func (a *app) allocSignal() *cobra.Command {

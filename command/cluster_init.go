@@ -121,14 +121,14 @@ func prepareInit(host *enroll.Host, newKeys bool) (string, error) {
 			return "", err
 		}
 	}
-	reached, err := daemon.Advertised(cfg, nil)
+	advertised, err := daemon.Advertised(cfg, nil)
 	if err != nil {
 		return "", err
 	}
-	if strings.HasSuffix(reached.GRPC, ":0") {
+	if strings.HasSuffix(advertised.GRPC, ":0") {
 		return "", problem.New(problem.Invalid, "-grpc-addr", "join tokens need a fixed gRPC port")
 	}
-	return reached.GRPC, host.Prepare()
+	return advertised.GRPC, host.Prepare()
 }
 
 // saveAdminLogin logs the CLI in. A login to another cluster is kept in a second file.

@@ -66,7 +66,7 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 	defer a.close()
 	root := a.root()
 	root.SetArgs(normalize(root, args))
-	ran, err := root.ExecuteContextC(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
 	a.printStaleness()
 	if err == nil {
 		return exitOK
@@ -74,7 +74,7 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 	var exit *exitStatus
 	if !errors.As(err, &exit) {
 		exit = &exitStatus{code: exitError, err: err}
-		if ran.Annotations[annotationPlan] != "" {
+		if cmd.Annotations[annotationPlan] != "" {
 			exit.code = exitPlanError
 		}
 	}

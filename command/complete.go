@@ -20,7 +20,7 @@ const completeCount = 200
 // completer returns the names that start with prefix.
 type completer func(ctx context.Context, c *client.Client, prefix string) ([]string, error)
 
-func (a *app) complete(from completer) cobra.CompletionFunc {
+func (a *app) complete(list completer) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -31,7 +31,7 @@ func (a *app) complete(from completer) cobra.CompletionFunc {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
 		defer cancel()
-		names, err := from(ctx, c, typed)
+		names, err := list(ctx, c, typed)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

@@ -105,9 +105,9 @@ func (f *connectionFlags) savedLogin(getenv func(string) string) (login, error) 
 	if address, err = f.resolveURLs(address, getenv); err != nil {
 		return login{}, err
 	}
-	known, _ := client.ParseAddress(saved.Address)
+	savedAddrs, _ := client.ParseAddress(saved.Address)
 	wanted, _ := client.ParseAddress(address) // client.New reports an invalid address
-	if slices.ContainsFunc(wanted, func(a string) bool { return !slices.Contains(known, a) }) {
+	if slices.ContainsFunc(wanted, func(a string) bool { return !slices.Contains(savedAddrs, a) }) {
 		return login{}, nil
 	}
 	return saved, nil

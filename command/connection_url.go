@@ -72,8 +72,8 @@ func (f *connectionFlags) resolveURL(text string, getenv func(string) string) (s
 	if err != nil {
 		return "", err
 	}
-	known, _ := client.ParseAddress(saved.Address)
-	if !slices.ContainsFunc(known, func(a string) bool { host, _, _ := net.SplitHostPort(a); return host == u.Hostname() }) {
+	savedAddrs, _ := client.ParseAddress(saved.Address)
+	if !slices.ContainsFunc(savedAddrs, func(a string) bool { host, _, _ := net.SplitHostPort(a); return host == u.Hostname() }) {
 		saved = login{} // its CA belongs to another cluster
 	}
 	tlsConfig, err := f.tlsConfig(getenv, saved, true)

@@ -134,7 +134,7 @@ func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) er
 func (a *app) runDaemon(ctx context.Context, f *daemonFlags) error {
 	err := daemon.Run(ctx, daemon.Options{
 		Load: func() (*config.Config, error) { return f.load(a.Getenv) },
-		Dev:  f.dev, FakeHardware: f.fakeHardware, Version: build(),
+		Dev:  f.dev, FakeHardware: f.fakeHardware, Version: buildVersion(),
 		Out: a.Out, Err: a.Err, Getenv: a.Getenv, PrintError: a.printError,
 	})
 	if cloned := (*daemon.ClonedError)(nil); errors.As(err, &cloned) {

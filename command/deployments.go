@@ -18,13 +18,13 @@ import (
 func (a *app) deploymentCommands() *cobra.Command {
 	return a.group("deployment", "Inspect and control deployments (rolling updates)", "",
 		a.deploymentList(), a.deploymentStatus(),
-		a.deploymentAct("promote", "Promote the canaries of a deployment", "All canaries must be healthy. Use -group to promote only some groups.",
+		a.deploymentActionCommand("promote", "Promote the canaries of a deployment", "All canaries must be healthy. Use -group to promote only some groups.",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE),
-		a.deploymentAct("pause", "Pause a deployment", "",
+		a.deploymentActionCommand("pause", "Pause a deployment", "",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE),
-		a.deploymentAct("resume", "Resume a paused deployment", "",
+		a.deploymentActionCommand("resume", "Resume a paused deployment", "",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME),
-		a.deploymentAct("fail", "Mark a deployment as failed", "Stops the canaries. A job with auto_revert reverts to its latest successfully deployed version.",
+		a.deploymentActionCommand("fail", "Mark a deployment as failed", "Stops the canaries. A job with auto_revert reverts to its latest successfully deployed version.",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL))
 }
 
@@ -176,7 +176,7 @@ func (a *app) printDeploymentResult(d *berthv1.Deployment) {
 	a.printf("\n")
 }
 
-func (a *app) deploymentAct(name, short, long string, action berthv1.DeploymentAction) *cobra.Command {
+func (a *app) deploymentActionCommand(name, short, long string, action berthv1.DeploymentAction) *cobra.Command {
 	var o output
 	var groups []string
 	cmd := a.leaf(name+" DEPLOYMENT", short, long, func(ctx context.Context, args []string) error {
@@ -201,19 +201,19 @@ func (a *app) deploymentAct(name, short, long string, action berthv1.DeploymentA
 // printDeploymentChange confirms an action. It omits instance counts, which the action does not
 // update.
 func (a *app) printDeploymentChange(action berthv1.DeploymentAction, d *berthv1.Deployment) {
-	id, what := ui.ShortID(d.GetId()), ""
+	id, outcome := ui.ShortID(d.GetId()), ""
 	switch action {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
-		what = fmt.Sprintf("is promoted. berth deployment status %s -monitor", id)
+		outcome = fmt.Sprintf("is promoted. berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE:
-		what = fmt.Sprintf("is paused. Resume with: berth deployment resume %s", id)
+		outcome = fmt.Sprintf("is paused. Resume with: berth deployment resume %s", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME:
-		what = fmt.Sprintf("is resumed. berth deployment status %s -monitor", id)
+		outcome = fmt.Sprintf("is resumed. berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL:
-		what = fmt.Sprintf("is marked as failed. berth job status %s", d.GetJob())
+		outcome = fmt.Sprintf("is marked as failed. berth job status %s", d.GetJob())
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_NONE:
 	}
-	a.printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), what)
+	a.printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), outcome)
 }
 
 func (a *app) completeDeployments(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {

@@ -32,8 +32,8 @@ func (a *app) nodeDrain() *cobra.Command {
 			"are stopped. The node stays ineligible until `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
 			"Exit codes: 0 the node is empty, 2 some replacements are not placed yet, 1 error, 130 interrupted (the drain continues).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if why := f.conflict(cmd); why != "" {
-			return usageError(cmd, "%s", why)
+		if conflict := f.conflict(cmd); conflict != "" {
+			return usageError(cmd, "%s", conflict)
 		}
 		return a.drain(cmd.Context(), args[0], &f)
 	}
@@ -56,10 +56,10 @@ func (a *app) nodeDrain() *cobra.Command {
 
 // conflict describes an invalid combination of flags, or returns "".
 func (f *drainFlags) conflict(cmd *cobra.Command) string {
-	given := func(name string) bool { return cmd.Flags().Changed(name) }
+	isSet := func(name string) bool { return cmd.Flags().Changed(name) }
 	deadlines := 0
 	for _, name := range []string{"deadline", "no-deadline", "force"} {
-		if given(name) {
+		if isSet(name) {
 			deadlines++
 		}
 	}
@@ -106,7 +106,7 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 			return err
 		}
 	}
-	w := &drainWatch{app: a, client: c, quiet: f.structured(), known: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
+	w := &drainWatch{app: a, client: c, quiet: f.structured(), remaining: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
 	if !f.disable && !f.detach {
 		if err := w.begin(ctx, n); err != nil { // before the first allocation moves
 			return err

@@ -24,28 +24,28 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		if err != nil {
 			return err
 		}
-		why := "the replacement is not placed yet: berth job status " + a.GetJob()
+		reason := "the replacement is not placed yet: berth job status " + a.GetJob()
 		if next != nil {
 			a.NextAlloc = next.GetId() // it may have been placed since a was listed
-			why = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
+			reason = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
 		}
-		if !w.printed[a.GetId()+why] {
-			w.printed[a.GetId()+why] = true
-			w.progressf("  %-8s disks of %s: %s\n", "waiting", a.Name(), why)
+		if !w.printed[a.GetId()+reason] {
+			w.printed[a.GetId()+reason] = true
+			w.progressf("  %-8s disks of %s: %s\n", "waiting", a.Name(), reason)
 		}
 	}
 	return nil
 }
 
-// copying reports whether an allocation's successor is still waiting for its disks.
-func (w *drainWatch) copying(a *berthv1.Alloc) bool {
+// isCopying reports whether an allocation's successor is still waiting for its disks.
+func (w *drainWatch) isCopying(a *berthv1.Alloc) bool {
 	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && cmp.Or(a.MovedTo(), a.GetNextAlloc()) != ""
 }
 
-// stranded reports whether only disks are left on the node, and no other node can take any of
+// isStranded reports whether only disks are left on the node, and no other node can take any of
 // them.
-func (w *drainWatch) stranded(allocs []*berthv1.Alloc) bool {
-	return w.tally.unplaced > 0 && len(w.known) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.copying)
+func (w *drainWatch) isStranded(allocs []*berthv1.Alloc) bool {
+	return w.tally.unplaced > 0 && len(w.remaining) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.isCopying)
 }
 
 // noteRemainingDisks warns about the data of instances that are not running, which a drain does not move.

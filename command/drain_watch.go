@@ -23,15 +23,15 @@ import (
 // whenever a group's reason for waiting changes.
 type drainWatch struct {
 	*app
-	client  *client.Client
-	quiet   bool
-	began   time.Time
-	known   map[string]*berthv1.Alloc          // allocations on the node, by ID
-	until   time.Time                          // deadline of the current poll for finding replacements
-	printed map[string]bool                    // waiting reasons already printed
-	jobs    map[string]*berthv1.Job            // by namespace and name
-	disks   *berthv1.ListRetainedDisksResponse // unused disks on the node
-	tally   struct{ moved, stopped, ended, lost, unplaced int }
+	client       *client.Client
+	quiet        bool
+	began        time.Time
+	remaining    map[string]*berthv1.Alloc          // allocations on the node, by ID
+	pollDeadline time.Time                          // deadline of the current poll for finding replacements
+	printed      map[string]bool                    // waiting reasons already printed
+	jobs         map[string]*berthv1.Job            // by namespace and name
+	disks        *berthv1.ListRetainedDisksResponse // unused disks on the node
+	tally        struct{ moved, stopped, finished, lost, unplaced int }
 }
 
 // drainPollInterval bounds the time between polls, because the node and its jobs can change while
@@ -50,7 +50,7 @@ func (w *drainWatch) begin(ctx context.Context, n *berthv1.Node) error {
 	allocs, _, err := w.allocs(ctx, n, 0)
 	for _, a := range allocs {
 		if !a.Terminal() {
-			w.known[a.GetId()] = a
+			w.remaining[a.GetId()] = a
 		}
 	}
 	return err
@@ -62,7 +62,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 	if n.GetDrain() == nil {
 		return n, problem.New(problem.Conflict, name, "the node is not draining").WithRemedy("start a drain with: berth node drain %s", name)
 	}
-	w.progressf("Draining %s, %s: %s\n", name, formatDeadline(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
+	w.progressf("Draining %s, %s: %s\n", name, formatDeadline(n.GetDrain(), time.Now()), ui.Count(len(w.remaining), "allocation"))
 	var index uint64
 	for {
 		allocs, next, err := w.allocs(ctx, n, index)
@@ -84,10 +84,10 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		n = current
 		switch {
 		case n.GetDrain() == nil:
-			return n, problem.New(problem.Conflict, name, "the drain was cancelled with %s left on the node", ui.Count(len(w.known), "allocation"))
+			return n, problem.New(problem.Conflict, name, "the drain was cancelled with %s left on the node", ui.Count(len(w.remaining), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
-			return n, w.done(ctx, n)
-		case w.stranded(allocs):
+			return n, w.finish(ctx, n)
+		case w.isStranded(allocs):
 			w.progressf("%s is not drained: it holds the disks of instances that fit on no other node. The drain continues.\n", name)
 			return n, &exitStatus{code: exitNotPlaced}
 		}
@@ -116,7 +116,7 @@ func (w *drainWatch) allocs(ctx context.Context, n *berthv1.Node, index uint64) 
 
 // reportDepartures reports the allocations that have left since the last poll.
 func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
-	w.until = time.Now().Add(drainPollInterval)
+	w.pollDeadline = time.Now().Add(drainPollInterval)
 	if err := w.awaitDisks(ctx, n, allocs); err != nil {
 		return err
 	}
@@ -124,23 +124,23 @@ func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allo
 	for _, a := range allocs {
 		current[a.GetId()] = a
 	}
-	for _, id := range slices.Sorted(maps.Keys(w.known)) {
+	for _, id := range slices.Sorted(maps.Keys(w.remaining)) {
 		a := current[id]
-		if a != nil && (!a.Terminal() || w.copying(a)) {
-			w.known[id] = a
+		if a != nil && (!a.Terminal() || w.isCopying(a)) {
+			w.remaining[id] = a
 			continue
 		}
 		if a == nil { // already garbage-collected
-			a = w.known[id]
+			a = w.remaining[id]
 		}
-		delete(w.known, id)
+		delete(w.remaining, id)
 		if err := w.reportDeparture(ctx, a); err != nil {
 			return err
 		}
 	}
 	for id, a := range current { // placed just before the drain started
 		if !a.Terminal() {
-			w.known[id] = a
+			w.remaining[id] = a
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allo
 
 // reportDeparture reports the outcome for an allocation that has left the node.
 func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) error {
-	what, how := "stopped", ""
+	outcome, detail := "stopped", ""
 	job, err := w.job(ctx, a)
 	if err != nil {
 		return err
@@ -158,26 +158,26 @@ func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) erro
 	case err != nil:
 		return err
 	case next != nil:
-		what, how = "moved", fmt.Sprintf("to %s as %s", nodeLabel(next.GetNodeName(), next.GetNodeId()), ui.ShortID(next.GetId()))
+		outcome, detail = "moved", fmt.Sprintf("to %s as %s", nodeLabel(next.GetNodeName(), next.GetNodeId()), ui.ShortID(next.GetId()))
 		if a.MovedTo() != "" {
-			how += ", live"
-		} else if _, why, special := strings.Cut(ui.OneLine(a.GetDesiredReason()), "; "); special {
-			how += ", restarted: " + why
+			detail += ", live"
+		} else if _, cause, found := strings.Cut(ui.OneLine(a.GetDesiredReason()), "; "); found {
+			detail += ", restarted: " + cause
 		}
 		w.tally.moved++
 	case a.GetStatus() == berthv1.Alloc_lost:
-		what, how = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "the node is unreachable")
+		outcome, detail = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "the node is unreachable")
 		w.tally.lost++
 	case a.Wanted() || a.TimedOut():
-		what, how = "finished", allocStatusText(a)
-		w.tally.ended++
+		outcome, detail = "finished", allocStatusText(a)
+		w.tally.finished++
 	case job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch:
-		how = "the replacement is not placed yet: berth job status " + a.GetJob()
+		detail = "the replacement is not placed yet: berth job status " + a.GetJob()
 		w.tally.unplaced++
 	default:
 		w.tally.stopped++
 	}
-	w.progressf("  %-8s %-30s  %s  %s\n", what, a.Name()+" "+ui.ShortID(a.GetId()), ui.Seconds(time.Since(w.began)), how)
+	w.progressf("  %-8s %-30s  %s  %s\n", outcome, a.Name()+" "+ui.ShortID(a.GetId()), ui.Seconds(time.Since(w.began)), detail)
 	return nil
 }
 
@@ -191,11 +191,11 @@ func (w *drainWatch) successor(ctx context.Context, a *berthv1.Alloc) (*berthv1.
 			}
 			return next, err
 		}
-		left := time.Until(w.until)
-		if a.Wanted() || left <= 0 {
+		timeout := time.Until(w.pollDeadline)
+		if a.Wanted() || timeout <= 0 {
 			return nil, nil
 		}
-		current, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: a.GetId(), Index: a.GetModifyRevision(), Wait: durationpb.New(left)})
+		current, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: a.GetId(), Index: a.GetModifyRevision(), Wait: durationpb.New(timeout)})
 		if err != nil {
 			if problem.Is(err, problem.NotFound) {
 				return nil, nil
@@ -223,30 +223,30 @@ func (w *drainWatch) reportWaiting(ctx context.Context, n *berthv1.Node) error {
 	if w.quiet {
 		return nil
 	}
-	left := map[string][]*berthv1.Alloc{}
-	for _, id := range slices.Sorted(maps.Keys(w.known)) {
-		a := w.known[id]
+	byGroup := map[string][]*berthv1.Alloc{}
+	for _, id := range slices.Sorted(maps.Keys(w.remaining)) {
+		a := w.remaining[id]
 		key := a.GetNamespace() + "/" + a.GetJob() + "/" + a.GetGroup()
-		left[key] = append(left[key], a)
+		byGroup[key] = append(byGroup[key], a)
 	}
-	others := false
-	for _, key := range slices.Sorted(maps.Keys(left)) {
-		job, err := w.job(ctx, left[key][0])
+	hasNonSystem := false
+	for _, key := range slices.Sorted(maps.Keys(byGroup)) {
+		job, err := w.job(ctx, byGroup[key][0])
 		if err != nil {
 			return err
 		}
-		others = others || job.GetType() != berthv1.Job_system
+		hasNonSystem = hasNonSystem || job.GetType() != berthv1.Job_system
 	}
-	for _, key := range slices.Sorted(maps.Keys(left)) {
-		why, explanation, err := w.waitReason(ctx, n, left[key], others)
+	for _, key := range slices.Sorted(maps.Keys(byGroup)) {
+		reason, explanation, err := w.waitReason(ctx, n, byGroup[key], hasNonSystem)
 		if err != nil {
 			return err
 		}
-		if why == "" || w.printed[key+why] {
+		if reason == "" || w.printed[key+reason] {
 			continue
 		}
-		w.printed[key+why] = true
-		w.progressf("  %-8s %s of %s: %s\n", "waiting", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
+		w.printed[key+reason] = true
+		w.progressf("  %-8s %s of %s: %s\n", "waiting", ui.Count(len(byGroup[key]), "instance"), strings.TrimPrefix(key, "default/"), reason)
 		if explanation != nil {
 			w.printExplanation(explanation)
 		}
@@ -256,11 +256,11 @@ func (w *drainWatch) reportWaiting(ctx context.Context, n *berthv1.Node) error {
 
 // waitReason returns why a group's instances remain on the node, or "" if there is nothing to
 // report.
-func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, left []*berthv1.Alloc, others bool) (string, *berthv1.Explanation, error) {
-	if !slices.ContainsFunc(left, (*berthv1.Alloc).Wanted) {
+func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc, hasNonSystem bool) (string, *berthv1.Explanation, error) {
+	if !slices.ContainsFunc(allocs, (*berthv1.Alloc).Wanted) {
 		return "", nil, nil // already stopping
 	}
-	job, err := w.job(ctx, left[0])
+	job, err := w.job(ctx, allocs[0])
 	if err != nil {
 		return "", nil, err
 	}
@@ -269,20 +269,20 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, left []*be
 		switch {
 		case n.GetDrain().GetIgnoreSystem():
 			return "", nil, nil
-		case others:
+		case hasNonSystem:
 			return "system jobs stop last", nil, nil
 		}
 		return "", nil, nil
 	case berthv1.Job_batch, berthv1.Job_sysbatch:
 		return "running to completion, " + formatDeadline(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
 	}
-	if to, err := w.migrating(ctx, left); to != "" || err != nil {
-		return to, nil, err
+	if description, err := w.describeMigrations(ctx, allocs); description != "" || err != nil {
+		return description, nil, err
 	}
-	if why := migrationBlocker(left); why != "" {
-		return why + "; " + formatDeadline(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
+	if blocker := migrationBlocker(allocs); blocker != "" {
+		return blocker + "; " + formatDeadline(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
 	}
-	s, err := w.client.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: left[0].GetNamespace(), Job: left[0].GetJob()})
+	s, err := w.client.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: allocs[0].GetNamespace(), Job: allocs[0].GetJob()})
 	if err != nil {
 		if problem.Is(err, problem.NotFound) {
 			return "", nil, nil
@@ -291,45 +291,45 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, left []*be
 	}
 	if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
 		for _, g := range e.GetGroups() {
-			if g.GetGroup() == left[0].GetGroup() && g.GetExplanation() != nil {
+			if g.GetGroup() == allocs[0].GetGroup() && g.GetExplanation() != nil {
 				return "no other node has capacity", g.GetExplanation(), nil
 			}
 		}
 	}
-	if !slices.ContainsFunc(left, func(a *berthv1.Alloc) bool { return a.Wanted() && a.GetStatus() == berthv1.Alloc_running }) {
+	if !slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.Wanted() && a.GetStatus() == berthv1.Alloc_running }) {
 		return "", nil, nil
 	}
-	return "disruption budget, " + formatBudget(job, left[0].GetGroup()), nil, nil
+	return "disruption budget, " + formatBudget(job, allocs[0].GetGroup()), nil, nil
 }
 
-// migrating describes the live migrations in progress, or returns "".
-func (w *drainWatch) migrating(ctx context.Context, left []*berthv1.Alloc) (string, error) {
+// describeMigrations describes the live migrations in progress, or returns "".
+func (w *drainWatch) describeMigrations(ctx context.Context, allocs []*berthv1.Alloc) (string, error) {
 	all, err := collect(func(token string) ([]*berthv1.Alloc, string, error) {
-		r, err := w.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: left[0].GetNamespace(), Job: left[0].GetJob(), PageToken: token})
+		r, err := w.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: allocs[0].GetNamespace(), Job: allocs[0].GetJob(), PageToken: token})
 		return r.GetAllocs(), r.GetNextPageToken(), err
 	})
 	if err != nil {
 		return "", err
 	}
-	var to []string
+	var targets []string
 	for _, a := range all {
-		if a.Awaits() && slices.ContainsFunc(left, func(old *berthv1.Alloc) bool { return old.GetId() == a.GetPreviousAlloc() }) {
-			to = append(to, nodeLabel(a.GetNodeName(), a.GetNodeId()))
+		if a.Awaits() && slices.ContainsFunc(allocs, func(old *berthv1.Alloc) bool { return old.GetId() == a.GetPreviousAlloc() }) {
+			targets = append(targets, nodeLabel(a.GetNodeName(), a.GetNodeId()))
 		}
 	}
-	if len(to) == 0 {
+	if len(targets) == 0 {
 		return "", nil
 	}
-	slices.Sort(to)
-	return "live-migrating to " + strings.Join(slices.Compact(to), ", "), nil
+	slices.Sort(targets)
+	return "live-migrating to " + strings.Join(slices.Compact(targets), ", "), nil
 }
 
 // migrationBlocker returns why a VM cannot be live-migrated, or "".
-func migrationBlocker(left []*berthv1.Alloc) string {
-	for _, a := range left {
+func migrationBlocker(allocs []*berthv1.Alloc) string {
+	for _, a := range allocs {
 		for _, t := range a.GetTasks() {
-			if why := t.GetStays(); why != nil && a.Wanted() {
-				return "cannot migrate live: " + ui.OneLine(problem.FromProto(why).Error())
+			if blocker := t.GetStays(); blocker != nil && a.Wanted() {
+				return "cannot migrate live: " + ui.OneLine(problem.FromProto(blocker).Error())
 			}
 		}
 	}
@@ -354,8 +354,8 @@ func formatBudget(job *berthv1.Job, group string) string {
 	return "limit unknown"
 }
 
-// done polls once more and prints a summary.
-func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
+// finish polls once more and prints a summary.
+func (w *drainWatch) finish(ctx context.Context, n *berthv1.Node) error {
 	allocs, _, err := w.allocs(ctx, n, 0) // the last ones may have just left
 	if err == nil {
 		err = w.reportDepartures(ctx, n, allocs)
@@ -365,14 +365,14 @@ func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 	}
 	var parts []string
 	for _, p := range []struct {
-		n    int
-		what string
-	}{{w.tally.moved, "moved"}, {w.tally.unplaced, "stopped without a replacement"}, {w.tally.ended, "finished"}, {w.tally.stopped, "stopped"}, {w.tally.lost, "lost"}} {
+		n     int
+		label string
+	}{{w.tally.moved, "moved"}, {w.tally.unplaced, "stopped without a replacement"}, {w.tally.finished, "finished"}, {w.tally.stopped, "stopped"}, {w.tally.lost, "lost"}} {
 		if p.n > 0 {
-			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.what))
+			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.label))
 		}
 	}
-	if n := len(w.known); n > 0 {
+	if n := len(w.remaining); n > 0 {
 		parts = append(parts, fmt.Sprintf("%d remaining", n))
 	}
 	w.progressf("Drained %s in %s: %s.\n", nodeLabel(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "no allocations"))

@@ -16,30 +16,30 @@ import (
 // printError prints an error as one paragraph with the object, the cause and the fix. Multiple
 // causes get a paragraph each, followed by a summary.
 func (a *app) printError(err error) {
-	last := ""
+	suffix := ""
 	if errors.As(err, new(specError)) {
-		last = " Nothing was submitted."
+		suffix = " Nothing was submitted."
 	}
-	var found *jobspec.Errors
-	if errors.As(err, &found) {
+	var specErrs *jobspec.Errors
+	if errors.As(err, &specErrs) {
 		// Each diagnostic includes its source line and a marker.
-		fmt.Fprintf(a.Err, "%s\n%s.%s\n", found.Error(), ui.Count(len(found.Diagnostics)+found.More, "error"), last)
+		fmt.Fprintf(a.Err, "%s\n%s.%s\n", specErrs.Error(), ui.Count(len(specErrs.Diagnostics)+specErrs.More, "error"), suffix)
 		return
 	}
 	p := problem.From(err)
 	if len(p.Causes) == 0 {
-		fmt.Fprintln(a.Err, a.paragraph("Error: ", p)+last)
+		fmt.Fprintln(a.Err, a.formatProblem("Error: ", p)+suffix)
 		return
 	}
 	causes := flatten(p.Causes)
 	for _, cause := range causes {
-		fmt.Fprintln(a.Err, a.paragraph("", cause))
+		fmt.Fprintln(a.Err, a.formatProblem("", cause))
 	}
-	sum := &problem.Error{Reason: cmp.Or(p.Reason, ui.Count(len(causes), "error")), Remedy: p.Remedy}
-	fmt.Fprintln(a.Err, a.paragraph("Error: ", sum)+last)
+	summary := &problem.Error{Reason: cmp.Or(p.Reason, ui.Count(len(causes), "error")), Remedy: p.Remedy}
+	fmt.Fprintln(a.Err, a.formatProblem("Error: ", summary)+suffix)
 }
 
-func (a *app) paragraph(prefix string, p *problem.Error) string {
+func (a *app) formatProblem(prefix string, p *problem.Error) string {
 	var b strings.Builder
 	b.WriteString(prefix)
 	if p.Field != "" {
@@ -109,8 +109,8 @@ func flagError(cmd *cobra.Command, err error) error {
 		return usageError(cmd, "%s", text)
 	}
 	name, _, _ = strings.Cut(name, "=")
-	if near := nearestFlag(cmd, name); near != "" {
-		return usageError(cmd, "unknown flag -%s; did you mean -%s?", name, near)
+	if suggestion := nearestFlag(cmd, name); suggestion != "" {
+		return usageError(cmd, "unknown flag -%s; did you mean -%s?", name, suggestion)
 	}
 	return usageError(cmd, "unknown flag -%s", name)
 }

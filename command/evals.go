@@ -183,7 +183,7 @@ func (a *app) printExplanation(x *berthv1.Explanation) {
 			width = max(width, len(nodeLabel(n.GetNode(), n.GetNodeId())))
 		}
 		for _, n := range x.GetNearest() {
-			a.printf("    %-*s  %s\n", width, nodeLabel(n.GetNode(), n.GetNodeId()), shortfalls(n.GetShortfalls()))
+			a.printf("    %-*s  %s\n", width, nodeLabel(n.GetNode(), n.GetNodeId()), formatShortfalls(n.GetShortfalls()))
 		}
 	}
 	if len(x.GetRemedies()) > 0 {
@@ -199,7 +199,7 @@ func (a *app) printExplanation(x *berthv1.Explanation) {
 
 func nodeLabel(name, id string) string { return cmp.Or(name, ui.ShortID(id)) }
 
-func shortfalls(missing []*berthv1.Shortfall) string {
+func formatShortfalls(missing []*berthv1.Shortfall) string {
 	var parts []string
 	for _, s := range missing {
 		text := cmp.Or(ui.OneLine(s.GetText()), fmt.Sprintf("%s: %d requested, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
@@ -220,7 +220,7 @@ func (a *app) explainCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(&o, e, func() error { return a.printExplained(ctx, e) })
+			return a.show(&o, e, func() error { return a.printExplainResult(ctx, e) })
 		})
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
@@ -246,13 +246,13 @@ func (a *app) findEvaluation(ctx context.Context, name string) (*berthv1.Evaluat
 	return e, nil
 }
 
-func (a *app) printExplained(ctx context.Context, e *berthv1.Evaluation) error {
+func (a *app) printExplainResult(ctx context.Context, e *berthv1.Evaluation) error {
 	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		a.printf("%s has not been evaluated yet.\n", job)
 	case berthv1.Evaluation_complete:
-		if any, err := a.printFailed(ctx, e); any || err != nil {
+		if found, err := a.printFailed(ctx, e); found || err != nil {
 			return err
 		}
 		a.printf("%s: all instances are placed (evaluated %s).\n", job, evaluatedAt)
@@ -278,7 +278,7 @@ func (a *app) printWaiting(groups []*berthv1.GroupOutcome) {
 
 // printFailed prints the failed allocations of an evaluation's job that will be rescheduled, and
 // reports whether there are any.
-func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (any bool, err error) {
+func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (found bool, err error) {
 	c, err := a.api()
 	if err != nil {
 		return false, err
@@ -288,10 +288,10 @@ func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (any bool,
 		return r.GetAllocs(), r.GetNextPageToken(), err
 	})
 	for _, alloc := range allocs {
-		if at := replacedAt(alloc); at != nil {
-			any = true
+		if at := rescheduleTime(alloc); at != nil {
+			found = true
 			a.printf("%s v%d: %s failed and will be rescheduled %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
 		}
 	}
-	return any, err
+	return found, err
 }

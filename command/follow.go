@@ -68,7 +68,7 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 		a.printf("Accepted (evaluation %s). berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
 		return nil
 	}
-	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), known: map[string]berthv1.Alloc_Status{}}
+	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), lastStatus: map[string]berthv1.Alloc_Status{}}
 	f.unchanged = r.GetUnchanged()
 	if isBatch(job) {
 		f.settle = 0
@@ -92,7 +92,7 @@ type follower struct {
 	handover  handover
 
 	evalRevision uint64 // allocations created since belong to this submission
-	known        map[string]berthv1.Alloc_Status
+	lastStatus   map[string]berthv1.Alloc_Status
 	printed      []string // lines already printed
 	preparing    map[string]preparingLine
 	blockedSince time.Time
@@ -102,12 +102,12 @@ type follower struct {
 }
 
 func (f *follower) run(ctx context.Context) error {
-	watching, cancel := context.WithCancel(ctx)
+	watchCtx, cancel := context.WithCancel(ctx)
 	observations := make(chan observation)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		f.poll(watching, observations)
+		f.poll(watchCtx, observations)
 	}()
 	defer func() { cancel(); <-done }()
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -116,7 +116,7 @@ func (f *follower) run(ctx context.Context) error {
 		select {
 		case s := <-observations:
 			if ctx.Err() != nil {
-				return f.interrupted()
+				return f.reportInterrupt()
 			}
 			if s.err != nil {
 				return s.err
@@ -130,8 +130,8 @@ func (f *follower) run(ctx context.Context) error {
 					return err
 				}
 			}
-			if f.settled() {
-				return f.done()
+			if f.isSettled() {
+				return f.reportSuccess()
 			}
 			if f.blocked && f.wait >= 0 && time.Since(f.blockedSince) >= f.wait {
 				return &exitStatus{code: exitNotPlaced}
@@ -140,12 +140,12 @@ func (f *follower) run(ctx context.Context) error {
 				f.progress.Redraw()
 			}
 		case <-ctx.Done():
-			return f.interrupted()
+			return f.reportInterrupt()
 		}
 	}
 }
 
-func (f *follower) interrupted() error {
+func (f *follower) reportInterrupt() error {
 	f.printf("Stopped watching; the job is not affected. berth job status %s\n", f.job.GetName())
 	if f.blocked {
 		return &exitStatus{code: exitNotPlaced}
@@ -198,7 +198,7 @@ func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 		return true, &exitStatus{code: exitError}
 	}
 	f.printPreparing(s.allocs)
-	if f.reportUpdates(s.allocs) && !f.rollsOut() {
+	if f.reportUpdates(s.allocs) && !f.usesDeployments() {
 		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
 		return true, &exitStatus{code: exitError}
 	}
@@ -206,7 +206,7 @@ func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 		f.runningSince = time.Time{}
 		return false, nil
 	}
-	if f.rollsOut() {
+	if f.usesDeployments() {
 		return f.handleRollout(s)
 	}
 	stages, running := f.stages(s)
@@ -233,19 +233,19 @@ func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 	case f.runningSince.IsZero() || restarted:
 		f.runningSince = time.Now()
 	}
-	if f.settled() {
-		return true, f.done()
+	if f.isSettled() {
+		return true, f.reportSuccess()
 	}
 	return false, nil
 }
 
-// settled reports whether all instances have run for long enough. A broken program is often seen
+// isSettled reports whether all instances have run for long enough. A broken program is often seen
 // running briefly before it exits.
-func (f *follower) settled() bool {
+func (f *follower) isSettled() bool {
 	return !f.runningSince.IsZero() && time.Since(f.runningSince) >= f.settle
 }
 
-func (f *follower) done() error {
+func (f *follower) reportSuccess() error {
 	if isBatch(f.job) {
 		f.printf("Started. Follow its output with: berth logs -f %s\n", f.job.GetName())
 	} else {

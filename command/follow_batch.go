@@ -55,9 +55,9 @@ func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv
 	status := &app{Streams: Streams{Out: logs.stderr(), Err: logs.stderr()}}
 	status.printf("%s\n", formatJob(job, r.GetVersion()))
 
-	watching, cancel := context.WithCancelCause(ctx)
+	watchCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	last, err := status.streamUntilFinished(watching, logs, r, wait, cancel)
+	last, err := status.streamUntilFinished(watchCtx, logs, r, wait, cancel)
 	if err != nil {
 		cancel(err)
 	}
@@ -66,7 +66,7 @@ func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv
 	case ctx.Err() != nil:
 		status.printf("Stopped watching; the job is not affected. berth job status %s\n", job.GetName())
 		return &exitStatus{code: exitInterrupted}
-	case errors.Is(context.Cause(watching), errStillBlocked):
+	case errors.Is(context.Cause(watchCtx), errStillBlocked):
 		status.printf("Not placed. The job is queued until capacity is available. berth explain %s\n", job.GetName())
 		return &exitStatus{code: exitNotPlaced}
 	case err != nil:
@@ -110,8 +110,8 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 			deadline.Stop()
 		}
 		// Until the latest evaluation is complete, the status may still be that of the previous run.
-		job, open := s.status.GetJob(), e.GetStatus() == berthv1.Evaluation_pending || e.GetStatus() == berthv1.Evaluation_blocked
-		return job.GetStatus() == berthv1.Job_dead && (job.GetStopped() || !open)
+		job, evalOpen := s.status.GetJob(), e.GetStatus() == berthv1.Evaluation_pending || e.GetStatus() == berthv1.Evaluation_blocked
+		return job.GetStatus() == berthv1.Job_dead && (job.GetStopped() || !evalOpen)
 	})
 	return last, err
 }
@@ -132,7 +132,7 @@ func (a *app) reportResult(s observation, unchanged bool) int {
 		if job.GetStopped() || alloc.GetStatus() != berthv1.Alloc_failed && !alloc.TimedOut() {
 			continue
 		}
-		a.printf("%s failed on %s: %s\n", instanceName(alloc), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.OneLine(reason(alloc)))
+		a.printf("%s failed on %s: %s\n", instanceName(alloc), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.OneLine(allocReason(alloc)))
 		code = cmp.Or(code, exitCodeOf(alloc))
 	}
 	a.printf("%s\n", formatResult(job))

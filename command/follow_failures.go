@@ -27,8 +27,8 @@ const (
 func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	var failed []*berthv1.Alloc
 	for _, alloc := range allocs {
-		before, seen := f.known[alloc.GetId()]
-		f.known[alloc.GetId()] = alloc.GetStatus()
+		before, seen := f.lastStatus[alloc.GetId()]
+		f.lastStatus[alloc.GetId()] = alloc.GetStatus()
 		if alloc.GetStatus() != berthv1.Alloc_failed {
 			continue
 		}
@@ -131,7 +131,7 @@ func formatRestart(alloc *berthv1.Alloc, t *berthv1.TaskState) string {
 }
 
 // watchStop waits until all allocations of a job have stopped.
-func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge bool, kept time.Duration) error {
+func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge bool, retention time.Duration) error {
 	p := a.newProgress()
 	total := -1
 	err := watchAllocs(ctx, c, job, func(allocs []*berthv1.Alloc) bool {
@@ -156,8 +156,8 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 	if err != nil {
 		return err
 	}
-	if kept > 0 {
-		a.printf("Stopped job %s. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(kept), job)
+	if retention > 0 {
+		a.printf("Stopped job %s. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(retention), job)
 		return nil
 	}
 	if purge {

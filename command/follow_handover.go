@@ -43,7 +43,7 @@ func (h *handover) pending(s observation) bool {
 
 // awaitsPredecessor reports whether e is blocked only by allocations of its own job that are stopping.
 func awaitsPredecessor(e *berthv1.Evaluation) bool {
-	waits := false
+	waiting := false
 	for _, g := range e.GetGroups() {
 		if g.GetExplanation() == nil {
 			continue
@@ -52,9 +52,9 @@ func awaitsPredecessor(e *berthv1.Evaluation) bool {
 		if len(failed) == 0 || failed[0].GetCheck() != "predecessor" {
 			return false
 		}
-		waits = true
+		waiting = true
 	}
-	return waits && e.GetStatus() == berthv1.Evaluation_blocked
+	return waiting && e.GetStatus() == berthv1.Evaluation_blocked
 }
 
 // preemptionGrace is how long job run waits for the victims of a preemption if -wait is not set.

@@ -8,9 +8,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// rollsOut reports whether the job uses deployments. Such a job is watched until the deployment of
-// the submitted version finishes.
-func (f *follower) rollsOut() bool {
+// usesDeployments reports whether the job uses deployments. Such a job is watched until the
+// deployment of the submitted version finishes.
+func (f *follower) usesDeployments() bool {
 	t := f.job.GetType()
 	return (t == berthv1.Job_service || t == berthv1.Job_system) && (f.job.GetUpdate() != nil ||
 		slices.ContainsFunc(f.job.GetGroups(), func(g *berthv1.Group) bool { return g.GetUpdate() != nil }))
@@ -21,7 +21,7 @@ func (f *follower) handleRollout(s observation) (bool, error) {
 	job, d, e := s.status.GetJob(), s.status.GetDeployment(), s.status.GetEvaluation()
 	f.printRolloutFailures(s.allocs)
 	if job.GetVersion() > f.version {
-		return true, f.superseded(job)
+		return true, f.reportSuperseded(job)
 	}
 	f.reportRestarts(s.allocs)
 	if d.GetJobVersion() != f.version {
@@ -37,7 +37,7 @@ func (f *follower) handleRollout(s observation) (bool, error) {
 	f.progress.Update(stages)
 	switch d.GetStatus() {
 	case berthv1.Deployment_successful:
-		return true, f.done()
+		return true, f.reportSuccess()
 	case berthv1.Deployment_failed:
 		if d.GetRevertedTo() != 0 {
 			return false, nil // the automatic revert is about to be submitted
@@ -79,7 +79,7 @@ func (f *follower) printRolloutFailures(allocs []*berthv1.Alloc) {
 // onlyPromotionLeft reports whether a deployment needs only a manual promotion: its canaries are
 // healthy and not promoted automatically, and its other groups are done.
 func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
-	waits := false
+	waiting := false
 	for _, g := range d.GetGroups() {
 		switch strategy := f.job.GroupNamed(g.GetGroup()).GetUpdate(); {
 		case g.GetCanaries() == 0 || g.GetPromoted():
@@ -89,14 +89,14 @@ func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 		case g.GetCanariesHealthy() == nil, strategy == nil && f.job.GetUpdate().GetPromote() == "healthy", strategy.GetPromote() == "healthy":
 			return false
 		default:
-			waits = true
+			waiting = true
 		}
 	}
-	return waits
+	return waiting
 }
 
-// superseded reports that a newer version has replaced the watched one.
-func (f *follower) superseded(job *berthv1.Job) error {
+// reportSuperseded prints that a newer version has replaced the watched one.
+func (f *follower) reportSuperseded(job *berthv1.Job) error {
 	if to := job.GetRevertedTo(); to != 0 {
 		f.printf("The deployment of v%d failed; reverting %s to v%d (as v%d). berth deployment list -job %s\n",
 			f.version, job.GetName(), to, job.GetVersion(), job.GetName())

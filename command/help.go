@@ -101,19 +101,19 @@ func hasDefault(f *pflag.Flag) bool {
 
 func writePairs(b *strings.Builder, pairs []pair, width int) {
 	const maxNameWidth = 30 // longer names get a line of their own
-	left := 0
+	nameWidth := 0
 	for _, p := range pairs {
 		if len(p.name) <= maxNameWidth {
-			left = max(left, len(p.name))
+			nameWidth = max(nameWidth, len(p.name))
 		}
 	}
-	indent := strings.Repeat(" ", left+4)
+	indent := strings.Repeat(" ", nameWidth+4)
 	for _, p := range pairs {
-		fmt.Fprintf(b, "  %-*s", left, p.name)
-		if len(p.name) > left {
-			b.WriteString("\n" + indent[:left+2])
+		fmt.Fprintf(b, "  %-*s", nameWidth, p.name)
+		if len(p.name) > nameWidth {
+			b.WriteString("\n" + indent[:nameWidth+2])
 		}
-		b.WriteString("  " + strings.ReplaceAll(ui.Wrap(p.text, max(width-left-4, 20), "\x00"), "\x00", indent) + "\n")
+		b.WriteString("  " + strings.ReplaceAll(ui.Wrap(p.text, max(width-nameWidth-4, 20), "\x00"), "\x00", indent) + "\n")
 	}
 }
 

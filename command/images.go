@@ -40,22 +40,22 @@ func (a *app) imageImport() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		from, size, err := a.openImage(args[1])
+		src, size, err := a.openImage(args[1])
 		if err != nil {
 			return err
 		}
-		defer from.Close()
+		defer src.Close()
 		image.Name = args[0]
 		if !o.structured() {
-			from = &progressReader{ReadCloser: from, progress: a.newProgress(), size: size}
+			src = &progressReader{ReadCloser: src, progress: a.newProgress(), size: size}
 		}
-		got, err := c.ImportImage(cmd.Context(), image, checksum, from)
+		imported, err := c.ImportImage(cmd.Context(), image, checksum, src)
 		if err != nil {
 			return err
 		}
-		return a.show(&o, got, func() error {
-			a.printf("%s@%s\n", got.GetName(), got.GetDigest())
-			a.printf("%s\n", strings.Join(describeImage(got), ", "))
+		return a.show(&o, imported, func() error {
+			a.printf("%s@%s\n", imported.GetName(), imported.GetDigest())
+			a.printf("%s\n", strings.Join(describeImage(imported), ", "))
 			return nil
 		})
 	}
@@ -87,7 +87,7 @@ func (m *progressReader) Read(p []byte) (int, error) {
 }
 
 // openImage opens a file, or standard input for "-". size is 0 if unknown.
-func (a *app) openImage(path string) (from io.ReadCloser, size int64, err error) {
+func (a *app) openImage(path string) (src io.ReadCloser, size int64, err error) {
 	if path == "-" {
 		return io.NopCloser(a.In), 0, nil
 	}
@@ -109,9 +109,9 @@ func describeImage(i *berthv1.Image) []string {
 	if i.GetFormat() != "file" {
 		parts = append(parts, ui.Bytes(i.GetVirtualSize())+" disk")
 	}
-	for _, w := range []string{i.GetArch(), i.GetOs(), i.GetFirmware()} {
-		if w != "" {
-			parts = append(parts, w)
+	for _, property := range []string{i.GetArch(), i.GetOs(), i.GetFirmware()} {
+		if property != "" {
+			parts = append(parts, property)
 		}
 	}
 	for _, d := range i.GetExtraDisks() {

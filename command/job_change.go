@@ -75,7 +75,7 @@ func (a *app) jobScale() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		if events {
-			return a.scalingEvents(ctx, &o, args[0])
+			return a.showScalingEvents(ctx, &o, args[0])
 		}
 		n, err := parseCount(args[len(args)-1])
 		if err != nil {
@@ -85,7 +85,7 @@ func (a *app) jobScale() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		req := &berthv1.ScaleJobRequest{Job: args[0], Count: n, Check: check.given(cmd), CheckRevision: check.revision, Reason: reason}
+		req := &berthv1.ScaleJobRequest{Job: args[0], Count: n, Check: check.isSet(cmd), CheckRevision: check.revision, Reason: reason}
 		if len(args) == 3 {
 			req.Group = args[1]
 		}
@@ -104,7 +104,7 @@ func (a *app) jobScale() *cobra.Command {
 	return cmd
 }
 
-func (a *app) scalingEvents(ctx context.Context, o *output, job string) error {
+func (a *app) showScalingEvents(ctx context.Context, o *output, job string) error {
 	c, err := a.api()
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (f *checkFlag) register(cmd *cobra.Command) {
 	cmd.Flags().Uint64Var(&f.revision, "check-index", 0, "proceed only if the job's spec_revision equals `revision`; 0 requires that the job does not exist")
 }
 
-func (f *checkFlag) given(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
+func (f *checkFlag) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
 
 func (a *app) jobEval() *cobra.Command {
 	var o output

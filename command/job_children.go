@@ -94,12 +94,12 @@ func parseMeta(pairs []string) (map[string]string, error) {
 }
 
 // followChild watches a dispatched or periodic run.
-func (a *app) followChild(ctx context.Context, c *client.Client, name, evalID string, again bool, w *watchFlags) error {
+func (a *app) followChild(ctx context.Context, c *client.Client, name, evalID string, repeated bool, w *watchFlags) error {
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name})
 	if err != nil {
 		return err
 	}
-	if again && !w.follow { // with -follow, standard output belongs to the job
+	if repeated && !w.follow { // with -follow, standard output belongs to the job
 		a.printf("Already dispatched with this token.\n")
 	}
 	return a.follow(ctx, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)

@@ -66,11 +66,11 @@ func (a *app) printConversion(file string, result *convert.Result) error {
 		return err
 	}
 	for _, n := range result.Notes {
-		where := file
+		location := file
 		if n.Line > 0 {
-			where = fmt.Sprintf("%s:%d", file, n.Line)
+			location = fmt.Sprintf("%s:%d", file, n.Line)
 		}
-		fmt.Fprintf(a.Err, "%s: %s: %s\n", where, n.Path, n.Text)
+		fmt.Fprintf(a.Err, "%s: %s: %s\n", location, n.Path, n.Text)
 	}
 	if len(result.Notes) > 0 {
 		a.note("%s to review, marked with \"# CONVERT:\" in the spec.", ui.Count(len(result.Notes), "note"))
@@ -86,7 +86,7 @@ func (a *app) printConversion(file string, result *convert.Result) error {
 // suggestConvert points to job convert if src is a Nomad job or Compose file. It returns the
 // error to report in place of parseErr, which may be nil.
 func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
-	var found *jobspec.Errors
+	var specErrs *jobspec.Errors
 	format := convert.Detect(name, src)
 	if parseErr == nil {
 		format = convert.Detect("", src) // a valid spec may have any file name
@@ -95,8 +95,8 @@ func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
 	case format == "":
 	case parseErr == nil:
 		a.note("%s looks like a %s. If it is one, convert it with: berth job convert %s", name, format, shellQuote(name))
-	case errors.As(parseErr, &found):
-		first := found.Diagnostics[0]
+	case errors.As(parseErr, &specErrs):
+		first := specErrs.Diagnostics[0]
 		return problem.New(problem.Invalid, first.Place(), "%s; the file looks like a %s", first.Summary, format).
 			WithRemedy("convert it with: berth job convert %s", shellQuote(name))
 	}

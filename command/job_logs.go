@@ -94,7 +94,7 @@ type logStreams struct {
 	started map[string]context.CancelFunc // by allocation ID and task
 	slots   chan struct{}
 	wg      sync.WaitGroup
-	writing sync.Mutex // serializes writes to Out and Err
+	writeMu sync.Mutex // serializes writes to Out and Err
 	failed  atomic.Bool
 }
 
@@ -142,7 +142,7 @@ func (l *logStreams) print(ctx context.Context) error {
 
 // follow streams current and future tasks until the job finishes or ctx is cancelled.
 func (l *logStreams) follow(ctx context.Context) error {
-	streaming, cancel := context.WithCancel(ctx)
+	streamCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var past map[string]bool // allocations that were already terminal at the first observation
 	err := watchJob(ctx, l.client, l.job, func(s observation) bool {
@@ -151,11 +151,11 @@ func (l *logStreams) follow(ctx context.Context) error {
 			for _, alloc := range s.allocs {
 				past[alloc.GetId()] = alloc.Terminal()
 			}
-			l.start(streaming, currentAllocs(l.job, s.allocs), l.req.GetFromStart())
+			l.start(streamCtx, currentAllocs(l.job, s.allocs), l.req.GetFromStart())
 		}
 		l.cancelLost(s.allocs)
 		// A task that starts later is shown from its first line.
-		l.start(streaming, slices.DeleteFunc(s.allocs, func(a *berthv1.Alloc) bool { return past[a.GetId()] }), true)
+		l.start(streamCtx, slices.DeleteFunc(s.allocs, func(a *berthv1.Alloc) bool { return past[a.GetId()] }), true)
 		return s.status.GetJob().GetStatus() == berthv1.Job_dead
 	})
 	if err != nil {
@@ -224,7 +224,7 @@ func (l *logStreams) copy(ctx context.Context, alloc *berthv1.Alloc, task, strea
 	if onEveryNode(l.job) {
 		name = fmt.Sprintf("%s@%s/%s", alloc.GetGroup(), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), task)
 	}
-	var out io.Writer = ui.LockedWriter{Mutex: &l.writing, W: l.Out}
+	var out io.Writer = ui.LockedWriter{Mutex: &l.writeMu, W: l.Out}
 	if stream == "stderr" {
 		out = l.stderr()
 	}
@@ -249,7 +249,7 @@ func (l *logStreams) copy(ctx context.Context, alloc *berthv1.Alloc, task, strea
 }
 
 // stderr returns standard error for use while streams are active.
-func (l *logStreams) stderr() io.Writer { return ui.LockedWriter{Mutex: &l.writing, W: l.Err} }
+func (l *logStreams) stderr() io.Writer { return ui.LockedWriter{Mutex: &l.writeMu, W: l.Err} }
 
 // result returns an error if some output is missing.
 func (l *logStreams) result() error {

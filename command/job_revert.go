@@ -17,7 +17,7 @@ func (a *app) jobRevert() *cobra.Command {
 	cmd = a.leaf("revert JOB [VERSION]", "Revert a job to an earlier version",
 		"Submits VERSION again as a new version, and watches it like `berth job run`. VERSION defaults to the latest earlier version that deployed successfully.",
 		func(ctx context.Context, args []string) error {
-			q := &berthv1.RevertJobRequest{Job: args[0], Check: check.given(cmd), CheckRevision: check.revision}
+			q := &berthv1.RevertJobRequest{Job: args[0], Check: check.isSet(cmd), CheckRevision: check.revision}
 			if len(args) == 2 {
 				n, err := parseCount(args[1])
 				if err != nil || n == 0 {

@@ -55,11 +55,11 @@ func (a *app) runRows(ctx context.Context, spec, file string, f *specFlags, o *o
 	for _, r := range rows {
 		r.submit(ctx, c)
 	}
-	waiting, cancel := context.WithTimeout(ctx, w.wait)
+	waitCtx, cancel := context.WithTimeout(ctx, w.wait)
 	defer cancel()
 	for _, r := range rows {
 		if !w.detach {
-			r.await(ctx, waiting, c)
+			r.await(ctx, waitCtx, c)
 		}
 	}
 	if err := a.showRows(o, rows); err != nil {
@@ -94,14 +94,14 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		if err == nil {
 			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.flags.currentNamespace(a.Getenv), "default"))
 		}
-		where := fmt.Sprintf("%s:%d", file, values.Line)
+		location := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
-			problems = append(problems, problem.New(problem.Invalid, where, "%s", summarizeErrors(err)))
+			problems = append(problems, problem.New(problem.Invalid, location, "%s", summarizeErrors(err)))
 			continue
 		}
 		key := job.GetNamespace() + "/" + job.GetName()
-		if before := seen[key]; before > 0 {
-			problems = append(problems, problem.New(problem.Invalid, where, "job %q is already defined by line %d", job.GetName(), before).
+		if firstLine := seen[key]; firstLine > 0 {
+			problems = append(problems, problem.New(problem.Invalid, location, "job %q is already defined by line %d", job.GetName(), firstLine).
 				WithRemedy("compute the job's name from a column: job { name = \"vm-${var.name}\" ... }"))
 			continue
 		}
@@ -117,12 +117,12 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 // summarizeErrors formats a spec's errors without source snippets, which are the same for every
 // row.
 func summarizeErrors(err error) string {
-	var found *jobspec.Errors
-	if !errors.As(err, &found) {
+	var specErrs *jobspec.Errors
+	if !errors.As(err, &specErrs) {
 		return err.Error()
 	}
 	var parts []string
-	for _, d := range found.Diagnostics {
+	for _, d := range specErrs.Diagnostics {
 		parts = append(parts, d.Place()+": "+d.Summary)
 	}
 	return strings.Join(parts, "; ")
@@ -148,13 +148,13 @@ func readRows(file string, variables []string) ([]sheet.Row, error) {
 
 // submit registers the row's job.
 func (r *rowJob) submit(ctx context.Context, c *client.Client) {
-	answer, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: r.job})
+	resp, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: r.job})
 	if err != nil {
 		r.fail(err)
 		return
 	}
-	r.Version, r.EvalID, r.Result = answer.GetVersion(), answer.GetEvaluationId(), "accepted"
-	if answer.GetUnchanged() {
+	r.Version, r.EvalID, r.Result = resp.GetVersion(), resp.GetEvaluationId(), "accepted"
+	if resp.GetUnchanged() {
 		r.Result = "unchanged"
 	}
 }
@@ -163,7 +163,7 @@ func (r *rowJob) fail(err error) { r.Result, r.Problem = "failed", problem.From(
 
 // await waits for the job's first evaluation, and then for its placement until waiting is
 // cancelled.
-func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
+func (r *rowJob) await(ctx, waitCtx context.Context, c *client.Client) {
 	if r.Result != "accepted" || r.EvalID == "" {
 		return
 	}
@@ -176,9 +176,9 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 	if r.Result == "placed" {
 		return
 	}
-	err = client.Watch(waiting, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+	err = client.Watch(waitCtx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
-		s, err := c.Jobs.GetJobStatus(waiting, &berthv1.GetJobStatusRequest{Namespace: r.Namespace, Job: r.Job, Index: index, Wait: wait}, grpc.Header(&header))
+		s, err := c.Jobs.GetJobStatus(waitCtx, &berthv1.GetJobStatusRequest{Namespace: r.Namespace, Job: r.Job, Index: index, Wait: wait}, grpc.Header(&header))
 		if err != nil {
 			return 0, false, err
 		}
@@ -187,7 +187,7 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 		}
 		return client.FreshnessOf(header).Index, r.Result == "placed", nil
 	})
-	if err != nil && (waiting.Err() == nil || ctx.Err() != nil) {
+	if err != nil && (waitCtx.Err() == nil || ctx.Err() != nil) {
 		r.fail(err)
 	}
 }

@@ -99,7 +99,7 @@ func (a *app) jobRun() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: check.given(cmd), CheckRevision: check.revision})
+			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: check.isSet(cmd), CheckRevision: check.revision})
 			if err != nil {
 				return err
 			}

@@ -161,7 +161,7 @@ func restartInstance(ctx context.Context, c *client.Client, id, task string, tim
 		case current.GetStatus() == berthv1.Alloc_complete && current.Wanted():
 			return nil // a batch instance finished
 		case current.Terminal() || !current.Wanted():
-			return problem.New(problem.Conflict, "", "the instance is no longer running: %s", cmp.Or(ui.OneLine(reason(current)), current.GetStatus().String()))
+			return problem.New(problem.Conflict, "", "the instance is no longer running: %s", cmp.Or(ui.OneLine(allocReason(current)), current.GetStatus().String()))
 		case tasksRestarted(before, current, task):
 			services, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: id})
 			if err != nil || !slices.ContainsFunc(services.GetInstances(), func(i *berthv1.ServiceInstance) bool { return !i.GetReady() && !i.GetCanary() }) {
@@ -180,12 +180,12 @@ func restartInstance(ctx context.Context, c *client.Client, id, task string, tim
 }
 
 // tasksRestarted reports whether each selected task that was running before has started again.
-func tasksRestarted(before, now *berthv1.Alloc, task string) bool {
+func tasksRestarted(before, current *berthv1.Alloc, task string) bool {
 	for _, old := range before.GetTasks() {
 		if old.GetPhase() != berthv1.TaskState_started || task != "" && old.GetTask() != task {
 			continue
 		}
-		if !slices.ContainsFunc(now.GetTasks(), func(t *berthv1.TaskState) bool {
+		if !slices.ContainsFunc(current.GetTasks(), func(t *berthv1.TaskState) bool {
 			succeeded := t.GetPhase() == berthv1.TaskState_dead && !t.GetFailed() // such as a poststart task
 			restarted := t.GetPhase() == berthv1.TaskState_started && !proto.Equal(t.GetStartTime(), old.GetStartTime())
 			return t.GetTask() == old.GetTask() && (restarted || succeeded)

@@ -11,13 +11,13 @@ import (
 
 // formatGroup summarizes a group's request: "4 of gpu (2 GPU + 8 cores + 80 GiB each, gang)".
 func formatGroup(job *berthv1.Job, g *berthv1.Group) string {
-	many := fmt.Sprintf("%d of %s", groupCount(g), g.GetName())
+	summary := fmt.Sprintf("%d of %s", groupCount(g), g.GetName())
 	if job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch {
-		many = g.GetName() + " on every node"
+		summary = g.GetName() + " on every node"
 	}
 	needs := groupNeeds(g)
 	if needs == "" {
-		return many
+		return summary
 	}
 	if groupCount(g) > 1 {
 		needs += " each"
@@ -25,7 +25,7 @@ func formatGroup(job *berthv1.Job, g *berthv1.Group) string {
 	if g.GetGang() {
 		needs += ", gang"
 	}
-	return fmt.Sprintf("%s (%s)", many, needs)
+	return fmt.Sprintf("%s (%s)", summary, needs)
 }
 
 func groupCount(g *berthv1.Group) uint32 {

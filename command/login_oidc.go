@@ -66,9 +66,9 @@ func awaitCallback(ctx context.Context, listener net.Listener, state string) (ur
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) })
 	defer func() {
-		grace, cancel := context.WithTimeout(ctx, time.Second)
+		shutdownCtx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		_ = server.Shutdown(grace)
+		_ = server.Shutdown(shutdownCtx)
 		serving.Wait()
 	}()
 	select {

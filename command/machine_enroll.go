@@ -126,7 +126,7 @@ func (f *enrollFlags) request(name string, stored *berthv1.Machine, row map[stri
 	return q, nil
 }
 
-// bmcPassword reads -password-file. Without it, it prompts if prompt is set and there is a terminal.
+// bmcPassword reads -password-file. If file is empty and prompt is set, it asks on the terminal.
 func (a *app) bmcPassword(file string, prompt bool) (string, error) {
 	in := a.In
 	switch tty, isFile := in.(*os.File); {

@@ -79,7 +79,7 @@ func quarantineExit(m *berthv1.Machine) error {
 func (a *app) awaitMachine(ctx context.Context, c *client.Client, m *berthv1.Machine, verbose bool) (*berthv1.Machine, error) {
 	log := &stageLog{app: a, printed: map[string]bool{}}
 	for {
-		if m.Busy() && m.GetConductor() == nil && log.first("conductor") {
+		if m.Busy() && m.GetConductor() == nil && log.markPrinted("conductor") {
 			a.note("%s waits for a conductor in zone %s. Ctrl-C stops waiting, not the operation.", m.GetName(), m.GetSpec().GetZone())
 		}
 		if verbose {
@@ -97,12 +97,13 @@ func (a *app) awaitMachine(ctx context.Context, c *client.Client, m *berthv1.Mac
 
 // stageLog prints each stage of a machine's operations once.
 type stageLog struct {
-	app       *app
-	printed   map[string]bool
-	lastBytes time.Time
+	app          *app
+	printed      map[string]bool
+	lastProgress time.Time
 }
 
-func (l *stageLog) first(parts ...any) bool {
+// markPrinted records the line that parts identify, and reports whether it is new.
+func (l *stageLog) markPrinted(parts ...any) bool {
 	key := fmt.Sprintln(parts...)
 	seen := l.printed[key]
 	l.printed[key] = true
@@ -111,29 +112,29 @@ func (l *stageLog) first(parts ...any) bool {
 
 func (l *stageLog) print(m *berthv1.Machine) {
 	if last := m.GetLastOperation(); l.printed[fmt.Sprintln(last.GetId())] {
-		l.stages(last)
+		l.printStages(last)
 	}
 	op := m.GetOperation()
 	if op == nil {
 		return
 	}
-	if l.first(op.GetId()) {
+	if l.markPrinted(op.GetId()) {
 		l.app.printf("%s: %s\n", m.GetName(), operationText(op))
 	}
-	l.stages(op)
-	if p := op.GetProgress(); p.GetDoneBytes() < p.GetTotalBytes() && time.Since(l.lastBytes) > 3*time.Second {
-		l.lastBytes = time.Now()
+	l.printStages(op)
+	if p := op.GetProgress(); p.GetDoneBytes() < p.GetTotalBytes() && time.Since(l.lastProgress) > 3*time.Second {
+		l.lastProgress = time.Now()
 		l.app.printf("  %s\n", ui.OneLine(stepText(p)))
 	}
 }
 
-func (l *stageLog) stages(op *berthv1.MachineOperation) {
+func (l *stageLog) printStages(op *berthv1.MachineOperation) {
 	p := op.GetProgress()
-	if cause := p.GetLastError(); cause != nil && p.GetAttempt() > 1 && l.first(op.GetId(), p.GetAttempt()) {
+	if cause := p.GetLastError(); cause != nil && p.GetAttempt() > 1 && l.markPrinted(op.GetId(), p.GetAttempt()) {
 		l.app.printf("  attempt %d of %d, after: %s\n", p.GetAttempt(), p.GetMaxAttempts(), ui.OneLine(cause.GetReason()))
 	}
 	for _, s := range p.GetStages() {
-		if s.GetFinishTime() != nil && l.first(op.GetId(), p.GetAttempt(), s.GetName(), s.GetStartTime().AsTime()) {
+		if s.GetFinishTime() != nil && l.markPrinted(op.GetId(), p.GetAttempt(), s.GetName(), s.GetStartTime().AsTime()) {
 			l.app.printf("%s\n", stageLine(s, s.GetFinishTime().AsTime()))
 		}
 	}

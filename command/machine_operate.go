@@ -50,8 +50,8 @@ func (a *app) operateMachines(ctx context.Context, c *client.Client, f *machineF
 	return a.finishMachines(ctx, c, f, started...)
 }
 
-// machineEffect describes what needs confirmation, or returns "". A retry repeats what was already
-// asked for, unless that comes from a snapshot.
+// machineEffect describes what needs confirmation, or returns "". A retry needs none, because it
+// repeats an earlier request, unless the machine's record was restored from a snapshot.
 func machineEffect(action string, before, after *berthv1.Machine) string {
 	op := after.GetOperation()
 	switch {

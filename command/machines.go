@@ -38,7 +38,7 @@ func (a *app) machineLeaf(use, short, long string, do func(context.Context, *cli
 	return cmd
 }
 
-// machineState returns the flag that halts a machine, or else its phase.
+// machineState returns "quarantined" or "maintenance" if either applies, and otherwise the phase.
 func machineState(m *berthv1.Machine) string {
 	switch {
 	case m.GetQuarantine() != nil:

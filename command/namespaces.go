@@ -110,7 +110,7 @@ func (a *app) namespaceApply() *cobra.Command {
 		if cmd.Flags().Changed("borrow") || f.noQuota && len(f.quota) == 0 {
 			n.Borrow = f.borrow
 		}
-		if err := f.change(n); err != nil {
+		if err := f.apply(n); err != nil {
 			return err
 		}
 		n, err = c.Namespaces.SetNamespace(ctx, &berthv1.SetNamespaceRequest{Namespace: n})
@@ -141,8 +141,8 @@ type namespaceFlags struct {
 	weight               uint32
 }
 
-// change applies the flags to n, except for those whose zero value is a valid setting.
-func (f *namespaceFlags) change(n *berthv1.Namespace) error {
+// apply applies the flags to n, except for those whose zero value is a valid setting.
+func (f *namespaceFlags) apply(n *berthv1.Namespace) error {
 	for _, pair := range f.meta {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
@@ -165,11 +165,11 @@ func (f *namespaceFlags) change(n *berthv1.Namespace) error {
 	if f.noQuota {
 		n.Quota = nil
 	}
-	for _, word := range f.quota {
+	for _, limit := range f.quota {
 		if n.Quota == nil {
 			n.Quota = &berthv1.Quota{}
 		}
-		if err := setQuota(n.Quota, word); err != nil {
+		if err := setQuota(n.Quota, limit); err != nil {
 			return err
 		}
 	}

@@ -113,7 +113,7 @@ func (a *app) printDeviceList(devices []*berthv1.Device) error {
 		if !d.GetHealthy() {
 			health = ui.Cell{Text: "unhealthy: " + ui.OneLine(d.GetHealthReason()), Style: ui.Bad}
 		}
-		t.Add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), health)
+		t.Add(d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), health)
 	}
 	return a.table(t)
 }

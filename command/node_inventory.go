@@ -107,15 +107,15 @@ func (a *app) printPCI(functions []*berthv1.PciFunction, all bool) error {
 		if f.GetProtected() != "" {
 			notes = append(notes, "protected: "+f.GetProtected())
 		}
-		t.Add(f.GetAddress(), cmp.Or(pciClass(f), f.GetClass()), strings.TrimPrefix(f.GetVendor()+" "+f.GetModel(), f.GetVendorId()+" "), knownNumber(f.GetCell()),
-			cmp.Or(f.GetRoot(), "-"), cmp.Or(f.GetSwitch(), "-"), knownNumber(f.GetIommuGroup()), cmp.Or(f.GetDriver(), "-"), strings.Join(notes, ", "))
+		t.Add(f.GetAddress(), cmp.Or(pciClass(f), f.GetClass()), strings.TrimPrefix(f.GetVendor()+" "+f.GetModel(), f.GetVendorId()+" "), formatOptional(f.GetCell()),
+			cmp.Or(f.GetRoot(), "-"), cmp.Or(f.GetSwitch(), "-"), formatOptional(f.GetIommuGroup()), cmp.Or(f.GetDriver(), "-"), strings.Join(notes, ", "))
 	}
 	a.printf("\n")
 	return a.table(t)
 }
 
-// knownNumber formats a number for which -1 means unknown.
-func knownNumber(n int32) string {
+// formatOptional formats a number for which -1 means unknown.
+func formatOptional(n int32) string {
 	if n < 0 {
 		return "-"
 	}

@@ -65,7 +65,7 @@ func (a *app) printCells(u *berthv1.NodeUsage) error {
 		t.Add(c.GetId(), cmp.Or(cpus.String(), "none"), useBar(threads, free),
 			fmt.Sprintf("%s of %d", ui.Milli(free.GetCpuMilli()), threads),
 			fmt.Sprintf("%s of %s", ui.MiB(free.GetMemoryMib()), ui.MiB(c.GetMemoryMib()-c.GetReservedMemoryMib())),
-			pagesFree(c.GetHugepages(), free.GetHugepages()))
+			formatFreePages(c.GetHugepages(), free.GetHugepages()))
 	}
 	return a.table(t)
 }
@@ -75,26 +75,26 @@ const barWidth = 16
 
 // useBar draws a cell's exclusive, shared and free CPUs.
 func useBar(threads int, free *berthv1.CellFree) string {
-	all := uint64(threads) * 1000
-	if all == 0 {
+	total := uint64(threads) * 1000
+	if total == 0 {
 		return ""
 	}
-	alone := all - min(all, uint64(cpusOf(free.GetCpus()).Count())*1000)
-	used := max(alone, all-min(all, free.GetCpuMilli()))
-	part := func(milli uint64) int { return int((milli*barWidth + all - 1) / all) } // round up to keep small grants visible
-	return strings.Repeat("█", part(alone)) + strings.Repeat("▒", part(used)-part(alone)) + strings.Repeat("░", barWidth-part(used))
+	exclusive := total - min(total, uint64(cpusOf(free.GetCpus()).Count())*1000)
+	used := max(exclusive, total-min(total, free.GetCpuMilli()))
+	width := func(milli uint64) int { return int((milli*barWidth + total - 1) / total) } // round up to keep small grants visible
+	return strings.Repeat("█", width(exclusive)) + strings.Repeat("▒", width(used)-width(exclusive)) + strings.Repeat("░", barWidth-width(used))
 }
 
-func pagesFree(all, free []*berthv1.Hugepages) string {
+func formatFreePages(all, free []*berthv1.Hugepages) string {
 	var parts []string
 	for _, h := range all {
-		left := uint64(0)
+		freeCount := uint64(0)
 		for _, f := range free {
 			if f.GetSizeKib() == h.GetSizeKib() {
-				left = f.GetCount()
+				freeCount = f.GetCount()
 			}
 		}
-		parts = append(parts, fmt.Sprintf("%d of %d (%s)", left, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+		parts = append(parts, fmt.Sprintf("%d of %d (%s)", freeCount, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -108,13 +108,13 @@ func (a *app) printDevices(u *berthv1.NodeUsage) error {
 	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 3}, ui.Column{Title: "CELL", Right: true},
 		ui.Column{Title: "LINKS", Shrink: 8, Drop: 2}, ui.Column{Title: "HELD BY", Shrink: 12})
 	for _, d := range devices {
-		t.Add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), deviceHolders(d, u.GetAllocs()))
+		t.Add(d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), deviceHolders(d, u.GetAllocs()))
 	}
 	return a.table(t)
 }
 
-// linksOf describes a device's links ("nvlink to gpu1") and the PF and network of a VF.
-func linksOf(d *berthv1.Device) string {
+// formatLinks describes a device's links ("nvlink to gpu1") and the PF and network of a VF.
+func formatLinks(d *berthv1.Device) string {
 	peers := map[string][]string{}
 	for _, l := range d.GetLinks() {
 		peers[l.GetType()] = append(peers[l.GetType()], l.GetPeer())

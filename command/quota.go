@@ -15,10 +15,10 @@ const quotaHelp = "A quota limits the total resources of the namespace's allocat
 	"and devices by kind, such as gpu=16. Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
 
 // setQuota applies a limit such as "gpu=16" to q.
-func setQuota(q *berthv1.Quota, word string) error {
-	key, text, ok := strings.Cut(word, "=")
+func setQuota(q *berthv1.Quota, limit string) error {
+	key, text, ok := strings.Cut(limit, "=")
 	if !ok || key == "" {
-		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", word).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")
+		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", limit).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")
 	}
 	amount := func(unit berthv1.Unit) (n uint64, err error) {
 		if text == "" {
@@ -60,16 +60,16 @@ func setQuota(q *berthv1.Quota, word string) error {
 // printQuota prints a namespace's usage and limits.
 func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
 	t := ui.NewTable(ui.Column{Title: "RESOURCE"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
-	row := func(what string, used, quota uint64, format func(uint64) string) {
-		limit, left := "-", "-"
+	row := func(resource string, used, quota uint64, format func(uint64) string) {
+		limit, remaining := "-", "-"
 		if quota > 0 {
-			limit, left = format(quota), format(quota-min(used, quota))
+			limit, remaining = format(quota), format(quota-min(used, quota))
 		}
-		t.Add(what, format(used), limit, left)
+		t.Add(resource, format(used), limit, remaining)
 	}
 	q, used := u.GetQuota(), u.GetUsed()
-	threads := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
-	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), threads)
+	formatMilli := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
+	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), formatMilli)
 	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
 	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
 	row("allocs", used.GetAllocs(), q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
@@ -81,7 +81,7 @@ func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
 		kinds[kind] = true
 	}
 	for _, kind := range sortedKeys(kinds) {
-		row(kind, used.GetDevicesMilli()[kind], q.GetDevicesMilli()[kind], threads)
+		row(kind, used.GetDevicesMilli()[kind], q.GetDevicesMilli()[kind], formatMilli)
 	}
 	return a.table(t)
 }

@@ -26,7 +26,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 	var o output
 	var plan, apply bool
 	var pool string
-	var most uint32
+	var maxMoves uint32
 	cmd := a.leaf("rebalance", "Plan or apply moves that free whole nodes", rebalanceHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if plan == apply {
@@ -36,7 +36,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		p, err := c.Operator.PlanRebalance(cmd.Context(), &berthv1.PlanRebalanceRequest{NodePool: pool, MaxMoves: most})
+		p, err := c.Operator.PlanRebalance(cmd.Context(), &berthv1.PlanRebalanceRequest{NodePool: pool, MaxMoves: maxMoves})
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 	cmd.Flags().BoolVar(&plan, "plan", false, "print the moves")
 	cmd.Flags().BoolVar(&apply, "apply", false, "perform the moves")
 	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default all pools)")
-	cmd.Flags().Uint32Var(&most, "max-moves", 0, "maximum `number` of moves (default 1000)")
+	cmd.Flags().Uint32Var(&maxMoves, "max-moves", 0, "maximum `number` of moves (default 1000)")
 	o.register(cmd)
 	return cmd
 }
@@ -79,7 +79,7 @@ func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) 
 		return err
 	}
 	if next.GetStatus() != berthv1.Alloc_running {
-		return problem.New(problem.Conflict, "", "the replacement did not start: %s", cmp.Or(ui.OneLine(reason(next)), "no reason given")).
+		return problem.New(problem.Conflict, "", "the replacement did not start: %s", cmp.Or(ui.OneLine(allocReason(next)), "no reason given")).
 			WithRemedy("no further moves were made; for details, run: berth alloc status %s", ui.ShortID(next.GetId()))
 	}
 	_, err = awaitAlloc(ctx, c, m.GetAllocId(), (*berthv1.Alloc).Terminal)
@@ -132,8 +132,8 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 }
 
 func (a *app) printKept(p *berthv1.RebalancePlan) {
-	for _, why := range sortedKeys(p.GetKept()) {
-		a.printf("kept %s: %s\n", ui.Count(p.GetKept()[why], "node"), why)
+	for _, reason := range sortedKeys(p.GetKept()) {
+		a.printf("kept %s: %s\n", ui.Count(p.GetKept()[reason], "node"), reason)
 	}
 }
 

@@ -30,7 +30,7 @@ func (a *app) recycleList() *cobra.Command {
 			return err
 		}
 		if disks {
-			return showList(a, &o, bin.GetDisks(), func() error { return a.diskTable(bin.GetDisks()) })
+			return showList(a, &o, bin.GetDisks(), func() error { return a.printDisks(bin.GetDisks()) })
 		}
 		jobs, err := collect(func(token string) ([]*berthv1.JobSummary, string, error) {
 			r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: "disks != 0"})
@@ -45,7 +45,7 @@ func (a *app) recycleList() *cobra.Command {
 				return nil
 			}
 			if len(bin.GetDisks()) > 0 {
-				if err := a.diskTable(bin.GetDisks()); err != nil || len(jobs) == 0 {
+				if err := a.printDisks(bin.GetDisks()); err != nil || len(jobs) == 0 {
 					return err
 				}
 				a.printf("\n")

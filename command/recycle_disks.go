@@ -25,19 +25,19 @@ func retainedDisks(ctx context.Context, c *client.Client, q *berthv1.ListRetaine
 	return r, err
 }
 
-func (a *app) diskTable(disks []*berthv1.RetainedDisk) error {
+func (a *app) printDisks(disks []*berthv1.RetainedDisk) error {
 	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "INSTANCE", Shrink: 12}, ui.Column{Title: "DISK"}, ui.Column{Title: "NODE"},
 		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "REASON", Shrink: 12})
 	for _, d := range disks {
-		kept := "no expiry"
+		expiry := "no expiry"
 		if d.GetExpireTime() != nil {
-			kept = localTime(d.GetExpireTime())
+			expiry = localTime(d.GetExpireTime())
 		}
 		reason := ui.OneLine(d.GetReason())
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {
 			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 		}
-		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), d.GetNodeName(), ui.MiB((d.GetBytes()+1<<20-1)>>20), kept, reason)
+		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), d.GetNodeName(), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
 	}
 	return a.table(t)
 }
@@ -56,11 +56,11 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, 
 		return err
 	}
 	return a.show(o, r, func() error {
-		when := "is restarting with it"
+		effect := "is restarting with it"
 		if r.GetEvaluationId() == "" {
-			when = "uses it at its next start"
+			effect = "uses it at its next start"
 		}
-		a.printf("Restored %s: %s %s. The data it replaces goes to the recycle bin.\n", id, r.GetInstance(), when)
+		a.printf("Restored %s: %s %s. The data it replaces goes to the recycle bin.\n", id, r.GetInstance(), effect)
 		return nil
 	})
 }
@@ -77,15 +77,15 @@ func diskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []stri
 }
 
 // deleteDisks deletes the retained disks of the purged job with the given name, or else the disk with that id.
-func (a *app) deleteDisks(ctx context.Context, c *client.Client, given string, yes bool) error {
-	ids, err := diskIDsOfJob(ctx, c, given)
+func (a *app) deleteDisks(ctx context.Context, c *client.Client, name string, yes bool) error {
+	ids, err := diskIDsOfJob(ctx, c, name)
 	if err != nil {
 		return err
 	}
 	if len(ids) == 0 {
-		ids = []string{given}
+		ids = []string{name}
 	}
-	if err := a.confirm(yes, "Permanently delete %s from the recycle bin?", given); err != nil {
+	if err := a.confirm(yes, "Permanently delete %s from the recycle bin?", name); err != nil {
 		return err
 	}
 	for _, id := range ids {

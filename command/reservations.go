@@ -120,10 +120,10 @@ func (a *app) reservationCreate() *cobra.Command {
 	var o output
 	var description, pool, start, end string
 	var jobs, namespaces, constraints []string
-	var number uint32
+	var count uint32
 	cmd := a.leaf("create NAME [NODE...]", "Create a reservation", reservationHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		q := &berthv1.CreateReservationRequest{Count: number, NodePool: pool, Reservation: &berthv1.Reservation{
+		q := &berthv1.CreateReservationRequest{Count: count, NodePool: pool, Reservation: &berthv1.Reservation{
 			Name: args[0], Description: description, NodeIds: args[1:], Namespaces: namespaces}}
 		for _, job := range jobs {
 			if !strings.Contains(job, "/") {
@@ -154,7 +154,7 @@ func (a *app) reservationCreate() *cobra.Command {
 	cmd.Flags().StringVar(&description, "description", "", "`text` that describes the reservation")
 	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` or namespace/job that may use the reservation; repeatable")
 	cmd.Flags().StringArrayVar(&namespaces, "for-namespace", nil, "`namespace` whose jobs may use the reservation; repeatable")
-	cmd.Flags().Uint32Var(&number, "count", 0, "`number` of nodes to choose")
+	cmd.Flags().Uint32Var(&count, "count", 0, "`number` of nodes to choose")
 	cmd.Flags().StringArrayVar(&constraints, "constraint", nil, "`constraint` on the chosen nodes, such as node.arch=arm64; repeatable")
 	cmd.Flags().StringVar(&pool, "pool", "", "node `pool` to choose from, or \"all\" (default \"default\")")
 	cmd.Flags().StringVar(&start, "start", "", "start `time` (default now)")

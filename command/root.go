@@ -47,7 +47,7 @@ func (a *app) root() *cobra.Command {
 	version, dispatch := root.Flags().Bool("version", false, "print the version"), root.RunE
 	root.RunE = func(cmd *cobra.Command, args []string) error {
 		if *version && len(args) == 0 {
-			a.printVersion(build())
+			a.printVersion(buildVersion())
 			return nil
 		}
 		return dispatch(cmd, args)

@@ -66,11 +66,11 @@ func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 		}
 		a.printf("  lease expires in %s, %d placed, %s", ui.Seconds(s.GetExpireTime().AsTime().Sub(now)), s.GetPlaced(), ui.Count(uint32(s.GetConflicts()), "conflict"))
 		for _, part := range []struct {
-			what string
-			list []string
+			label string
+			list  []string
 		}{{"namespaces", s.GetNamespaces()}, {"node pools", s.GetNodePools()}} {
 			if len(part.list) > 0 {
-				a.printf(", only %s %s", part.what, ui.OneLine(strings.Join(part.list, ", ")))
+				a.printf(", only %s %s", part.label, ui.OneLine(strings.Join(part.list, ", ")))
 			}
 		}
 		a.printf("\n")

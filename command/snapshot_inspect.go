@@ -91,7 +91,7 @@ func readSnapshotFile(name string) (*snapshotContent, error) {
 	}
 	return &snapshotContent{SnapshotInfo: info, ClusterID: v.ClusterID(), Revision: v.Revision(),
 		Encrypted: v.Keyring().Encrypts(), HasKeys: wrapped != nil, wrappedKeys: wrapped, view: v,
-		Namespaces: size(v.Namespaces()), Jobs: size(v.Jobs("", "")), Nodes: size(v.Nodes("")), Evaluations: size(v.Evaluations("")), Allocs: size(v.Allocs(""))}, nil
+		Namespaces: countItems(v.Namespaces()), Jobs: countItems(v.Jobs("", "")), Nodes: countItems(v.Nodes("")), Evaluations: countItems(v.Evaluations("")), Allocs: countItems(v.Allocs(""))}, nil
 }
 
 // readSnapshot loads a snapshot as a server would restore it. name is used in errors.
@@ -105,27 +105,27 @@ func readSnapshot(f io.Reader, name string) (consensus.SnapshotInfo, *state.View
 		err   error
 	}
 	r, w := io.Pipe()
-	read := make(chan result, 1)
+	results := make(chan result, 1)
 	go func() {
 		store, err := state.Read(bufio.NewReader(r))
 		_ = r.CloseWithError(err) // unblock the writer
-		read <- result{store, err}
+		results <- result{store, err}
 	}()
 	info, err := consensus.ReadSnapshot(f, w)
 	_ = w.CloseWithError(err)
-	got := <-read
-	if got.err != nil && err == nil {
-		err = got.err
+	res := <-results
+	if res.err != nil && err == nil {
+		err = res.err
 	}
 	if err != nil {
 		p := *problem.From(err)
 		p.Field = name
 		return info, nil, &p
 	}
-	return info, got.store.View(), nil
+	return info, res.store.View(), nil
 }
 
-func size[T any](items iter.Seq[T]) int {
+func countItems[T any](items iter.Seq[T]) int {
 	n := 0
 	for range items {
 		n++

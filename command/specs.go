@@ -208,7 +208,7 @@ func nothingSubmitted(err error) error { return specError{err} }
 
 func (a *app) warn(warnings []string) {
 	for _, w := range warnings {
-		a.note("%s", a.paragraph("Warning: ", &problem.Error{Reason: w}))
+		a.note("%s", a.formatProblem("Warning: ", &problem.Error{Reason: w}))
 	}
 }
 
@@ -267,12 +267,12 @@ func writeFile(name string, data []byte) error {
 	if info, err := os.Stat(name); err == nil {
 		mode = info.Mode().Perm()
 	}
-	wrong := func(err error) error {
+	writeError := func(err error) error {
 		return problem.New(problem.Invalid, name, "cannot write the file: %w", ui.PathCause(err))
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 	if err != nil {
-		return wrong(err)
+		return writeError(err)
 	}
 	defer os.Remove(tmp.Name())
 	_, err = tmp.Write(data)
@@ -282,14 +282,14 @@ func writeFile(name string, data []byte) error {
 	if err == nil {
 		err = tmp.Sync()
 	}
-	if closed := tmp.Close(); err == nil {
-		err = closed
+	if closeErr := tmp.Close(); err == nil {
+		err = closeErr
 	}
 	if err == nil {
 		err = os.Rename(tmp.Name(), name)
 	}
 	if err != nil {
-		return wrong(err)
+		return writeError(err)
 	}
 	return nil
 }

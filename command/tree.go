@@ -10,12 +10,12 @@ import (
 	"github.com/berthd/berth/command/near"
 )
 
-// run is the body of a command.
-type run func(ctx context.Context, args []string) error
+// runFunc is the body of a command.
+type runFunc func(ctx context.Context, args []string) error
 
 // leaf returns a runnable command. The words after the name in use declare its arguments: JOB is
 // required, [JOB] is optional and ARG... is repeatable.
-func (a *app) leaf(use, short, long string, do run) *cobra.Command {
+func (a *app) leaf(use, short, long string, do runFunc) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long,
 		DisableFlagsInUseLine: true,
@@ -61,18 +61,18 @@ func unknownCommand(parent *cobra.Command, typed string) error {
 // checkArgs validates the number of arguments against the command's use line.
 func checkArgs(cmd *cobra.Command, args []string) error {
 	_, rest, _ := strings.Cut(cmd.Use, " ")
-	words := strings.Fields(rest)
-	most := len(words)
-	for i, w := range words {
-		if strings.HasSuffix(strings.Trim(w, "[]"), "...") {
-			most = max(len(args), i)
+	params := strings.Fields(rest)
+	maxArgs := len(params)
+	for i, param := range params {
+		if strings.HasSuffix(strings.Trim(param, "[]"), "...") {
+			maxArgs = max(len(args), i)
 		}
-		if !strings.HasPrefix(w, "[") && i >= len(args) {
-			return usageError(cmd, "missing argument %s", strings.TrimSuffix(w, "..."))
+		if !strings.HasPrefix(param, "[") && i >= len(args) {
+			return usageError(cmd, "missing argument %s", strings.TrimSuffix(param, "..."))
 		}
 	}
-	if len(args) > most {
-		return usageError(cmd, "unexpected argument %q", args[most])
+	if len(args) > maxArgs {
+		return usageError(cmd, "unexpected argument %q", args[maxArgs])
 	}
 	return nil
 }

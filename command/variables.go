@@ -103,7 +103,7 @@ func (a *app) varPut() *cobra.Command {
 			return err
 		}
 		v, err := c.Variables.SetVariable(cmd.Context(), &berthv1.SetVariableRequest{
-			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.given(cmd), CheckRevision: check.revision,
+			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision,
 		})
 		if err != nil {
 			return err
@@ -155,7 +155,7 @@ func (a *app) varDelete() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if _, err := c.Variables.DeleteVariable(cmd.Context(), &berthv1.DeleteVariableRequest{Name: args[0], Check: check.given(cmd), CheckRevision: check.revision}); err != nil {
+		if _, err := c.Variables.DeleteVariable(cmd.Context(), &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision}); err != nil {
 			return err
 		}
 		a.printf("Deleted variable %s.\n", args[0])
@@ -172,4 +172,4 @@ func (f *checkRevision) register(cmd *cobra.Command) {
 	cmd.Flags().Uint64Var(&f.revision, "check", 0, "proceed only if the variable is at `revision`; 0 requires that it does not exist")
 }
 
-func (f *checkRevision) given(cmd *cobra.Command) bool { return cmd.Flags().Changed("check") }
+func (f *checkRevision) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check") }

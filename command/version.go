@@ -14,8 +14,8 @@ import (
 // github.com/berthd/berth/command.Version=1.2.3".
 var Version = "0.0.0-dev"
 
-// build returns the version and build information of this program.
-func build() *berthv1.Version {
+// buildVersion returns the version and build information of this program.
+func buildVersion() *berthv1.Version {
 	v := &berthv1.Version{FeatureLevel: berthv1.FeatureLevel(), Version: Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -37,7 +37,7 @@ func (a *app) versionCommand() *cobra.Command {
 	var server bool
 	cmd := a.leaf("version", "Show the version of this program or of a server", "",
 		func(ctx context.Context, _ []string) error {
-			v := build()
+			v := buildVersion()
 			if server {
 				c, err := a.api()
 				if err != nil {

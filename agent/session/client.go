@@ -115,7 +115,7 @@ type Client struct {
 	nodeChanged chan struct{}
 
 	mu          sync.Mutex
-	revision    uint64    // results_in of the current assignments
+	revision    uint64    // revision of the current assignments
 	staleSince  time.Time // since when servers have offered only older assignments
 	servers     []string  // learned from the servers; nil until then
 	lastContact time.Time
@@ -154,8 +154,9 @@ func (c *Client) Connected() string {
 // errRedirect closes a session whose server sent a redirect.
 var errRedirect = errors.New("redirected to another server")
 
-// Run keeps a session until ctx ends. It returns an error of kind Exists if another running agent
-// has this node's id: a clone that kept dialling would take over when the original restarts.
+// Run maintains a session until ctx is cancelled. It returns an error of kind Exists if another
+// running agent has this node's ID: a clone that kept dialling would take over when the original
+// restarts.
 func (c *Client) Run(ctx context.Context) error {
 	if len(c.addresses()) == 0 {
 		return problem.New(problem.Invalid, "servers", "no server is configured").
@@ -169,13 +170,13 @@ func (c *Client) Run(ctx context.Context) error {
 	var last string
 	backoff := delay.Jittered(dialMin, dialMax)
 	for ctx.Err() == nil {
-		for _, addr := range c.shuffled(last) {
+		for _, addr := range c.shuffledAddresses(last) {
 			began := time.Now()
 			err := c.runSession(ctx, addr)
 			if problem.Is(err, problem.Exists) && c.Connected() == "" {
 				return err
 			}
-			c.sessionEnded(ctx, addr, err)
+			c.handleSessionEnd(ctx, addr, err)
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -193,8 +194,8 @@ func (c *Client) Run(ctx context.Context) error {
 	return nil
 }
 
-// sessionEnded logs why a session was closed.
-func (c *Client) sessionEnded(ctx context.Context, addr string, err error) {
+// handleSessionEnd marks the client as disconnected and logs why the session was closed.
+func (c *Client) handleSessionEnd(ctx context.Context, addr string, err error) {
 	c.mu.Lock()
 	connected, lastContact := c.connected, c.lastContact
 	c.connected, c.rpc = "", nil
@@ -243,8 +244,8 @@ func (c *Client) addresses() []string {
 	return all
 }
 
-// shuffled returns the addresses in random order, with the last used one at the end.
-func (c *Client) shuffled(last string) []string {
+// shuffledAddresses returns the addresses in random order, with the last used one at the end.
+func (c *Client) shuffledAddresses(last string) []string {
 	all := c.addresses()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	slices.SortStableFunc(all, func(a, b string) int {

@@ -38,7 +38,7 @@ func (c *Client) TakeOver(ctx context.Context, allocID string) (*Talk, error) {
 // Send sends a message to the other agent.
 func (t *Talk) Send(m *berthv1.MoveFrame) error {
 	if err := t.stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Move{Move: m}}); err != nil {
-		_, err = t.stream.Recv() // the reason
+		_, err = t.stream.Recv() // Recv returns the cause of a failed Send
 		return problem.From(err)
 	}
 	return nil

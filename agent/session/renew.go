@@ -30,9 +30,9 @@ func (s *session) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
 	}
 	s.wg.Go(func() {
 		defer s.renewing.Store(false)
-		call, cancel := context.WithTimeout(ctx, renewTimeout)
+		callCtx, cancel := context.WithTimeout(ctx, renewTimeout)
 		defer cancel()
-		if err := cert.Renew(call, s.conn); err == nil {
+		if err := cert.Renew(callCtx, s.conn); err == nil {
 			s.c.log.Info("renewed the node's certificate")
 		} else if ctx.Err() == nil {
 			s.c.log.Log(ctx, s.c.logLevel("renewal"), "cannot renew the node's certificate; retrying", "error", err)

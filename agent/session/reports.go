@@ -17,7 +17,7 @@ const (
 	smallReport               = 4
 	// batchDelay is how long a non-urgent report waits to be batched.
 	batchDelay = 250 * time.Millisecond
-	// maxReportUpdates bounds one report, in updates and bytes.
+	// maxReportUpdates and maxReportBytes limit the size of one report.
 	maxReportUpdates = 512
 	maxReportBytes   = 1 << 20
 )

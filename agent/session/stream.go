@@ -80,7 +80,7 @@ func (c *Client) runSession(ctx context.Context, addr string) error {
 		ClusterId: c.cfg.Memory.ClusterID(), InstanceId: c.instanceID,
 	}
 	if err := s.stream.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: hello}}); err != nil {
-		_, err = s.stream.Recv() // the reason
+		_, err = s.stream.Recv() // Recv returns the cause of a failed Send
 		return cause(ctx, err)
 	}
 	s.wg.Go(func() { cancel(s.receive(ctx)) })

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// topicsBatchDelay batches new topics.
+	// topicsBatchDelay is how long a change of topics waits to be batched.
 	topicsBatchDelay = 5 * time.Millisecond
 	// topicsExpiryInterval is how often unused topics are expired.
 	topicsExpiryInterval = time.Minute

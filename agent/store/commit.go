@@ -17,9 +17,9 @@ import (
 func (s *Store) update(fn func(*bbolt.Tx) error) error { return s.updateThen(fn, nil) }
 
 // updateThen is update with a function that runs once per shared transaction, after all writes.
-// Every caller that passes last must pass the same function.
-func (s *Store) updateThen(fn, last func(*bbolt.Tx) error) error {
-	w := &write{fn: fn, last: last}
+// Every caller that passes finalize must pass the same function.
+func (s *Store) updateThen(fn, finalize func(*bbolt.Tx) error) error {
+	w := &write{fn: fn, finalize: finalize}
 	s.pendingMu.Lock()
 	s.pending = append(s.pending, w)
 	s.pendingMu.Unlock()
@@ -37,7 +37,7 @@ func (s *Store) updateThen(fn, last func(*bbolt.Tx) error) error {
 	return w.err
 }
 
-// commit is called with commitMu held.
+// commit commits a batch and records the result of each write. The caller holds commitMu.
 func (s *Store) commit(batch []*write) {
 	err := s.transact(batch)
 	if err != nil && len(batch) > 1 {
@@ -67,17 +67,17 @@ func (s *Store) transact(batch []*write) (err error) {
 		}
 	}()
 	err = s.db.Update(func(tx *bbolt.Tx) error {
-		var last func(*bbolt.Tx) error
+		var finalize func(*bbolt.Tx) error
 		for _, w := range batch {
 			if err := w.fn(tx); err != nil {
 				return err
 			}
-			if w.last != nil {
-				last = w.last
+			if w.finalize != nil {
+				finalize = w.finalize
 			}
 		}
-		if last != nil {
-			return last(tx)
+		if finalize != nil {
+			return finalize(tx)
 		}
 		return nil
 	})

@@ -49,10 +49,10 @@ type Store struct {
 
 // write is one caller's change, waiting for its commit.
 type write struct {
-	fn   func(*bbolt.Tx) error
-	last func(*bbolt.Tx) error // runs once after all writes of the transaction; may be nil
-	done bool
-	err  error
+	fn       func(*bbolt.Tx) error
+	finalize func(*bbolt.Tx) error // runs once after all writes of the transaction; may be nil
+	done     bool
+	err      error
 }
 
 // Open opens or creates the store in dir. A corrupt file is moved aside, which Lost reports.
@@ -143,17 +143,17 @@ func isIO(err error) bool {
 }
 
 // moveAside renames a corrupt file to the first free state.db.corrupt-N.
-func moveAside(path string, log *slog.Logger, why error) error {
+func moveAside(path string, log *slog.Logger, cause error) error {
 	for n := 1; ; n++ {
-		aside := fmt.Sprintf("%s.corrupt-%d", path, n)
-		if _, err := os.Lstat(aside); err == nil {
+		target := fmt.Sprintf("%s.corrupt-%d", path, n)
+		if _, err := os.Lstat(target); err == nil {
 			continue
 		}
-		if err := os.Rename(path, aside); err != nil {
+		if err := os.Rename(path, target); err != nil {
 			return fmt.Errorf("moving the corrupt store aside: %w", err)
 		}
 		log.Error("the agent's store is corrupt and was moved aside; workloads keep running and will be recovered from the servers' state",
-			"file", path, "moved_to", aside, "reason", why.Error())
+			"file", path, "moved_to", target, "reason", cause.Error())
 		return nil
 	}
 }

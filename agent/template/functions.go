@@ -24,11 +24,11 @@ const stepName = "_step"
 // renderState is the state of one rendering.
 type renderState struct {
 	in               Input
-	read             map[string]*berthv1.Topic
+	topics           map[string]*berthv1.Topic
 	missing, unknown []string
 	readsVariable    bool
 	steps            int
-	end              time.Time
+	deadline         time.Time
 }
 
 // step enforces the limits on steps and time. It renders as an empty string.
@@ -36,7 +36,7 @@ func (r *renderState) step() (string, error) {
 	if r.steps++; r.steps > maxSteps {
 		return "", limitError(fmt.Sprintf("the template exceeds %d loop iterations", maxSteps))
 	}
-	if time.Now().After(r.end) {
+	if time.Now().After(r.deadline) {
 		return "", limitError(fmt.Sprintf("rendering takes longer than %s", maxTime))
 	}
 	return "", nil
@@ -79,47 +79,47 @@ func (r *renderState) functions() template.FuncMap {
 			return boundedPrint(fmt.Sprintln, len(args), args)
 		},
 		"printf":   printf,
-		"html":     func(args ...any) (string, error) { return escaped(html.EscapeString, args) },
-		"js":       func(args ...any) (string, error) { return escaped(template.JSEscapeString, args) },
-		"urlquery": func(args ...any) (string, error) { return escaped(url.QueryEscape, args) },
+		"html":     func(args ...any) (string, error) { return printEscaped(html.EscapeString, args) },
+		"js":       func(args ...any) (string, error) { return printEscaped(template.JSEscapeString, args) },
+		"urlquery": func(args ...any) (string, error) { return printEscaped(url.QueryEscape, args) },
 	}
 }
 
 // lookup returns a topic's data and records the dependency.
-func (r *renderState) lookup(topic *berthv1.Topic, describe string) (*berthv1.Known, bool) {
-	r.read[topic.Key()] = topic
+func (r *renderState) lookup(topic *berthv1.Topic, description string) (*berthv1.Known, bool) {
+	r.topics[topic.Key()] = topic
 	k := r.in.Know(topic)
 	if k == nil {
-		r.recordMissing(&r.unknown, describe)
+		r.recordMissing(&r.unknown, description)
 	}
 	return k, k != nil
 }
 
-func (r *renderState) recordMissing(list *[]string, describe string) {
-	if !slices.Contains(*list, describe) && len(*list) < 20 {
-		*list = append(*list, describe)
+func (r *renderState) recordMissing(list *[]string, description string) {
+	if !slices.Contains(*list, description) && len(*list) < 20 {
+		*list = append(*list, description)
 	}
 }
 
 // service returns the ready instances that have all the tags, sorted by job, group, index and ID.
-func (r *renderState) service(name string, tags []string, must bool) ([]map[string]any, error) {
-	describe := fmt.Sprintf("service %q", name)
-	k, ok := r.lookup(berthv1.ServiceTopic(r.in.Namespace, name), describe)
+func (r *renderState) service(name string, tags []string, required bool) ([]map[string]any, error) {
+	description := fmt.Sprintf("service %q", name)
+	k, ok := r.lookup(berthv1.ServiceTopic(r.in.Namespace, name), description)
 	if !ok {
 		return nil, nil
 	}
 	var ready []*berthv1.ServiceInstance
 	for _, i := range k.GetInstances() {
-		fits := i.GetReady()
+		matches := i.GetReady()
 		for _, tag := range tags {
-			fits = fits && slices.Contains(i.GetTags(), tag)
+			matches = matches && slices.Contains(i.GetTags(), tag)
 		}
-		if fits {
+		if matches {
 			ready = append(ready, i)
 		}
 	}
-	if len(ready) == 0 && must {
-		r.recordMissing(&r.missing, describe+" (it has no ready instance)")
+	if len(ready) == 0 && required {
+		r.recordMissing(&r.missing, description+" (it has no ready instance)")
 	}
 	slices.SortFunc(ready, func(a, b *berthv1.ServiceInstance) int {
 		return cmp.Or(strings.Compare(a.GetJob(), b.GetJob()), strings.Compare(a.GetGroup(), b.GetGroup()),
@@ -135,12 +135,12 @@ func (r *renderState) service(name string, tags []string, must bool) ([]map[stri
 	return list, nil
 }
 
-func (r *renderState) variable(name string, must bool) (map[string]string, error) {
-	describe := fmt.Sprintf("variable %q", name)
+func (r *renderState) variable(name string, required bool) (map[string]string, error) {
+	description := fmt.Sprintf("variable %q", name)
 	r.readsVariable = true
-	k, ok := r.lookup(berthv1.VariableTopic(r.in.Namespace, name), describe)
-	if ok && k.GetVariable() == nil && must {
-		r.recordMissing(&r.missing, describe)
+	k, ok := r.lookup(berthv1.VariableTopic(r.in.Namespace, name), description)
+	if ok && k.GetVariable() == nil && required {
+		r.recordMissing(&r.missing, description)
 	}
 	items := k.GetVariable().GetItems()
 	if items == nil {
@@ -179,16 +179,16 @@ func toStrings(list any) ([]string, error) {
 func join(separator string, list any) (string, error) {
 	all, err := toStrings(list)
 	if err != nil || len(all)*len(separator) > maxText {
-		return "", cmpErr(err, errTooLong)
+		return "", errOr(err, errTooLong)
 	}
 	return checkLength(strings.Join(all, separator))
 }
 
-func cmpErr(err, otherwise error) error {
+func errOr(err, fallback error) error {
 	if err != nil {
 		return err
 	}
-	return otherwise
+	return fallback
 }
 
 func split(separator, s string) []string { return strings.SplitN(s, separator, 100_000) }
@@ -209,10 +209,10 @@ func indent(n int, s string) (string, error) {
 	return pad + s, err
 }
 
-// orElse returns value, or the default if value is empty.
-func orElse(otherwise, value any) any {
+// orElse returns value, or fallback if value is empty.
+func orElse(fallback, value any) any {
 	if truth, ok := template.IsTrue(value); !ok || !truth {
-		return otherwise
+		return fallback
 	}
 	return value
 }
@@ -262,8 +262,8 @@ func at(list any, i int) (any, error) {
 }
 
 // boundedPrint formats arguments unless their total size exceeds the limit.
-func boundedPrint(sprint func(...any) string, more int, args []any) (string, error) {
-	size := more
+func boundedPrint(sprint func(...any) string, overhead int, args []any) (string, error) {
+	size := overhead
 	for _, a := range args {
 		if s, ok := a.(string); ok {
 			size += len(s)
@@ -296,7 +296,7 @@ func printf(format string, args ...any) (string, error) {
 	return checkLength(fmt.Sprintf(format, args...))
 }
 
-func escaped(escape func(string) string, args []any) (string, error) {
+func printEscaped(escape func(string) string, args []any) (string, error) {
 	s, err := boundedPrint(fmt.Sprint, 0, args)
 	if err != nil {
 		return "", err

@@ -56,7 +56,7 @@ type Output struct {
 
 // Render renders a template's text with the delimiters of its definition.
 func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
-	r := &renderState{in: in, read: map[string]*berthv1.Topic{}, end: time.Now().Add(maxTime)}
+	r := &renderState{in: in, topics: map[string]*berthv1.Topic{}, deadline: time.Now().Add(maxTime)}
 	if len(text) > MaxSource {
 		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "the template exceeds %d KiB", MaxSource>>10)
 	}
@@ -73,7 +73,7 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	var b limitedWriter
 	err = t.Execute(&b, in.Values)
 	out := Output{Text: b.text, Missing: r.missing, Unknown: r.unknown}
-	for _, topic := range r.read {
+	for _, topic := range r.topics {
 		out.Topics = append(out.Topics, topic)
 	}
 	slices.SortFunc(out.Topics, func(a, b *berthv1.Topic) int { return strings.Compare(a.Key(), b.Key()) })

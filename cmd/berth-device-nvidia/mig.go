@@ -134,14 +134,14 @@ func computeProfiles(gi nvml.GpuInstance) (all []nvml.ComputeInstanceProfileInfo
 
 // resolve looks up profiles and orders them largest first, since those have the fewest placements.
 func resolve(d nvml.Device, names []string) (infos []nvml.GpuInstanceProfileInfo, err error) {
-	known := map[string]nvml.GpuInstanceProfileInfo{}
+	byName := map[string]nvml.GpuInstanceProfileInfo{}
 	for _, info := range slices.Backward(gpuProfiles(d)) { // plain profiles override their variants
-		known[profileName(d, info.SliceCount, info.MemorySizeMB)] = info
+		byName[profileName(d, info.SliceCount, info.MemorySizeMB)] = info
 	}
 	for _, name := range names {
-		info, ok := known[name]
+		info, ok := byName[name]
 		if !ok {
-			return nil, fmt.Errorf("unknown MIG profile %q; the GPU supports %s", name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
+			return nil, fmt.Errorf("unknown MIG profile %q; the GPU supports %s", name, strings.Join(slices.Sorted(maps.Keys(byName)), ", "))
 		}
 		infos = append(infos, info)
 	}

@@ -70,7 +70,7 @@ func (a Agent) logf(format string, args ...any) { logf(a.Progress, format, args.
 
 func (a Agent) measure(h *host, r *AgentResult) error {
 	for _, count := range []int{a.Tasks, a.Sleeping} {
-		if err := h.fits(job("all", count)); err != nil {
+		if err := h.checkCapacity(job("all", count)); err != nil {
 			return err
 		}
 	}
@@ -84,26 +84,26 @@ func (a Agent) measure(h *host, r *AgentResult) error {
 	}
 	r.IdleRSSBytes, r.IdlePrivateBytes = idle.rss, idle.private
 	a.logf("starting %d tasks sequentially", a.Single)
-	if r.SubmitToRunning, err = a.singles(h); err != nil {
+	if r.SubmitToRunning, err = a.measureLatency(h); err != nil {
 		return err
 	}
 	a.logf("starting %d tasks concurrently", a.Tasks)
-	if err := a.together(h, r); err != nil {
+	if err := a.measureBurst(h, r); err != nil {
 		return err
 	}
 	a.logf("measuring %d sleeping tasks for %s", a.Sleeping, a.Nap)
 	if err := h.runJob(job("sleeping", a.Sleeping)); err != nil {
 		return err
 	}
-	return a.sleeping(h, r, idle)
+	return a.measureSleeping(h, r, idle)
 }
 
-// singles measures the start latency of one-task jobs on an idle host.
-func (a Agent) singles(h *host) (Quantiles, error) {
+// measureLatency measures the start latency of one-task jobs on an idle host.
+func (a Agent) measureLatency(h *host) (Quantiles, error) {
 	delays := newTracker()
 	for i := range a.Single {
 		j := job(fmt.Sprintf("single-%03d", i), 1)
-		delays.submitted(j.GetName(), time.Now())
+		delays.recordSubmit(j.GetName(), time.Now())
 		if err := h.runJob(j); err != nil {
 			return Quantiles{}, err
 		}
@@ -112,9 +112,9 @@ func (a Agent) singles(h *host) (Quantiles, error) {
 	return delays.quantiles(), h.stopJobs(h.ctx)
 }
 
-// together starts and stops many tasks concurrently.
-func (a Agent) together(h *host, r *AgentResult) error {
-	used, err := familyTime(h.agent.pid())
+// measureBurst starts and stops many tasks concurrently.
+func (a Agent) measureBurst(h *host, r *AgentResult) error {
+	before, err := cpuTimeWithChildren(h.agent.pid())
 	if err != nil {
 		return err
 	}
@@ -126,13 +126,13 @@ func (a Agent) together(h *host, r *AgentResult) error {
 	if err := h.stopJobs(h.ctx); err != nil {
 		return err
 	}
-	after, err := familyTime(h.agent.pid())
-	r.CPUPerTask = float64((after - used).Microseconds()) / 1000 / float64(a.Tasks)
+	after, err := cpuTimeWithChildren(h.agent.pid())
+	r.CPUPerTask = float64((after - before).Microseconds()) / 1000 / float64(a.Tasks)
 	return err
 }
 
-// sleeping measures the agent and the shims while the tasks sleep.
-func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
+// measureSleeping measures the agent and the shims while the tasks sleep.
+func (a Agent) measureSleeping(h *host, r *AgentResult, idle memory) error {
 	if err := h.sleep(a.Settle); err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
 		return err
 	}
 	r.SleepingCPU = (cpuTimeOf(all) - before).Seconds() / time.Since(began).Seconds()
-	grown, err := memoryOf(h.agent.pid())
+	loaded, err := memoryOf(h.agent.pid())
 	if err != nil {
 		return err
 	}
@@ -156,10 +156,10 @@ func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
 		if err != nil {
 			return fmt.Errorf("the shim of a sleeping task exited: %w", err)
 		}
-		bytes += m.share
+		bytes += m.pss
 	}
-	if grown.private > idle.private {
-		bytes += grown.private - idle.private
+	if loaded.private > idle.private {
+		bytes += loaded.private - idle.private
 	}
 	r.MemoryPerTask = bytes / uint64(a.Sleeping)
 	r.ProcessesPerTask = float64(len(shims)) / float64(a.Sleeping)

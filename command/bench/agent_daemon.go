@@ -18,24 +18,24 @@ import (
 // daemon is a child process that runs this program.
 type daemon struct {
 	cmd      *exec.Cmd
-	log      string
+	logPath  string
 	stopping atomic.Bool // an exit is expected
-	ended    chan struct{}
+	exited   chan struct{}
 }
 
-// startDaemon starts this program with args and writes its output to the file log. It calls failed
+// startDaemon starts this program with args and writes its output to logPath. It calls fail
 // if the process exits unexpectedly.
-func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*daemon, error) {
+func startDaemon(logPath string, fail context.CancelCauseFunc, args ...string) (*daemon, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	out, err := os.Create(log)
+	out, err := os.Create(logPath)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = out.Close() }() // the child has its own descriptor
-	d := &daemon{cmd: exec.Command(program), log: log, ended: make(chan struct{})}
+	d := &daemon{cmd: exec.Command(program), logPath: logPath, exited: make(chan struct{})}
 	d.cmd.Args = append([]string{"berth"}, args...)
 	d.cmd.Stdout, d.cmd.Stderr = out, out
 	// A separate process group keeps Ctrl-C from the daemons, so that they are stopped in order.
@@ -52,9 +52,9 @@ func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*d
 	go func() {
 		err := d.cmd.Wait()
 		if !d.stopping.Load() {
-			failed(problem.New(problem.Internal, "", "the %s exited unexpectedly (%v)%s", args[0], err, d.logTail()))
+			fail(problem.New(problem.Internal, "", "the %s exited unexpectedly (%v)%s", args[0], err, d.logTail()))
 		}
-		close(d.ended)
+		close(d.exited)
 	}()
 	return d, nil
 }
@@ -63,7 +63,7 @@ func (d *daemon) pid() int { return d.cmd.Process.Pid }
 
 // logTail returns the end of the daemon's log.
 func (d *daemon) logTail() string {
-	data, err := os.ReadFile(d.log)
+	data, err := os.ReadFile(d.logPath)
 	if err != nil || len(data) == 0 {
 		return ""
 	}
@@ -76,11 +76,11 @@ func (d *daemon) stop() error {
 	d.stopping.Store(true)
 	_ = d.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has already exited
 	select {
-	case <-d.ended:
+	case <-d.exited:
 		return nil
 	case <-time.After(stopTimeout):
 	}
 	_ = d.cmd.Process.Kill()
-	<-d.ended
+	<-d.exited
 	return errors.New("the " + d.cmd.Args[1] + " had to be killed" + d.logTail())
 }

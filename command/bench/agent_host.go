@@ -22,7 +22,7 @@ import (
 // host is a server and an agent that run as child processes.
 type host struct {
 	ctx    context.Context // cancelled when the benchmark ends or a daemon exits
-	failed context.CancelCauseFunc
+	cancel context.CancelCauseFunc
 	dir    string
 	api    *client.Client
 	server *daemon
@@ -34,12 +34,12 @@ type host struct {
 const stopTimeout = 20 * time.Second
 
 // onHost calls measure with a new server and agent, and stops them afterwards, even on failure.
-func onHost(ctx context.Context, dir string, most time.Duration, progress io.Writer, measure func(*host) error) (err error) {
+func onHost(ctx context.Context, dir string, timeout time.Duration, progress io.Writer, measure func(*host) error) (err error) {
 	if os.Geteuid() != 0 {
 		return problem.New(problem.Denied, "", "this benchmark needs root, because the exec driver creates cgroups and namespaces").
 			WithRemedy("run it with sudo")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, most, problem.New(problem.Timeout, "", "the benchmark did not finish within %s", most))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "", "the benchmark did not finish within %s", timeout))
 	defer cancel()
 	h, err := startHost(ctx, dir)
 	if err != nil {
@@ -68,15 +68,15 @@ func startHost(ctx context.Context, dir string) (*host, error) {
 		return nil, err
 	}
 	h := &host{dir: dir}
-	h.ctx, h.failed = context.WithCancelCause(ctx)
+	h.ctx, h.cancel = context.WithCancelCause(ctx)
 	common := []string{"-config", config, "-name", "bench", "-log-level", "warn"}
-	h.server, err = startDaemon(filepath.Join(dir, "server.log"), h.failed, append([]string{"server", "-bootstrap-expect", "1", "-data-dir", filepath.Join(dir, "server"),
+	h.server, err = startDaemon(filepath.Join(dir, "server.log"), h.cancel, append([]string{"server", "-bootstrap-expect", "1", "-data-dir", filepath.Join(dir, "server"),
 		"-http-addr", addresses[0], "-grpc-addr", addresses[1], "-raft-addr", addresses[2], "-gossip-addr", addresses[3]}, common...)...)
 	if err != nil {
-		h.failed(err)
+		h.cancel(err)
 		return nil, err
 	}
-	h.agent, err = startDaemon(filepath.Join(dir, "agent.log"), h.failed, append([]string{"agent", "-data-dir", h.agentDir(), "-servers", addresses[1]}, common...)...)
+	h.agent, err = startDaemon(filepath.Join(dir, "agent.log"), h.cancel, append([]string{"agent", "-data-dir", h.agentDir(), "-servers", addresses[1]}, common...)...)
 	if err == nil {
 		h.api, err = client.New(client.Config{Address: addresses[1]})
 	}
@@ -121,10 +121,10 @@ func (h *host) waitReady() error {
 	}
 }
 
-// until polls cond until it returns true.
-func (h *host) until(cond func() (bool, error)) error {
+// pollUntil polls cond until it returns true.
+func (h *host) pollUntil(cond func() (bool, error)) error {
 	for {
-		if is, err := cond(); err != nil || is {
+		if ok, err := cond(); err != nil || ok {
 			return h.cause(err)
 		}
 		if err := h.sleep(250 * time.Millisecond); err != nil {
@@ -148,8 +148,8 @@ func (h *host) cause(err error) error {
 	if err == nil {
 		return nil
 	}
-	if ended := context.Cause(h.ctx); ended != nil {
-		return ended
+	if cause := context.Cause(h.ctx); cause != nil {
+		return cause
 	}
 	return err
 }
@@ -160,22 +160,22 @@ func (h *host) runJob(job *berthv1.Job) error {
 	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: job}); err != nil {
 		return fmt.Errorf("submitting job %s: %w", job.GetName(), h.cause(err))
 	}
-	want, ended := job.GetGroups()[0].GetCount(), false
+	want, exited := job.GetGroups()[0].GetCount(), false
 	err := h.watch(h.ctx, job.GetName(), func(g *berthv1.GroupSummary) bool {
-		ended = g.GetFailed()+g.GetComplete() > 0
-		return ended || g.GetRunning() == want
+		exited = g.GetFailed()+g.GetComplete() > 0
+		return exited || g.GetRunning() == want
 	})
 	switch {
 	case err != nil:
 		return fmt.Errorf("waiting for job %s to run: %w", job.GetName(), h.cause(err))
-	case ended:
+	case exited:
 		return problem.New(problem.Internal, "", "a sleeping task exited%s", h.lastEvent(job.GetName()))
 	}
 	return nil
 }
 
-// fits plans a job and returns an error if the node lacks capacity for it.
-func (h *host) fits(job *berthv1.Job) error {
+// checkCapacity plans a job and returns an error if the node lacks capacity for it.
+func (h *host) checkCapacity(job *berthv1.Job) error {
 	plan, err := h.api.Jobs.PlanJob(h.ctx, &berthv1.PlanJobRequest{Job: job})
 	if err != nil {
 		return fmt.Errorf("planning job %s: %w", job.GetName(), h.cause(err))
@@ -240,19 +240,19 @@ func (h *host) watch(ctx context.Context, job string, done func(*berthv1.GroupSu
 
 // stop stops the tasks and both daemons, by force if necessary.
 func (h *host) stop() error {
-	defer h.failed(nil)
+	defer h.cancel(nil)
 	var errs []error
 	if h.api != nil {
-		errs = append(errs, within(h.ctx, h.stopJobs), h.api.Close())
+		errs = append(errs, runCleanup(h.ctx, h.stopJobs), h.api.Close())
 	}
 	if h.agent != nil {
 		errs = append(errs, h.agent.stop())
 	}
-	return errors.Join(append(errs, h.server.stop(), within(h.ctx, h.killShims))...)
+	return errors.Join(append(errs, h.server.stop(), runCleanup(h.ctx, h.killShims))...)
 }
 
-// within runs a cleanup with stopTimeout, even if ctx is cancelled.
-func within(ctx context.Context, do func(context.Context) error) error {
+// runCleanup runs a cleanup with stopTimeout, even if ctx is cancelled.
+func runCleanup(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return do(ctx)

@@ -15,7 +15,7 @@ import (
 type memory struct {
 	rss     uint64 // resident, including shared pages
 	private uint64 // resident and not shared
-	share   uint64 // proportional set size (PSS)
+	pss     uint64 // proportional set size (PSS)
 }
 
 // memoryOf reads /proc/<pid>/smaps_rollup, whose values are in KiB (proc(5)).
@@ -38,7 +38,7 @@ func parseRollup(text string) (m memory) {
 		case "Rss:":
 			m.rss = n << 10
 		case "Pss:":
-			m.share = n << 10
+			m.pss = n << 10
 		case "Private_Clean:", "Private_Dirty:":
 			m.private += n << 10
 		}
@@ -53,8 +53,8 @@ func cpuTimeOf(pids []int) (total time.Duration) {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 		for _, name := range threads {
 			data, _ := os.ReadFile(name) // the thread may have exited
-			ran, _, _ := strings.Cut(string(data), " ")
-			ns, _ := strconv.ParseInt(ran, 10, 64)
+			onCPU, _, _ := strings.Cut(string(data), " ")
+			ns, _ := strconv.ParseInt(onCPU, 10, 64)
 			total += time.Duration(ns)
 		}
 	}
@@ -64,8 +64,8 @@ func cpuTimeOf(pids []int) (total time.Duration) {
 // tick is USER_HZ, the time unit of /proc/<pid>/stat. It is 100 Hz on all Go platforms.
 const tick = time.Second / 100
 
-// familyTime returns the CPU time of a process and its exited children.
-func familyTime(pid int) (time.Duration, error) {
+// cpuTimeWithChildren returns the CPU time of a process and its exited children.
+func cpuTimeWithChildren(pid int) (time.Duration, error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, fmt.Errorf("reading the CPU time of process %d: %w", pid, err)

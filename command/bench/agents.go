@@ -17,21 +17,21 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 )
 
-// conns is the number of shared connections per server. One HTTP/2 connection could carry all
-// sessions, but a few spread the work.
-const conns = 2
+// connsPerServer is the number of shared connections per server. One HTTP/2 connection could carry
+// all sessions, but a few spread the work.
+const connsPerServer = 2
 
-// opening limits concurrent session setups per server. A real fleet does not connect in one
-// instant, and the measurement is the servers' admission rate.
-const opening = 256
+// maxConcurrentOpens limits concurrent session setups per server. A real fleet does not connect in
+// one instant, and the measurement is the servers' admission rate.
+const maxConcurrentOpens = 256
 
 // agents simulates sessions that report their assignments as running without running them. They
 // decode as little as possible, so that the servers dominate the measurement.
 type agents struct {
 	nodes []*berthv1.Node
-	// seen is called when n new allocations of a job reach an agent whose session is on the server
-	// with that index.
-	seen func(job string, server, n int, at time.Time)
+	// onArrival is called when n new allocations of a job reach an agent whose session is on the
+	// server with that index.
+	onArrival func(job string, server, n int, at time.Time)
 
 	dir      string // see Fleet
 	ownConns bool
@@ -68,7 +68,7 @@ func (a *agents) run(ctx context.Context, servers []string, ready func()) (err e
 		return err
 	}
 	var clients []link
-	for range conns {
+	for range connsPerServer {
 		for i, address := range servers {
 			conn, err := connect("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 			if err != nil {
@@ -81,17 +81,17 @@ func (a *agents) run(ctx context.Context, servers []string, ready func()) (err e
 	var open sync.WaitGroup
 	open.Add(len(a.nodes))
 	group, ctx := errgroup.WithContext(ctx)
-	turns := make(chan struct{}, opening*len(servers))
+	slots := make(chan struct{}, maxConcurrentOpens*len(servers))
 	group.Go(func() error {
 		for i, node := range a.nodes {
 			select {
-			case turns <- struct{}{}:
+			case slots <- struct{}{}:
 			case <-ctx.Done():
 				return nil
 			}
 			opened := func() {
 				open.Done()
-				<-turns
+				<-slots
 			}
 			group.Go(func() error { return a.session(ctx, clients, i, node, opened) })
 		}

@@ -61,7 +61,7 @@ func (c Container) Run(ctx context.Context) (_ *ContainerResult, err error) {
 	}
 	r := &ContainerResult{}
 	return r, onHost(ctx, c.Dir, c.Timeout, c.Progress, func(h *host) error {
-		if err := h.fits(c.job("idle", c.Idle)); err != nil {
+		if err := h.checkCapacity(c.job("idle", c.Idle)); err != nil {
 			return err
 		}
 		if err := h.runJob(c.job("warm-up", 1)); err != nil {
@@ -89,7 +89,7 @@ func (c Container) measureStarts(h *host, r *ContainerResult) error {
 	if err != nil {
 		return err
 	}
-	var ours, theirs []float64
+	var berthTimes, ctrTimes []float64
 	for i := range c.Starts {
 		if err := h.stopJobs(h.ctx); err != nil {
 			return err
@@ -97,7 +97,7 @@ func (c Container) measureStarts(h *host, r *ContainerResult) error {
 		id := fmt.Sprintf("bench-%d-%d", os.Getpid(), i)
 		began := time.Now()
 		_, runErr := h.ctr("run", "--detach", "--null-io", "--net-host", "--seccomp", "--cgroup", "/"+id, image, id, "sleep", "1000000")
-		theirs = append(theirs, time.Since(began).Seconds()*1000)
+		ctrTimes = append(ctrTimes, time.Since(began).Seconds()*1000)
 		_, taskErr := h.ctr("tasks", "delete", "--force", id)
 		_, err := h.ctr("containers", "delete", id)
 		if err := errors.Join(runErr, taskErr, err); err != nil {
@@ -107,11 +107,11 @@ func (c Container) measureStarts(h *host, r *ContainerResult) error {
 		if err := h.runJob(c.job(id, 1)); err != nil {
 			return err
 		}
-		ours = append(ours, time.Since(began).Seconds()*1000)
+		berthTimes = append(berthTimes, time.Since(began).Seconds()*1000)
 	}
-	slices.Sort(ours)
-	slices.Sort(theirs)
-	r.SubmitToRunning, r.CtrRun = ours[c.Starts/2], theirs[c.Starts/2]
+	slices.Sort(berthTimes)
+	slices.Sort(ctrTimes)
+	r.SubmitToRunning, r.CtrRun = berthTimes[c.Starts/2], ctrTimes[c.Starts/2]
 	return h.stopJobs(h.ctx)
 }
 

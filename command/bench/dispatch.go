@@ -45,7 +45,7 @@ type DispatchResult struct {
 }
 
 const (
-	form        = "form" // the parameterized job
+	parentName  = "form" // the parameterized job
 	dispatchers = 8      // concurrent clients
 )
 
@@ -67,7 +67,7 @@ func (d Dispatch) measure(h *host, r *DispatchResult) error {
 	if err := errors.Join(os.Mkdir(outDir, 0o755), os.Chmod(outDir, 0o777)); err != nil { // tasks run as user nobody
 		return err
 	}
-	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: formJob(outDir)}); err != nil {
+	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: parentJob(outDir)}); err != nil {
 		return fmt.Errorf("submitting the job: %w", h.cause(err))
 	}
 	logf(d.Progress, "dispatching %d runs", d.Runs)
@@ -77,19 +77,19 @@ func (d Dispatch) measure(h *host, r *DispatchResult) error {
 	}
 	r.Dispatched = time.Since(began).Seconds()
 	logf(d.Progress, "dispatched in %.1f s; waiting for the runs to finish", r.Dispatched)
-	if err := h.until(h.runsFinished); err != nil {
+	if err := h.pollUntil(h.runsFinished); err != nil {
 		return fmt.Errorf("waiting for the runs: %w", err)
 	}
 	r.Over = time.Since(began).Seconds()
-	if err := d.ranOnce(outDir); err != nil {
+	if err := d.checkRanOnce(outDir); err != nil {
 		return err
 	}
 	logf(d.Progress, "finished in %.1f s; waiting for garbage collection", r.Over)
 	began = time.Now()
-	if _, err := h.api.Jobs.StopJob(h.ctx, &berthv1.StopJobRequest{Job: form, Purge: true}); err != nil {
+	if _, err := h.api.Jobs.StopJob(h.ctx, &berthv1.StopJobRequest{Job: parentName, Purge: true}); err != nil {
 		return fmt.Errorf("purging the job: %w", h.cause(err))
 	}
-	if err := h.until(h.collected); err != nil {
+	if err := h.pollUntil(h.isCollected); err != nil {
 		return fmt.Errorf("waiting for garbage collection: %w", err)
 	}
 	r.Forgotten = time.Since(began).Seconds()
@@ -102,7 +102,7 @@ func (d Dispatch) measure(h *host, r *DispatchResult) error {
 
 // perRun returns the CPU time of a daemon and its children in milliseconds per run.
 func perRun(d *daemon, runs int) (float64, error) {
-	used, err := familyTime(d.pid())
+	used, err := cpuTimeWithChildren(d.pid())
 	return float64(used.Microseconds()) / 1000 / float64(runs), err
 }
 
@@ -114,7 +114,7 @@ func (d Dispatch) dispatch(h *host) error {
 			break
 		}
 		group.Go(func() error {
-			_, err := h.api.Jobs.DispatchJob(ctx, &berthv1.DispatchJobRequest{Job: form, Meta: map[string]string{"run": strconv.Itoa(i)}})
+			_, err := h.api.Jobs.DispatchJob(ctx, &berthv1.DispatchJobRequest{Job: parentName, Meta: map[string]string{"run": strconv.Itoa(i)}})
 			if err != nil {
 				return fmt.Errorf("dispatching run %d: %w", i, h.cause(err))
 			}
@@ -124,8 +124,8 @@ func (d Dispatch) dispatch(h *host) error {
 	return group.Wait()
 }
 
-// ranOnce checks that each run wrote exactly one line to its file.
-func (d Dispatch) ranOnce(outDir string) error {
+// checkRanOnce checks that each run wrote exactly one line to its file.
+func (d Dispatch) checkRanOnce(outDir string) error {
 	for i := range d.Runs {
 		info, err := os.Stat(filepath.Join(outDir, strconv.Itoa(i)))
 		if err != nil {
@@ -140,12 +140,12 @@ func (d Dispatch) ranOnce(outDir string) error {
 
 // runsFinished reports whether no run is pending or running.
 func (h *host) runsFinished() (bool, error) {
-	s, err := h.api.Jobs.GetJobStatus(h.ctx, &berthv1.GetJobStatusRequest{Job: form})
+	s, err := h.api.Jobs.GetJobStatus(h.ctx, &berthv1.GetJobStatusRequest{Job: parentName})
 	return s.GetChildrenPending()+s.GetChildrenRunning() == 0, err
 }
 
-// collected reports whether all jobs, allocations and allocation directories are gone.
-func (h *host) collected() (bool, error) {
+// isCollected reports whether all jobs, allocations and allocation directories are gone.
+func (h *host) isCollected() (bool, error) {
 	if _, err := h.api.Operator.CollectGarbage(h.ctx, &berthv1.CollectGarbageRequest{}); err != nil {
 		return false, err
 	}
@@ -157,17 +157,17 @@ func (h *host) collected() (bool, error) {
 	if err != nil || len(allocs.GetAllocs()) > 0 {
 		return false, err
 	}
-	for _, of := range []string{"allocs", "private"} {
-		if dirs, err := filepath.Glob(filepath.Join(h.agentDir(), of, "*")); err != nil || len(dirs) > 0 {
+	for _, subdir := range []string{"allocs", "private"} {
+		if dirs, err := filepath.Glob(filepath.Join(h.agentDir(), subdir, "*")); err != nil || len(dirs) > 0 {
 			return false, err
 		}
 	}
 	return true, nil
 }
 
-// formJob returns a parameterized job whose runs each append a line to their own file.
-func formJob(outDir string) *berthv1.Job {
-	j := job(form, 1)
+// parentJob returns a parameterized job whose runs each append a line to their own file.
+func parentJob(outDir string) *berthv1.Job {
+	j := job(parentName, 1)
 	j.Type = berthv1.Job_batch
 	j.Parameters = &berthv1.Parameters{Required: []string{"run"}}
 	t := j.GetGroups()[0].GetTasks()[0]

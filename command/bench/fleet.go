@@ -38,7 +38,7 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 	// Leave half of the CPUs to the servers. With more threads, the agents would spend most of
 	// their time waking each other for very little work.
 	runtime.GOMAXPROCS(max(runtime.NumCPU()/2, 1))
-	if f.Nodes <= fewAgents {
+	if f.Nodes <= smallFleetSize {
 		debug.SetGCPercent(fleetGC)
 	}
 	stopProfile, err := profile(f.CPUProfile, "")
@@ -51,22 +51,22 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 		cancel()
 	}()
 	var mu sync.Mutex
-	counted := map[arrival]arrived{}
+	pending := map[arrivalKey]arrivalCount{}
 	buffered := bufio.NewWriterSize(out, 1<<16)
 	a := newAgents(f.Nodes, len(f.Servers), func(job string, server, n int, at time.Time) {
 		mu.Lock()
 		defer mu.Unlock()
-		of := arrival{job, server}
-		counted[of] = arrived{counted[of].n + n, at}
+		key := arrivalKey{job, server}
+		pending[key] = arrivalCount{pending[key].n + n, at}
 	})
 	a.dir, a.ownConns = f.Dir, f.OwnConns
 	go func() {
 		for tick := time.NewTicker(reportInterval); ctx.Err() == nil; <-tick.C {
 			mu.Lock()
-			for of, a := range counted {
-				_, _ = buffered.Write(appendArrival(buffered.AvailableBuffer(), of.job, of.server, a.n, a.at)) // fails only if the parent has exited
+			for key, a := range pending {
+				_, _ = buffered.Write(appendArrival(buffered.AvailableBuffer(), key.job, key.server, a.n, a.at)) // fails only if the parent has exited
 			}
-			clear(counted)
+			clear(pending)
 			_ = buffered.Flush()
 			mu.Unlock()
 		}
@@ -82,20 +82,20 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 // job's arrivals within one interval get the timestamp of the last.
 const reportInterval = 10 * time.Millisecond
 
-// arrival identifies a job and the server through which its allocations arrived.
-type arrival struct {
+// arrivalKey identifies a job and the server through which its allocations arrived.
+type arrivalKey struct {
 	job    string
 	server int
 }
 
-// arrived holds the number of arrivals and the time of the last.
-type arrived struct {
+// arrivalCount holds the number of arrivals and the time of the latest one.
+type arrivalCount struct {
 	n  int
 	at time.Time
 }
 
-func newAgents(nodes, servers int, seen func(job string, server, n int, at time.Time)) *agents {
-	a := &agents{seen: seen}
+func newAgents(nodes, servers int, onArrival func(job string, server, n int, at time.Time)) *agents {
+	a := &agents{onArrival: onArrival}
 	for i := range nodes {
 		a.nodes = append(a.nodes, newNode(i, servers))
 	}
@@ -112,10 +112,10 @@ func appendArrival(b []byte, job string, server, n int, at time.Time) []byte {
 
 func readArrival(line string) (job string, server, n int, at time.Time, err error) {
 	job, line, _ = strings.Cut(line, " ")
-	for _, to := range []*int{&server, &n} {
-		var word string
-		word, line, _ = strings.Cut(line, " ")
-		if *to, err = strconv.Atoi(word); err != nil {
+	for _, dst := range []*int{&server, &n} {
+		var field string
+		field, line, _ = strings.Cut(line, " ")
+		if *dst, err = strconv.Atoi(field); err != nil {
 			return "", 0, 0, at, err
 		}
 	}
@@ -126,12 +126,12 @@ func readArrival(line string) (job string, server, n int, at time.Time, err erro
 // A small fleet has a small heap, which may grow so that garbage collection does not take CPU time
 // from the servers.
 const (
-	fleetGC   = 800    // percent
-	fewAgents = 10_000 // about 30 KB each
+	fleetGC        = 800    // percent
+	smallFleetSize = 10_000 // about 30 KB each
 )
 
-// self returns a command that runs a `berth bench` subcommand of this program.
-func self(ctx context.Context, args ...string) (*exec.Cmd, error) {
+// benchCommand returns a command that runs a `berth bench` subcommand of this program.
+func benchCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -145,8 +145,8 @@ func self(ctx context.Context, args ...string) (*exec.Cmd, error) {
 
 // startFleet starts a Fleet subprocess and reads its reports.
 func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
-	cmd, err := self(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+withSuffix(r.plane.CPUProfile, ".agents"),
-		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), strings.Join(r.address, ","))
+	cmd, err := benchCommand(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+withSuffix(r.plane.CPUProfile, ".agents"),
+		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), strings.Join(r.addresses, ","))
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
 		if err != nil {
 			return fmt.Errorf("invalid report %q from the simulated agents: %w", lines.Text(), err)
 		}
-		r.seen(job, server, n, at)
+		r.recordArrival(job, server, n, at)
 	}
 	if err := cmd.Wait(); err != nil && ctx.Err() == nil {
 		return errors.Join(errors.New("the simulated agents exited unexpectedly"), err)

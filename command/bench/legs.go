@@ -28,8 +28,8 @@ type timeline struct{ submitted, proposed, registered, placed, arrived time.Time
 
 func newLegs() *legs { return &legs{jobs: map[string]*timeline{}} }
 
-// note updates the timeline of a one-allocation job, and ignores other jobs.
-func (l *legs) note(job string, note func(*timeline)) {
+// update updates the timeline of a one-allocation job, and ignores other jobs.
+func (l *legs) update(job string, fn func(*timeline)) {
 	if !strings.HasPrefix(job, onePrefix) && !strings.HasPrefix(job, smallPrefix) {
 		return
 	}
@@ -40,7 +40,7 @@ func (l *legs) note(job string, note func(*timeline)) {
 		j = &timeline{}
 		l.jobs[job] = j
 	}
-	note(j)
+	fn(j)
 }
 
 // result summarizes the arrived jobs whose names start with prefix.

@@ -33,24 +33,24 @@ func heapAfterGC() uint64 {
 	return m.HeapAlloc
 }
 
-// smallEvery is the interval between one-allocation jobs under load.
-const smallEvery = 50 * time.Millisecond
+// smallJobInterval is the interval between one-allocation jobs under load.
+const smallJobInterval = 50 * time.Millisecond
 
 // submitSmall submits one-allocation jobs concurrently with the large ones, until stop is called.
 func (r *run) submitSmall(ctx context.Context, group *errgroup.Group) (stop func()) {
-	inner, cancel := context.WithCancel(ctx)
+	submitCtx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	group.Go(func() error {
 		defer close(done)
-		tick := time.NewTicker(smallEvery)
+		tick := time.NewTicker(smallJobInterval)
 		defer tick.Stop()
 		for i := 0; ; i++ {
 			select {
-			case <-inner.Done():
+			case <-submitCtx.Done():
 				return nil
 			case <-tick.C:
 			}
-			if err := r.submitJob(inner, r.address[i%len(r.address)], fmt.Sprintf(smallPrefix+"%05d", i), 1); err != nil && inner.Err() == nil {
+			if err := r.submitJob(submitCtx, r.addresses[i%len(r.addresses)], fmt.Sprintf(smallPrefix+"%05d", i), 1); err != nil && submitCtx.Err() == nil {
 				return err
 			}
 		}

@@ -36,7 +36,7 @@ func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error
 	defer func() { err = errors.Join(err, stopProfile()) }()
 	server.TuneGC()
 	plane := Plane{Servers: m.Servers, Nodes: m.Nodes, Log: m.Log}
-	s, _, err := plane.server(m.Dir, m.Ports, m.Join)
+	s, _, err := plane.newServer(m.Dir, m.Ports, m.Join)
 	if err != nil {
 		return err
 	}
@@ -63,19 +63,19 @@ func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error
 func (r *run) restart(ctx context.Context, i int, revision uint64) (time.Duration, error) {
 	m := Member{Servers: r.plane.Servers, Nodes: r.plane.Nodes, Dir: r.dirOf(i), Ports: r.ports[i], Join: r.ports[(i+1)%len(r.ports)][gossipPort],
 		Revision: revision, CPUProfile: withSuffix(r.plane.CPUProfile, ".restart"), Log: r.plane.Log}
-	in, end := io.Pipe()
+	in, stdin := io.Pipe()
 	stdout, out := io.Pipe()
-	ended := make(chan error, 1)
+	exited := make(chan error, 1)
 	began := time.Now()
 	go func() {
 		err := r.runMember(ctx, m, in, out)
 		_ = out.Close() // never fails
-		ended <- err
+		exited <- err
 	}()
 	caughtUp := bufio.NewScanner(stdout).Scan()
 	took := time.Since(began)
-	_ = end.Close() // never fails
-	if err := <-ended; err != nil || !caughtUp {
+	_ = stdin.Close() // never fails
+	if err := <-exited; err != nil || !caughtUp {
 		return 0, errors.Join(errors.New("a restarted server exited before it caught up"), err, ctx.Err())
 	}
 	return took, nil
@@ -86,7 +86,7 @@ func (r *run) runMember(ctx context.Context, m Member, in io.Reader, out io.Writ
 	if !r.plane.Apart {
 		return m.Run(ctx, in, out)
 	}
-	cmd, err := self(ctx, "member", "-servers", fmt.Sprint(m.Servers), "-nodes", fmt.Sprint(m.Nodes), "-ports", strings.Join(m.Ports, ","),
+	cmd, err := benchCommand(ctx, "member", "-servers", fmt.Sprint(m.Servers), "-nodes", fmt.Sprint(m.Nodes), "-ports", strings.Join(m.Ports, ","),
 		"-join", m.Join, "-revision", fmt.Sprint(m.Revision), "-cpuprofile="+m.CPUProfile, fmt.Sprint("-verbose=", m.Log != nil), m.Dir)
 	if err != nil {
 		return err

@@ -96,8 +96,8 @@ type Result struct {
 	DoubleGrants      int     `json:"double_grants"`
 }
 
-// Opening is the cost of opening all sessions, which includes one log entry per node registration
-// and sending its initial assignments.
+// Opening is the cost of opening all sessions, which includes one log entry to register each node
+// and the delivery of its initial assignments.
 type Opening struct {
 	Seconds       float64 `json:"seconds"`
 	CPUPerSession float64 `json:"cpu_us_per_session"`        // all servers
@@ -138,22 +138,22 @@ func (p Plane) Run(ctx context.Context) (*Result, error) {
 
 // run is the state of one benchmark run.
 type run struct {
-	plane   Plane
-	servers []*server.Server
-	address []string // gRPC addresses, by server
-	conns   map[string]*grpc.ClientConn
-	connsMu sync.Mutex
-	placed  *tracker // allocations that are durable
-	arrived *tracker // allocations that reached their agent
-	running *tracker // allocations whose agent's acknowledgement is durable
-	small   *tracker // durable small jobs under load
-	legs    *legs    // timelines of one-allocation jobs
+	plane     Plane
+	servers   []*server.Server
+	addresses []string // gRPC addresses, by server
+	conns     map[string]*grpc.ClientConn
+	connsMu   sync.Mutex
+	placed    *tracker // allocations that are durable
+	arrived   *tracker // allocations that reached their agent
+	running   *tracker // allocations whose agent's acknowledgement is durable
+	small     *tracker // durable small jobs under load
+	legs      *legs    // timelines of one-allocation jobs
 	// atLeader and atFollower track single jobs by the role of their agent's server.
 	atLeader, atFollower *tracker
 	leader               atomic.Int32         // index of the leader
 	ports                [][]string           // by server
 	stops                []context.CancelFunc // by server
-	ended                []chan struct{}
+	exited               []chan struct{}
 	dir                  string
 	fleet                atomic.Int64 // PID, or 0 if the agents are in this process
 	result               *Result
@@ -187,7 +187,7 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	group.Go(func() error { return r.watchPlacements(ctx, leader) })
-	result, err := r.flood(ctx, group, leader)
+	result, err := r.measureLoad(ctx, group, leader)
 	if err != nil {
 		return err
 	}
@@ -225,8 +225,8 @@ func (r *run) open(ctx context.Context, group *errgroup.Group) (o Opening, err e
 	}, nil
 }
 
-// flood submits all jobs concurrently and measures until all allocations are running.
-func (r *run) flood(ctx context.Context, group *errgroup.Group, leader *server.Server) (*Result, error) {
+// measureLoad submits all jobs concurrently and measures until all allocations are running.
+func (r *run) measureLoad(ctx context.Context, group *errgroup.Group, leader *server.Server) (*Result, error) {
 	heap := heapAfterGC()
 	stopProfile, err := profile(r.plane.CPUProfile, "")
 	if err != nil {
@@ -253,22 +253,22 @@ func (r *run) flood(ctx context.Context, group *errgroup.Group, leader *server.S
 	if err := stopProfile(); err != nil {
 		return nil, fmt.Errorf("stopping the CPU profile: %w", err)
 	}
-	own, err := memoryOf(os.Getpid())
+	usage, err := memoryOf(os.Getpid())
 	if err != nil {
 		return nil, err
 	}
 	n := float64(r.plane.Allocs)
-	per := func(d time.Duration) float64 { return float64(d.Microseconds()) / n }
+	perAlloc := func(d time.Duration) float64 { return float64(d.Microseconds()) / n }
 	busy := durable.servers - before.servers + durable.agents - before.agents
 	return &Result{
 		AllocsPerCPUSecond: n / busy.Seconds(), CPUsUsed: busy.Seconds() / seconds,
 		Servers: r.plane.Servers, Nodes: r.plane.Nodes, Jobs: r.plane.Jobs, Allocs: r.plane.Allocs, CPUs: runtime.NumCPU(),
 		Seconds: seconds, AllocsPerSecond: n / seconds, JobsPerSecond: float64(r.plane.Jobs) / seconds, SettledSeconds: settled,
-		CPUPerAlloc: per(cpu.servers - before.servers), PlacedCPUPerAlloc: per(durable.servers - before.servers), AgentsCPUPerAlloc: per(cpu.agents - before.agents),
+		CPUPerAlloc: perAlloc(cpu.servers - before.servers), PlacedCPUPerAlloc: perAlloc(durable.servers - before.servers), AgentsCPUPerAlloc: perAlloc(cpu.agents - before.agents),
 		SubmitToDurable: r.placed.quantiles(), SubmitToAgent: r.arrived.quantiles(),
 		SmallDurable: r.small.quantiles(), SmallJobs: r.small.count(), SmallLegs: r.legs.result(smallPrefix),
 		LogBytesPerAlloc: float64(after.LogBytes-stats.LogBytes) / n, Syncs: after.LogAppends - stats.LogAppends,
-		HeapBytesPerAlloc: float64(heapAfterGC()-heap) / n / float64(r.plane.Servers), RSSBytes: own.rss,
+		HeapBytesPerAlloc: float64(heapAfterGC()-heap) / n / float64(r.plane.Servers), RSSBytes: usage.rss,
 	}, nil
 }
 
@@ -283,17 +283,17 @@ func (r *run) waitRunning(ctx context.Context) error {
 	return nil
 }
 
-// oneJobs is the number of single jobs in the idle latency measurement.
-const oneJobs = 200
+// idleJobCount is the number of single jobs in the idle latency measurement.
+const idleJobCount = 200
 
 // measureOne submits one-allocation jobs sequentially.
 func (r *run) measureOne(ctx context.Context, result *Result) error {
 	placed, arrived, running := r.placed.mark(), r.arrived.mark(), r.running.mark()
-	for i := range oneJobs {
+	for i := range idleJobCount {
 		// Alternate between nodes whose sessions are on the leader and on other servers.
-		at := (int(r.leader.Load()) + i) % r.plane.Servers % r.plane.Nodes
-		where := &berthv1.Constraint{Attribute: "sim.server", Operator: "=", Value: fmt.Sprint(at)}
-		if err := r.submitJob(ctx, r.address[i%len(r.address)], fmt.Sprintf(onePrefix+"%03d", i), 1, where); err != nil {
+		serverIndex := (int(r.leader.Load()) + i) % r.plane.Servers % r.plane.Nodes
+		constraint := &berthv1.Constraint{Attribute: "sim.server", Operator: "=", Value: fmt.Sprint(serverIndex)}
+		if err := r.submitJob(ctx, r.addresses[i%len(r.addresses)], fmt.Sprintf(onePrefix+"%03d", i), 1, constraint); err != nil {
 			return err
 		}
 		if err := errors.Join(r.arrived.wait(ctx, arrived+i+1), r.running.wait(ctx, running+i+1)); err != nil {
@@ -310,9 +310,9 @@ func (r *run) startAgents(ctx context.Context, group *errgroup.Group) error {
 	if r.plane.Apart {
 		group.Go(func() error { return r.startFleet(ctx, ready) })
 	} else {
-		a := newAgents(r.plane.Nodes, r.plane.Servers, r.seen)
+		a := newAgents(r.plane.Nodes, r.plane.Servers, r.recordArrival)
 		a.dir, a.ownConns = r.dir, r.plane.ownConns
-		group.Go(func() error { return a.run(ctx, r.address, func() { close(ready) }) })
+		group.Go(func() error { return a.run(ctx, r.addresses, func() { close(ready) }) })
 	}
 	select {
 	case <-ready:
@@ -322,19 +322,19 @@ func (r *run) startAgents(ctx context.Context, group *errgroup.Group) error {
 	}
 }
 
-// seen records allocations that reached an agent through a server.
-func (r *run) seen(job string, server, n int, at time.Time) {
-	r.legs.note(job, func(j *timeline) { j.arrived = at })
+// recordArrival records allocations that reached an agent through a server.
+func (r *run) recordArrival(job string, server, n int, at time.Time) {
+	r.legs.update(job, func(j *timeline) { j.arrived = at })
 	if strings.HasPrefix(job, smallPrefix) {
 		return
 	}
 	r.arrived.add(job, n, at)
 	if strings.HasPrefix(job, onePrefix) {
-		where := r.atFollower
+		byRole := r.atFollower
 		if server == int(r.leader.Load()) {
-			where = r.atLeader
+			byRole = r.atLeader
 		}
-		where.add(job, n, at)
+		byRole.add(job, n, at)
 	}
 }
 
@@ -351,31 +351,31 @@ const submitters = 16
 func (r *run) submit(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(submitters)
-	left, jobs := r.plane.Allocs, r.plane.Jobs
+	remaining, jobs := r.plane.Allocs, r.plane.Jobs
 	for i := range jobs {
-		count := left / (jobs - i)
-		left -= count
+		count := remaining / (jobs - i)
+		remaining -= count
 		group.Go(func() error {
-			return r.submitJob(ctx, r.address[i%len(r.address)], fmt.Sprintf("bench-%06d", i), count)
+			return r.submitJob(ctx, r.addresses[i%len(r.addresses)], fmt.Sprintf("bench-%06d", i), count)
 		})
 	}
 	return group.Wait()
 }
 
-func (r *run) submitJob(ctx context.Context, address, name string, count int, where ...*berthv1.Constraint) error {
+func (r *run) submitJob(ctx context.Context, address, name string, count int, constraints ...*berthv1.Constraint) error {
 	conn, err := r.conn(address)
 	if err != nil {
 		return err
 	}
 	n := uint32(count)
 	job := &berthv1.Job{Name: name, Groups: []*berthv1.Group{{
-		Name: "g", Count: &n, DiskMib: 1, Constraints: where,
+		Name: "g", Count: &n, DiskMib: 1, Constraints: constraints,
 		Tasks: []*berthv1.Task{{Name: "t", Driver: "mock", Resources: &berthv1.Resources{CpuMilli: 10, MemoryMib: 16}}},
 	}}}
 	now := time.Now()
-	r.legs.note(name, func(j *timeline) { j.submitted = now })
+	r.legs.update(name, func(j *timeline) { j.submitted = now })
 	for _, t := range []*tracker{r.placed, r.arrived, r.running, r.small, r.atLeader, r.atFollower} {
-		t.submitted(name, now)
+		t.recordSubmit(name, now)
 	}
 	if _, err := berthv1.NewJobServiceClient(conn).RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job}); err != nil {
 		return fmt.Errorf("submitting job %s: %w", name, err)

@@ -8,11 +8,11 @@ import (
 
 // profile writes a CPU profile of this process to file plus a suffix until stop is called. It does
 // nothing if file is empty.
-func profile(file, of string) (stop func() error, err error) {
+func profile(file, suffix string) (stop func() error, err error) {
 	if file == "" {
 		return func() error { return nil }, nil
 	}
-	f, err := os.Create(file + of)
+	f, err := os.Create(file + suffix)
 	if err != nil {
 		return nil, fmt.Errorf("creating the CPU profile: %w", err)
 	}
@@ -27,9 +27,9 @@ func profile(file, of string) (stop func() error, err error) {
 }
 
 // withSuffix returns the name of a related profile, or "" if file is empty.
-func withSuffix(file, to string) string {
+func withSuffix(file, suffix string) string {
 	if file == "" {
 		return ""
 	}
-	return file + to
+	return file + suffix
 }

@@ -45,16 +45,16 @@ func (r *run) measureRestart(ctx context.Context, result *Result) error {
 		return err
 	}
 	result.RestoreSeconds = time.Since(began).Seconds()
-	result.SnapshotPause = pause(restored)
+	result.SnapshotPause = measureSnapshotPause(restored)
 
 	revision := store.Revision()
 	r.stops[i]()
 	select {
-	case <-r.ended[i]:
+	case <-r.exited[i]:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if result.FailoverSeconds, err = r.failover(ctx, i); err != nil {
+	if result.FailoverSeconds, err = r.measureFailover(ctx, i); err != nil {
 		return err
 	}
 	took, err := r.restart(ctx, i, revision)
@@ -62,14 +62,14 @@ func (r *run) measureRestart(ctx context.Context, result *Result) error {
 	return err
 }
 
-// failover returns the seconds until all agents have received their assignments from a server
-// other than the stopped one, if there is another.
-func (r *run) failover(ctx context.Context, ended int) (float64, error) {
+// measureFailover returns the seconds until all agents have received their assignments from a
+// server other than the stopped one, if there is another.
+func (r *run) measureFailover(ctx context.Context, stopped int) (float64, error) {
 	began := time.Now()
 	for tick := time.NewTicker(time.Millisecond); len(r.servers) > 1; {
 		sessions := 0
 		for i, s := range r.servers {
-			if i != ended {
+			if i != stopped {
 				sessions += s.Sessions()
 			}
 		}
@@ -85,9 +85,9 @@ func (r *run) failover(ctx context.Context, ended int) (float64, error) {
 	return time.Since(began).Seconds(), nil
 }
 
-// pause returns the longest of several times, in milliseconds, to create a view of a just-modified
-// state. That is the only part of a snapshot that blocks the log.
-func pause(store *state.Store) (longest float64) {
+// measureSnapshotPause returns the longest time, in milliseconds, to create a view of a
+// just-modified state over several runs. That is the only part of a snapshot that blocks the log.
+func measureSnapshotPause(store *state.Store) (longest float64) {
 	for i := range 20 {
 		store.Update(store.Revision()+1, time.Now(), func(tx *state.Tx) { tx.SetClusterID(fmt.Sprint("c", i)) })
 		began := time.Now()

@@ -52,7 +52,7 @@ func (r *run) createCredentials() error {
 
 // importToken has the first server import the admin token before other servers receive it.
 func (r *run) importToken(ctx context.Context) error {
-	conn, err := r.conn(r.address[0])
+	conn, err := r.conn(r.addresses[0])
 	if err == nil && r.plane.Secured {
 		_, err = berthv1.NewAuthServiceClient(conn).GetCaller(ctx, &berthv1.GetCallerRequest{})
 	}
@@ -86,11 +86,11 @@ func nodeCredentials(keys *pki.ServerKeys, node *berthv1.Node) (credentials.Tran
 		return insecure.NewCredentials(), nil
 	}
 	record := &berthv1.NodeCertificate{NodeId: node.GetId(), NodeName: node.GetName(), JoinTime: timestamppb.Now(), ExpireTime: timestamppb.New(time.Now().Add(credentialTTL))}
-	own, err := pki.RequestNodeKeys(func(csr []byte) (*berthv1.IssuedCertificate, error) { return keys.CA().IssueNode(record, csr) })
+	nodeKeys, err := pki.RequestNodeKeys(func(csr []byte) (*berthv1.IssuedCertificate, error) { return keys.CA().IssueNode(record, csr) })
 	if err != nil {
 		return nil, err
 	}
-	return credentials.NewTLS(own.ClientTLS()), nil
+	return credentials.NewTLS(nodeKeys.ClientTLS()), nil
 }
 
 // SecurityCost compares a secured control plane with an unsecured one. A certificate names one node,

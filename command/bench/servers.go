@@ -26,17 +26,17 @@ func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string
 	if len(r.ports) > 0 {
 		join = r.ports[0][gossipPort]
 	}
-	s, at, err := r.plane.server(dir, freePorts, join)
+	s, addrs, err := r.plane.newServer(dir, freePorts, join)
 	if err != nil {
 		return err
 	}
-	own, stop := context.WithCancel(ctx)
-	ended := make(chan struct{})
-	r.ended, r.ports = append(r.ended, ended), append(r.ports, at)
-	r.servers, r.address, r.stops = append(r.servers, s), append(r.address, at[0]), append(r.stops, stop)
+	serverCtx, stop := context.WithCancel(ctx)
+	exited := make(chan struct{})
+	r.exited, r.ports = append(r.exited, exited), append(r.ports, addrs)
+	r.servers, r.addresses, r.stops = append(r.servers, s), append(r.addresses, addrs[0]), append(r.stops, stop)
 	group.Go(func() error {
-		defer close(ended)
-		if err := s.Run(own); ctx.Err() != nil || own.Err() == nil {
+		defer close(exited)
+		if err := s.Run(serverCtx); ctx.Err() != nil || serverCtx.Err() == nil {
 			return err
 		}
 		return nil // stopped on purpose
@@ -47,17 +47,17 @@ func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string
 // gossipPort is the index of the gossip address among a server's addresses.
 const gossipPort = 3
 
-// server creates a server on ports, ordered as in freePorts, and returns the bound addresses. join
-// is the gossip address of another server, or empty for the first.
-func (p *Plane) server(dir string, ports []string, join string) (*server.Server, []string, error) {
+// newServer creates a server on ports, ordered as in freePorts, and returns the bound addresses.
+// join is the gossip address of another server, or empty for the first.
+func (p *Plane) newServer(dir string, ports []string, join string) (*server.Server, []string, error) {
 	listeners := make([]net.Listener, len(ports))
-	at := make([]string, len(ports))
+	addrs := make([]string, len(ports))
 	for i := range listeners {
 		l, err := net.Listen("tcp", ports[i])
 		if err != nil {
 			return nil, nil, fmt.Errorf("listening on loopback: %w", err)
 		}
-		listeners[i], at[i] = l, l.Addr().String()
+		listeners[i], addrs[i] = l, l.Addr().String()
 	}
 	if err := listeners[gossipPort].Close(); err != nil {
 		return nil, nil, err
@@ -69,11 +69,11 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 	cfg := server.Config{
 		GRPCListener: listeners[0], HTTPListener: listeners[1], Logger: logger, Version: &berthv1.Version{Version: "bench"},
 		Consensus: consensus.Config{
-			Name: dir, Cluster: "bench", DataDir: dir, Listener: listeners[2], GossipBind: at[gossipPort],
-			GRPCAddress: at[0], HTTPAddress: at[1], BootstrapExpect: p.Servers,
+			Name: dir, Cluster: "bench", DataDir: dir, Listener: listeners[2], GossipBind: addrs[gossipPort],
+			GRPCAddress: addrs[0], HTTPAddress: addrs[1], BootstrapExpect: p.Servers,
 		},
 	}
-	if p.Nodes > fewAgents { // the servers share one process and one garbage collector, with a large heap
+	if p.Nodes > smallFleetSize { // the servers share one process and one garbage collector, with a large heap
 		cfg.Consensus.Timing.Heartbeat = 2 * time.Second
 	}
 	if join != "" {
@@ -86,7 +86,7 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating a server: %w", err)
 	}
-	return s, at, nil
+	return s, addrs, nil
 }
 
 // waitLeader waits until there is a leader and all servers have joined the cluster.
@@ -136,7 +136,7 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 			r.recount(view)
 		}
 		for job := range placed {
-			r.legs.note(job, func(j *timeline) { j.placed = now })
+			r.legs.update(job, func(j *timeline) { j.placed = now })
 		}
 		r.placed.addAll(placed, now)
 		r.running.addAll(running, now)
@@ -157,11 +157,11 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 func (r *run) count(c *state.Change, placed, running map[string]int, now time.Time) {
 	switch before, after := c.Allocs(); {
 	case c.Table == state.TableJobs:
-		r.registered(c, now)
+		r.recordRegistration(c, now)
 	case !after.Exists():
 	case c.Kind == state.Created && strings.HasPrefix(after.Job(), smallPrefix):
 		r.small.add(after.Job(), 1, now)
-		r.legs.note(after.Job(), func(j *timeline) { j.placed = now })
+		r.legs.update(after.Job(), func(j *timeline) { j.placed = now })
 	case strings.HasPrefix(after.Job(), smallPrefix):
 	case c.Kind == state.Created:
 		placed[after.Job()]++
@@ -170,10 +170,10 @@ func (r *run) count(c *state.Change, placed, running map[string]int, now time.Ti
 	}
 }
 
-// registered records that the leader has applied a job.
-func (r *run) registered(c *state.Change, now time.Time) {
+// recordRegistration records that the leader has applied a job.
+func (r *run) recordRegistration(c *state.Change, now time.Time) {
 	if job, _ := c.Item().(*berthv1.Job); c.Kind == state.Created {
-		r.legs.note(job.GetName(), func(j *timeline) { j.proposed, j.registered = job.GetSubmitTime().AsTime(), now })
+		r.legs.update(job.GetName(), func(j *timeline) { j.proposed, j.registered = job.GetSubmitTime().AsTime(), now })
 	}
 }
 
@@ -191,7 +191,7 @@ func (r *run) recount(view *state.View) {
 	}
 	now := time.Now()
 	for job, n := range placed {
-		r.placed.reach(job, n, now)
-		r.running.reach(job, running[job], now)
+		r.placed.setTotal(job, n, now)
+		r.running.setTotal(job, running[job], now)
 	}
 }

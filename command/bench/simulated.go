@@ -27,14 +27,14 @@ type link struct {
 	server int
 }
 
-// simulated is one node's agent.
-type simulated struct {
-	agents *agents
-	creds  credentials.TransportCredentials
-	node   *berthv1.Node
-	server int // index of the server that was dialed last
-	known  map[rows.ID]struct{}
-	serial uint64
+// simAgent is the simulated agent of one node.
+type simAgent struct {
+	agents   *agents
+	creds    credentials.TransportCredentials
+	node     *berthv1.Node
+	server   int // index of the server that was dialed last
+	allocs   map[rows.ID]struct{}
+	sequence uint64
 	// Like a real agent, it has one report in flight (reported), and repeats it until it is
 	// durable. Later updates accumulate, already encoded, in updates.
 	reported mem.SliceBuffer
@@ -42,26 +42,26 @@ type simulated struct {
 
 	period     atomic.Int64 // heartbeat period in ns; 0 before the session starts
 	lastReport atomic.Int64 // when the last report was sent, in Unix ns
-	sending    sync.Mutex   // guards stream.SendMsg
+	sendMu     sync.Mutex   // guards stream.SendMsg
 	stream     grpc.ClientStream
 }
 
 // session runs one node's session. Like a real agent, it dials the next link whenever its stream
 // ends.
-func (a *agents) session(ctx context.Context, links []link, at int, node *berthv1.Node, opened func()) error {
+func (a *agents) session(ctx context.Context, links []link, next int, node *berthv1.Node, opened func()) error {
 	once := sync.OnceFunc(opened)
 	defer once()
 	creds, err := nodeCredentials(a.keys, node)
 	if err != nil {
 		return err
 	}
-	s := &simulated{agents: a, creds: creds, node: node, known: map[rows.ID]struct{}{}}
-	backoff := delay.Jittered(shortestPause, longestPause)
-	for ; ; at++ {
-		began, to := time.Now(), links[at%len(links)]
-		s.server = to.server
-		_ = s.dial(ctx, to, once) // reconnect after any error
-		if time.Since(began) > longestPause {
+	s := &simAgent{agents: a, creds: creds, node: node, allocs: map[rows.ID]struct{}{}}
+	backoff := delay.Jittered(minBackoff, maxBackoff)
+	for ; ; next++ {
+		began, target := time.Now(), links[next%len(links)]
+		s.server = target.server
+		_ = s.dial(ctx, target, once) // reconnect after any error
+		if time.Since(began) > maxBackoff {
 			backoff.Reset()
 		}
 		select {
@@ -74,24 +74,24 @@ func (a *agents) session(ctx context.Context, links []link, at int, node *berthv
 
 // Reconnects use jittered exponential backoff.
 const (
-	shortestPause = 200 * time.Millisecond
-	longestPause  = 5 * time.Second
+	minBackoff = 200 * time.Millisecond
+	maxBackoff = 5 * time.Second
 )
 
-func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
+func (s *simAgent) dial(ctx context.Context, target link, opened func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.period.Store(0)
 	s.reported, s.updates = nil, nil // a new session starts with a full exchange
 	var err error
 	if s.agents.ownConns || s.agents.keys != nil {
-		to.ClientConn, err = connect(to.Target(), append(flowcontrol.Agent(), grpc.WithTransportCredentials(s.creds))...)
+		target.ClientConn, err = connect(target.Target(), append(flowcontrol.Agent(), grpc.WithTransportCredentials(s.creds))...)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = to.Close() }()
+		defer func() { _ = target.Close() }()
 	}
-	if s.stream, err = to.NewStream(ctx, &berthv1.AgentService_ServiceDesc.Streams[0], berthv1.AgentService_Session_FullMethodName); err != nil {
+	if s.stream, err = target.NewStream(ctx, &berthv1.AgentService_ServiceDesc.Streams[0], berthv1.AgentService_Session_FullMethodName); err != nil {
 		return err
 	}
 	hello, err := proto.Marshal(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: s.node, Protocol: 1}}})
@@ -113,55 +113,56 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 		case 1: // welcome
 			welcome := &berthv1.Welcome{}
 			if err = proto.Unmarshal(body, welcome); err == nil {
-				if began := s.period.Swap(int64(welcome.GetHeartbeatPeriod().AsDuration())) != 0; !began {
-					s.beat(ctx, time.Time{})
+				if started := s.period.Swap(int64(welcome.GetHeartbeatPeriod().AsDuration())) != 0; !started {
+					s.sendHeartbeats(ctx, time.Time{})
 				}
 			}
 		case 2: // assignments
 			opened()
 			err = s.accept(body)
 		case 3: // report acknowledgement
-			err = s.acknowledged(body)
+			err = s.handleAck(body)
 		}
 		received.Free()
 	}
 	return err
 }
 
-func (s *simulated) send(m mem.SliceBuffer) error {
-	s.sending.Lock()
-	defer s.sending.Unlock()
+func (s *simAgent) send(m mem.SliceBuffer) error {
+	s.sendMu.Lock()
+	defer s.sendMu.Unlock()
 	return s.stream.SendMsg(m)
 }
 
-// beat sends a heartbeat each period until ctx is cancelled; as with real agents, a report can
-// replace one. It uses timers to avoid one goroutine per node. beaten is the time of the last.
-func (s *simulated) beat(ctx context.Context, beaten time.Time) {
+// sendHeartbeats sends a heartbeat each period until ctx is cancelled; as with real agents, a
+// report can replace one. It uses timers to avoid one goroutine per node. lastSent is the time of
+// the previous heartbeat.
+func (s *simAgent) sendHeartbeats(ctx context.Context, lastSent time.Time) {
 	if ctx.Err() != nil {
 		return
 	}
 	period := max(time.Duration(s.period.Load()), 100*time.Millisecond)
-	next := min(period-time.Since(time.Unix(0, s.lastReport.Load())), 5*period-time.Since(beaten))
+	next := min(period-time.Since(time.Unix(0, s.lastReport.Load())), 5*period-time.Since(lastSent))
 	if next <= 0 {
 		if s.send(heartbeat) != nil { // RecvMsg returns the cause
 			return
 		}
-		next, beaten = period, time.Now()
+		next, lastSent = period, time.Now()
 	}
-	time.AfterFunc(next, func() { s.beat(ctx, beaten) })
+	time.AfterFunc(next, func() { s.sendHeartbeats(ctx, lastSent) })
 }
 
-// heartbeat is an AgentMessage.
+// heartbeat is an encoded AgentMessage with an empty Heartbeat.
 var heartbeat = mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), nil))
 
-// acknowledged sends the next report after a durable one, and repeats one that was not durable.
-func (s *simulated) acknowledged(body []byte) error {
+// handleAck sends the next report after a durable one, and repeats one that was not durable.
+func (s *simAgent) handleAck(body []byte) error {
 	ack := &berthv1.ReportAck{}
 	if err := proto.Unmarshal(body, ack); err != nil {
 		return err
 	}
 	switch {
-	case ack.GetSequence() != s.serial: // from an earlier session
+	case ack.GetSequence() != s.sequence: // from an earlier session
 		return nil
 	case ack.GetProblem() != nil:
 		time.Sleep(100 * time.Millisecond) // like an agent that waits for a new leader
@@ -172,15 +173,15 @@ func (s *simulated) acknowledged(body []byte) error {
 }
 
 // report sends the pending updates, unless a report is in flight.
-func (s *simulated) report() error {
+func (s *simAgent) report() error {
 	if s.reported != nil || len(s.updates) == 0 {
 		return nil
 	}
-	s.serial++
-	size := 1 + protowire.SizeVarint(s.serial) + len(s.updates)
+	s.sequence++
+	size := 1 + protowire.SizeVarint(s.sequence) + len(s.updates)
 	b := protowire.AppendTag(make([]byte, 0, 1+protowire.SizeBytes(size)), 3, protowire.BytesType)
 	b = protowire.AppendTag(protowire.AppendVarint(b, uint64(size)), 1, protowire.VarintType)
-	s.reported = append(protowire.AppendVarint(b, s.serial), s.updates...)
+	s.reported = append(protowire.AppendVarint(b, s.sequence), s.updates...)
 	s.updates = s.updates[:0]
 	s.lastReport.Store(time.Now().UnixNano())
 	return s.send(s.reported)
@@ -188,25 +189,25 @@ func (s *simulated) report() error {
 
 // accept processes assignments, reporting new allocations as running and stopped ones as
 // terminated.
-func (s *simulated) accept(assignments []byte) error {
+func (s *simAgent) accept(assignments []byte) error {
 	now := time.Now()
 	s.updates = slices.Grow(s.updates, len(assignments)/5) // an estimate
 	var job []byte
 	count := 0
-	arrived := func() {
+	flush := func() {
 		if count > 0 {
-			s.agents.seen(string(job), s.server, count, now)
+			s.agents.onArrival(string(job), s.server, count, now)
 		}
 		count = 0
 	}
 	for field, value := range fields(assignments) {
 		switch field {
 		case 5: // alloc
-			a := assigned(value)
-			if _, known := s.known[a.id]; !known {
-				s.known[a.id] = struct{}{}
+			a := decodeAlloc(value)
+			if _, ok := s.allocs[a.id]; !ok {
+				s.allocs[a.id] = struct{}{}
 				if !bytes.Equal(a.job, job) {
-					arrived()
+					flush()
 					job = a.job
 				}
 				count++
@@ -216,18 +217,18 @@ func (s *simulated) accept(assignments []byte) error {
 			}
 		case 6: // removed
 			if id, ok := rows.ParseID(value); ok {
-				delete(s.known, id)
+				delete(s.allocs, id)
 			}
 		}
 	}
-	arrived()
+	flush()
 	return s.report()
 }
 
 // appendUpdate appends one update field of a StatusReport.
 func appendUpdate(b, id []byte, status berthv1.Alloc_Status, at time.Time) []byte {
-	var when, update [80]byte
-	t := protowire.AppendVarint(protowire.AppendTag(when[:0], 1, protowire.VarintType), uint64(at.Unix()))
+	var timestamp, update [80]byte
+	t := protowire.AppendVarint(protowire.AppendTag(timestamp[:0], 1, protowire.VarintType), uint64(at.Unix()))
 	t = protowire.AppendVarint(protowire.AppendTag(t, 2, protowire.VarintType), uint64(at.Nanosecond()))
 	u := protowire.AppendBytes(protowire.AppendTag(update[:0], 1, protowire.BytesType), id)
 	u = protowire.AppendVarint(protowire.AppendTag(u, 2, protowire.VarintType), uint64(status))
@@ -254,7 +255,7 @@ func (a *simAlloc) nextStatus() berthv1.Alloc_Status {
 	return berthv1.Alloc_running
 }
 
-func assigned(alloc []byte) (a simAlloc) {
+func decodeAlloc(alloc []byte) (a simAlloc) {
 	for len(alloc) > 0 {
 		field, kind, n := protowire.ConsumeTag(alloc)
 		size := protowire.ConsumeFieldValue(field, kind, alloc[max(n, 0):])

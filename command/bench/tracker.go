@@ -16,14 +16,14 @@ type Quantiles struct {
 // tracker records when jobs were submitted, and how long each of their allocations took to reach
 // one stage.
 type tracker struct {
-	mu      sync.Mutex
-	since   map[string]time.Time // by job
-	counts  map[string]int       // by job
-	delays  []latency
-	counted int // number of allocations in delays
-	newest  time.Time
-	target  int
-	reached chan struct{}
+	mu          sync.Mutex
+	submitTimes map[string]time.Time // by job
+	counts      map[string]int       // by job
+	delays      []latency
+	total       int // number of allocations in delays
+	newest      time.Time
+	target      int
+	reached     chan struct{}
 }
 
 // latency is the delay of a batch of allocations.
@@ -32,12 +32,14 @@ type latency struct {
 	n int
 }
 
-func newTracker() *tracker { return &tracker{since: map[string]time.Time{}, counts: map[string]int{}} }
+func newTracker() *tracker {
+	return &tracker{submitTimes: map[string]time.Time{}, counts: map[string]int{}}
+}
 
-func (t *tracker) submitted(job string, at time.Time) {
+func (t *tracker) recordSubmit(job string, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.since[job] = at
+	t.submitTimes[job] = at
 }
 
 func (t *tracker) add(job string, n int, at time.Time) {
@@ -47,17 +49,17 @@ func (t *tracker) add(job string, n int, at time.Time) {
 }
 
 // addAll records the counts by job, and clears the map.
-func (t *tracker) addAll(counted map[string]int, at time.Time) {
+func (t *tracker) addAll(counts map[string]int, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for job, n := range counted {
+	for job, n := range counts {
 		t.addLocked(job, n, at)
 	}
-	clear(counted)
+	clear(counts)
 }
 
-// reach records that n allocations of a job have arrived in total, including known ones.
-func (t *tracker) reach(job string, n int, at time.Time) {
+// setTotal records that n allocations of a job have arrived, including those already counted.
+func (t *tracker) setTotal(job string, n int, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.addLocked(job, n-t.counts[job], at)
@@ -68,12 +70,12 @@ func (t *tracker) addLocked(job string, n int, at time.Time) {
 		return
 	}
 	t.counts[job] += n
-	t.counted += n
-	t.delays = append(t.delays, latency{at.Sub(t.since[job]), n})
+	t.total += n
+	t.delays = append(t.delays, latency{at.Sub(t.submitTimes[job]), n})
 	if at.After(t.newest) {
 		t.newest = at
 	}
-	if t.reached != nil && t.counted >= t.target {
+	if t.reached != nil && t.total >= t.target {
 		close(t.reached)
 		t.reached = nil
 	}
@@ -82,7 +84,7 @@ func (t *tracker) addLocked(job string, n int, at time.Time) {
 func (t *tracker) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.counted
+	return t.total
 }
 
 // mark returns the position at which the next measurement starts.
@@ -97,7 +99,7 @@ func (t *tracker) last() time.Time {
 // wait waits until n allocations have arrived. It supports one caller at a time.
 func (t *tracker) wait(ctx context.Context, n int) error {
 	t.mu.Lock()
-	if t.counted >= n {
+	if t.total >= n {
 		t.mu.Unlock()
 		return nil
 	}
@@ -118,23 +120,23 @@ func (t *tracker) quantiles() Quantiles { return t.quantilesFrom(0) }
 func (t *tracker) quantilesFrom(n int) Quantiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delays := make([]time.Duration, 0, max(t.counted-n, 0))
+	delays := make([]time.Duration, 0, max(t.total-n, 0))
 	for _, d := range t.delays {
-		passed := min(n, d.n)
-		n -= passed
-		delays = append(delays, slices.Repeat([]time.Duration{d.Duration}, d.n-passed)...)
+		skipped := min(n, d.n)
+		n -= skipped
+		delays = append(delays, slices.Repeat([]time.Duration{d.Duration}, d.n-skipped)...)
 	}
 	return quantiles(delays)
 }
 
-// quantiles sorts the delays.
-func quantiles(sorted []time.Duration) Quantiles {
-	if len(sorted) == 0 {
+// quantiles returns the median and 99th percentile of delays, which it sorts in place.
+func quantiles(delays []time.Duration) Quantiles {
+	if len(delays) == 0 {
 		return Quantiles{}
 	}
-	slices.Sort(sorted)
+	slices.Sort(delays)
 	at := func(q float64) float64 {
-		return float64(sorted[min(int(q*float64(len(sorted))), len(sorted)-1)].Microseconds()) / 1000
+		return float64(delays[min(int(q*float64(len(delays))), len(delays)-1)].Microseconds()) / 1000
 	}
 	return Quantiles{P50: at(0.50), P99: at(0.99)}
 }

@@ -30,17 +30,17 @@ type SRIOV struct {
 	FirstAddress      string `cfg:"first_address" doc:"Address of VF 0 in CIDR notation; VF n gets this address plus n. Use a different range on each node."`
 }
 
-func (d Devices) check(bad func(field, remedy, format string, args ...any)) {
+func (d Devices) check(report func(field, remedy, format string, args ...any)) {
 	for _, pattern := range slices.Concat(d.Include, d.Exclude) {
 		if _, err := path.Match(pattern, ""); err != nil {
-			bad("agent.devices", `write it like "0000:3b:*" or "gpu"`, "invalid device pattern %q", pattern)
+			report("agent.devices", `write it like "0000:3b:*" or "gpu"`, "invalid device pattern %q", pattern)
 		}
 	}
-	d.checkAddresses(bad)
+	d.checkAddresses(report)
 }
 
 // checkAddresses checks that every VF gets an address that is unique on its network.
-func (d Devices) checkAddresses(bad func(field, remedy, format string, args ...any)) {
+func (d Devices) checkAddresses(report func(field, remedy, format string, args ...any)) {
 	type endpoint struct {
 		network string
 		vlan    int
@@ -54,17 +54,17 @@ func (d Devices) checkAddresses(bad func(field, remedy, format string, args ...a
 		field := fmt.Sprintf("agent.devices.sriov[%s].first_address", pf.Name)
 		first, err := netip.ParsePrefix(pf.FirstAddress)
 		if err != nil || first.Addr().IsMulticast() || first.Addr().IsUnspecified() {
-			bad(field, `write it like "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
+			report(field, `write it like "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
 			continue
 		}
 		for n, ip := 0, first.Addr(); n < max(pf.VFs, 1); n, ip = n+1, ip.Next() {
 			if broadcast := ip.Is4() && first.Bits() < 31 && !first.Contains(ip.Next()); broadcast || !first.Contains(ip) {
-				bad(field, "use a lower address or a larger subnet", "%s leaves no address for VF %d", first, n)
+				report(field, "use a lower address or a larger subnet", "%s leaves no address for VF %d", first, n)
 				break
 			}
 			e := endpoint{pf.Network, pf.VLAN, ip}
 			if owner, taken := owners[e]; taken {
-				bad(field, "use a separate range for each PF", "%s is also the address of a VF of %s", ip, owner)
+				report(field, "use a separate range for each PF", "%s is also the address of a VF of %s", ip, owner)
 				break
 			}
 			owners[e] = pf.Name

@@ -50,8 +50,8 @@ func walkBlock(block reflect.Value, path string, visit func(field)) {
 	}
 }
 
-// variable returns the environment variable for a path: BERTH_AGENT_MIN_PORT for agent.min_port.
-func variable(path string) string {
+// envName returns the environment variable for a path: BERTH_AGENT_MIN_PORT for agent.min_port.
+func envName(path string) string {
 	return "BERTH_" + strings.ToUpper(strings.ReplaceAll(path, ".", "_"))
 }
 

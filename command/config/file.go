@@ -25,8 +25,8 @@ func (c *Config) Parse(name string, src []byte) error {
 		p.add(hcl.Range{}, "the file is larger than 64 KiB", "")
 		return p.err()
 	}
-	if err := nesting(src); err != "" {
-		p.add(hcl.Range{}, err, "")
+	if reason := checkNesting(src); reason != "" {
+		p.add(hcl.Range{}, reason, "")
 		return p.err()
 	}
 	file, diags := hclsyntax.ParseConfig(src, name, hcl.InitialPos)
@@ -37,7 +37,7 @@ func (c *Config) Parse(name string, src []byte) error {
 		}
 		p.add(rng, lowerFirst(d.Summary)+": "+lowerFirst(strings.TrimSuffix(d.Detail, ".")), "")
 	}
-	if len(p.found) > 0 {
+	if len(p.diags) > 0 {
 		return p.err()
 	}
 	next := *c
@@ -47,7 +47,7 @@ func (c *Config) Parse(name string, src []byte) error {
 		return p.err()
 	}
 	p.body(body, reflect.ValueOf(&next).Elem(), "")
-	if len(p.found) > 0 {
+	if len(p.diags) > 0 {
 		return p.err()
 	}
 	*c = next
@@ -58,7 +58,8 @@ func (c *Config) Parse(name string, src []byte) error {
 // stack.
 const maxNesting = 100
 
-func nesting(src []byte) string {
+// checkNesting returns an error message if src nests deeper than maxNesting, and otherwise "".
+func checkNesting(src []byte) string {
 	depth := 0
 	for _, b := range src {
 		switch b {
@@ -77,7 +78,7 @@ func nesting(src []byte) string {
 type parser struct {
 	name  string
 	lines []string
-	found []jobspec.Diagnostic
+	diags []jobspec.Diagnostic
 }
 
 func (p *parser) add(rng hcl.Range, summary, hint string) {
@@ -85,14 +86,14 @@ func (p *parser) add(rng hcl.Range, summary, hint string) {
 	if i := rng.Start.Line - 1; i >= 0 && i < len(p.lines) {
 		d.Snippet = strings.TrimSuffix(p.lines[i], "\r")
 	}
-	p.found = append(p.found, d)
+	p.diags = append(p.diags, d)
 }
 
 func (p *parser) err() error {
-	slices.SortStableFunc(p.found, func(a, b jobspec.Diagnostic) int { return (a.Line-b.Line)<<12 + a.Col - b.Col })
-	e := &jobspec.Errors{Diagnostics: p.found}
-	if n := len(p.found); n > jobspec.MaxDiagnostics {
-		e.Diagnostics, e.More = p.found[:jobspec.MaxDiagnostics], n-jobspec.MaxDiagnostics
+	slices.SortStableFunc(p.diags, func(a, b jobspec.Diagnostic) int { return (a.Line-b.Line)<<12 + a.Col - b.Col })
+	e := &jobspec.Errors{Diagnostics: p.diags}
+	if n := len(p.diags); n > jobspec.MaxDiagnostics {
+		e.Diagnostics, e.More = p.diags[:jobspec.MaxDiagnostics], n-jobspec.MaxDiagnostics
 	}
 	return e
 }
@@ -100,7 +101,7 @@ func (p *parser) err() error {
 // body decodes a block into its struct.
 func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 	fields := fieldsOf(block, path)
-	where := orDefault(path, "the configuration")
+	blockName := orDefault(path, "the configuration")
 	find := func(name string) *field {
 		for i := range fields {
 			if fields[i].name == name {
@@ -113,8 +114,8 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		f := find(attr.Name)
 		switch {
 		case f == nil:
-			p.add(attr.NameRange, fmt.Sprintf("unknown attribute %q in %s", attr.Name, where), suggestion(attr.Name, fields))
-		case f.block, f.labeled():
+			p.add(attr.NameRange, fmt.Sprintf("unknown attribute %q in %s", attr.Name, blockName), suggestion(attr.Name, fields))
+		case f.block, f.isLabeled():
 			p.add(attr.NameRange, fmt.Sprintf("%q is a block", attr.Name), fmt.Sprintf("write it as %s { ... }", attr.Name))
 		default:
 			p.attribute(attr, f)
@@ -125,8 +126,8 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		f := find(b.Type)
 		switch {
 		case f == nil:
-			p.add(b.TypeRange, fmt.Sprintf("unknown block %q in %s", b.Type, where), suggestion(b.Type, fields))
-		case f.labeled():
+			p.add(b.TypeRange, fmt.Sprintf("unknown block %q in %s", b.Type, blockName), suggestion(b.Type, fields))
+		case f.isLabeled():
 			p.labeledBlock(b, f, seen)
 		case !f.block && f.value.Kind() == reflect.Map:
 			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute", b.Type), fmt.Sprintf("write it as %s = { ... }", b.Type))
@@ -159,10 +160,10 @@ func (p *parser) attribute(attr *hclsyntax.Attribute, f *field) {
 	rng := attr.Expr.StartRange()
 	v := cty.DynamicVal
 	var diags hcl.Diagnostics
-	if isPlain(attr.Expr) {
+	if isLiteral(attr.Expr) {
 		v, diags = attr.Expr.Value(nil)
 	}
-	if diags.HasErrors() || !isPlain(attr.Expr) {
+	if diags.HasErrors() || !isLiteral(attr.Expr) {
 		p.add(rng, fmt.Sprintf("%s must be a literal value: variables and functions are not supported", f.path), "")
 		return
 	}
@@ -170,8 +171,8 @@ func (p *parser) attribute(attr *hclsyntax.Attribute, f *field) {
 		p.add(rng, f.path+" has no value", "omit it to use the default")
 		return
 	}
-	if w := f.setValue(v); w != nil {
-		p.add(rng, f.path+": "+w.reason, w.hint)
+	if verr := f.setValue(v); verr != nil {
+		p.add(rng, f.path+": "+verr.reason, verr.hint)
 	}
 }
 
@@ -182,9 +183,9 @@ func lowerFirst(text string) string {
 	return strings.ToLower(text[:1]) + text[1:]
 }
 
-func orDefault(text, other string) string {
+func orDefault(text, fallback string) string {
 	if text == "" {
-		return other
+		return fallback
 	}
 	return text
 }

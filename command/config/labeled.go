@@ -10,9 +10,9 @@ import (
 // labelPlaceholder follows the name of a labeled block in the reference.
 const labelPlaceholder = ` "NAME"`
 
-// labeled reports whether f is a repeated block. Its Go type is a slice of structs whose field
+// isLabeled reports whether f is a repeated block. Its Go type is a slice of structs whose field
 // Name holds the label.
-func (f *field) labeled() bool {
+func (f *field) isLabeled() bool {
 	return f.value.Kind() == reflect.Slice && f.value.Type().Elem().Kind() == reflect.Struct
 }
 

@@ -32,7 +32,7 @@ func Load(names []string, getenv func(string) string) (*Config, error) {
 // Files expands each directory in names to its *.hcl files, sorted by name.
 func Files(names []string) ([]string, error) {
 	if len(names) == 0 {
-		found, err := inDir(DefaultDir)
+		found, err := listHCLFiles(DefaultDir)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, nil
 		}
@@ -42,13 +42,13 @@ func Files(names []string) ([]string, error) {
 	for _, name := range names {
 		info, err := os.Stat(name)
 		if err != nil {
-			return nil, unreadable(name, err)
+			return nil, readError(name, err)
 		}
 		if !info.IsDir() {
 			files = append(files, name)
 			continue
 		}
-		found, err := inDir(name)
+		found, err := listHCLFiles(name)
 		if err != nil {
 			return nil, err
 		}
@@ -57,10 +57,10 @@ func Files(names []string) ([]string, error) {
 	return files, nil
 }
 
-func inDir(dir string) ([]string, error) {
+func listHCLFiles(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, unreadable(dir, err)
+		return nil, readError(dir, err)
 	}
 	var files []string
 	for _, e := range entries {
@@ -72,7 +72,7 @@ func inDir(dir string) ([]string, error) {
 	return files, nil
 }
 
-func unreadable(name string, err error) error {
+func readError(name string, err error) error {
 	var p *fs.PathError
 	if errors.As(err, &p) {
 		err = p.Err
@@ -88,10 +88,10 @@ func (c *Config) ReadFiles(files []string) error {
 		if err != nil {
 			return err
 		}
-		var found *jobspec.Errors
-		if err := c.Parse(name, src); errors.As(err, &found) {
-			all.Diagnostics = append(all.Diagnostics, found.Diagnostics...)
-			all.More += found.More
+		var parseErrs *jobspec.Errors
+		if err := c.Parse(name, src); errors.As(err, &parseErrs) {
+			all.Diagnostics = append(all.Diagnostics, parseErrs.Diagnostics...)
+			all.More += parseErrs.More
 		} else if err != nil {
 			return err
 		}
@@ -105,12 +105,12 @@ func (c *Config) ReadFiles(files []string) error {
 func readFile(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, unreadable(name, err)
+		return nil, readError(name, err)
 	}
 	defer f.Close()
 	src, err := io.ReadAll(io.LimitReader(f, MaxFileBytes+1))
 	if err != nil {
-		return nil, unreadable(name, err)
+		return nil, readError(name, err)
 	}
 	return src, nil
 }
@@ -120,12 +120,12 @@ func (c *Config) ReadEnv(getenv func(string) string) error {
 	next := *c
 	var causes []*problem.Error
 	walk(&next, func(f field) {
-		text := getenv(variable(f.path))
+		text := getenv(envName(f.path))
 		if text == "" {
 			return
 		}
-		if w := f.setText(text); w != nil {
-			causes = append(causes, problem.New(problem.Invalid, variable(f.path), "%s", w.reason).WithRemedy("%s", w.hint))
+		if verr := f.setText(text); verr != nil {
+			causes = append(causes, problem.New(problem.Invalid, envName(f.path), "%s", verr.reason).WithRemedy("%s", verr.hint))
 		}
 	})
 	if len(causes) > 0 {
@@ -142,8 +142,8 @@ func (c *Config) Set(flag, path, text string) error {
 		if f.path != path {
 			return
 		}
-		if w := f.setText(text); w != nil {
-			err = problem.New(problem.Invalid, flag, "%s", w.reason).WithRemedy("%s", w.hint)
+		if verr := f.setText(text); verr != nil {
+			err = problem.New(problem.Invalid, flag, "%s", verr.reason).WithRemedy("%s", verr.hint)
 		}
 	})
 	return err
@@ -152,11 +152,11 @@ func (c *Config) Set(flag, path, text string) error {
 // Check validates the constraints between settings.
 func (c *Config) Check() error {
 	var causes []*problem.Error
-	bad := func(field, remedy, format string, args ...any) {
+	report := func(field, remedy, format string, args ...any) {
 		causes = append(causes, problem.New(problem.Invalid, field, format, args...).WithRemedy("%s", remedy))
 	}
-	c.Agent.Devices.check(bad)
-	c.Agent.Metal.check(c.Agent.Drivers, bad)
+	c.Agent.Devices.check(report)
+	c.Agent.Metal.check(c.Agent.Drivers, report)
 	low, high := c.Agent.MinPort, c.Agent.MaxPort
 	if low == 0 {
 		low = 20000
@@ -165,16 +165,16 @@ func (c *Config) Check() error {
 		high = 32000
 	}
 	if low > high {
-		bad("agent.min_port", "set it to at most agent.max_port", "the dynamic port range %d-%d is empty", low, high)
+		report("agent.min_port", "set it to at most agent.max_port", "the dynamic port range %d-%d is empty", low, high)
 	}
 	if first, last := c.Agent.Qemu.MigrationMinPort, c.Agent.Qemu.MigrationMaxPort; first+last != 0 && (first == 0 || last <= first) {
-		bad("agent.qemu.migration_min_port", "set migration_min_port and migration_max_port to a range of at least two ports", "invalid migration port range %d-%d", first, last)
+		report("agent.qemu.migration_min_port", "set migration_min_port and migration_max_port to a range of at least two ports", "invalid migration port range %d-%d", first, last)
 	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
-		bad("tls", "set both or neither", "only one of cert_file and key_file is set")
+		report("tls", "set both or neither", "only one of cert_file and key_file is set")
 	}
 	if n := c.Server.BootstrapExpect; n > 0 && n%2 == 0 {
-		bad("server.bootstrap_expect", "use 1, 3 or 5", "%d servers tolerate no more failures than %d", n, n-1)
+		report("server.bootstrap_expect", "use 1, 3 or 5", "%d servers tolerate no more failures than %d", n, n-1)
 	}
 	ports := map[int]string{}
 	for _, p := range []struct {
@@ -182,7 +182,7 @@ func (c *Config) Check() error {
 		port int
 	}{{"http", c.Ports.HTTP}, {"grpc", c.Ports.GRPC}, {"raft", c.Ports.Raft}, {"gossip", c.Ports.Gossip}} {
 		if other := ports[p.port]; other != "" && p.port != 0 {
-			bad("ports."+p.name, "use a different port for each", "port %d is already used for %s", p.port, other)
+			report("ports."+p.name, "use a different port for each", "port %d is already used for %s", p.port, other)
 		}
 		ports[p.port] = p.name
 	}

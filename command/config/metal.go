@@ -47,28 +47,28 @@ func (n MetalNetwork) Addresses() (first, last netip.Addr) {
 
 var consolePattern = regexp.MustCompile(`^[A-Za-z0-9,]{0,64}$`)
 
-func (m Metal) check(drivers []string, bad func(field, remedy, format string, args ...any)) {
+func (m Metal) check(drivers []string, report func(field, remedy, format string, args ...any)) {
 	if (len(m.Networks) > 0 || m.Zone != "") && !slices.Contains(drivers, "metal") {
-		bad("agent.metal", `add "metal" to agent.drivers`, "the block has no effect without the metal driver")
+		report("agent.metal", `add "metal" to agent.drivers`, "the block has no effect without the metal driver")
 	}
 	if !consolePattern.MatchString(m.Console) {
-		bad("agent.metal.console", `write it like "ttyS1,115200"`, "invalid console %q", m.Console)
+		report("agent.metal.console", `write it like "ttyS1,115200"`, "invalid console %q", m.Console)
 	}
 	if m.HTTPPort != 0 && m.HTTPPort == m.HTTPSPort {
-		bad("agent.metal.https_port", "use two ports", "%d is also the http_port", m.HTTPPort)
+		report("agent.metal.https_port", "use two ports", "%d is also the http_port", m.HTTPPort)
 	}
 	for _, n := range m.Networks {
 		field := fmt.Sprintf("agent.metal.network[%s]", n.Name)
 		if first, _ := n.Addresses(); n.Range != "" && !first.IsValid() {
-			bad(field+".range", `write it like "10.0.0.100-10.0.0.200"`, "invalid range %q", n.Range)
+			report(field+".range", `write it like "10.0.0.100-10.0.0.200"`, "invalid range %q", n.Range)
 		}
 		announced := slices.DeleteFunc(append([]string{n.Router}, n.DNS...), func(s string) bool { return s == "" })
 		if n.Range == "" && len(announced) > 0 {
-			bad(field, "set range, or configure them in the other DHCP server", "router and dns have no effect with proxy DHCP")
+			report(field, "set range, or configure them in the other DHCP server", "router and dns have no effect with proxy DHCP")
 		}
 		for _, text := range announced {
 			if address, _ := netip.ParseAddr(text); !address.Is4() {
-				bad(field, "use IPv4 addresses for router and dns", "%q is not an IPv4 address", text)
+				report(field, "use IPv4 addresses for router and dns", "%q is not an IPv4 address", text)
 			}
 		}
 	}

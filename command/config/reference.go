@@ -27,7 +27,7 @@ func writeReference(b *strings.Builder, block reflect.Value, path, doc string) {
 	b.WriteString("| Setting | Type | Variable | Description |\n| --- | --- | --- | --- |\n")
 	var blocks []field
 	for _, f := range fieldsOf(block, path) {
-		if f.block || f.labeled() {
+		if f.block || f.isLabeled() {
 			blocks = append(blocks, f)
 			continue
 		}
@@ -35,14 +35,14 @@ func writeReference(b *strings.Builder, block reflect.Value, path, doc string) {
 		if f.reload {
 			text += " *Reload.*"
 		}
-		env := "`" + variable(f.path) + "`"
+		env := "`" + envName(f.path) + "`"
 		if strings.Contains(path, labelPlaceholder) {
 			env = "none"
 		}
 		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", f.name, typeName(f.value), env, text)
 	}
 	for _, f := range blocks {
-		if f.labeled() {
+		if f.isLabeled() {
 			f.value, f.path = reflect.New(f.value.Type().Elem()).Elem(), f.path+labelPlaceholder
 		}
 		writeReference(b, f.value, f.path, f.doc)

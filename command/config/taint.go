@@ -12,8 +12,8 @@ import (
 func ParseTaint(text string) (*berthv1.Taint, error) {
 	rest, effect, _ := strings.Cut(text, ":")
 	key, value, _ := strings.Cut(rest, "=")
-	n, known := berthv1.Taint_Effect_value[cmp.Or(effect, "keep_off")]
-	if !known || key == "" {
+	n, ok := berthv1.Taint_Effect_value[cmp.Or(effect, "keep_off")]
+	if !ok || key == "" {
 		return nil, problem.New(problem.Invalid, text, "invalid taint").
 			WithRemedy("write it like dedicated=web:keep_off or spot:avoid; the effect is keep_off (default) or avoid")
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// isPlain reports whether an expression is a literal. Other expressions are rejected, because
+// isLiteral reports whether an expression is a literal. Other expressions are rejected, because
 // their evaluation time is unbounded.
-func isPlain(e hclsyntax.Expression) bool {
+func isLiteral(e hclsyntax.Expression) bool {
 	all := func(list []hclsyntax.Expression) bool {
-		return !slices.ContainsFunc(list, func(e hclsyntax.Expression) bool { return !isPlain(e) })
+		return !slices.ContainsFunc(list, func(e hclsyntax.Expression) bool { return !isLiteral(e) })
 	}
 	switch e := e.(type) {
 	case *hclsyntax.LiteralValueExpr:
@@ -25,13 +25,13 @@ func isPlain(e hclsyntax.Expression) bool {
 			return !ok
 		})
 	case *hclsyntax.UnaryOpExpr:
-		return isPlain(e.Val)
+		return isLiteral(e.Val)
 	case *hclsyntax.TupleConsExpr:
 		return all(e.Exprs)
 	case *hclsyntax.ObjectConsExpr:
 		for _, item := range e.Items {
 			key, ok := item.KeyExpr.(*hclsyntax.ObjectConsKeyExpr)
-			if !ok || hcl.ExprAsKeyword(key.Wrapped) == "" && !isPlain(key.Wrapped) || !isPlain(item.ValueExpr) {
+			if !ok || hcl.ExprAsKeyword(key.Wrapped) == "" && !isLiteral(key.Wrapped) || !isLiteral(item.ValueExpr) {
 				return false
 			}
 		}
@@ -41,9 +41,9 @@ func isPlain(e hclsyntax.Expression) bool {
 }
 
 // setValue sets an attribute from an HCL value of the matching type.
-func (f *field) setValue(v cty.Value) *invalid {
-	mistyped := func(want string) *invalid {
-		return &invalid{fmt.Sprintf("expected %s, got %s", want, describeType(v.Type())), ""}
+func (f *field) setValue(v cty.Value) *valueError {
+	mistyped := func(want string) *valueError {
+		return &valueError{fmt.Sprintf("expected %s, got %s", want, describeType(v.Type())), ""}
 	}
 	kind, t := f.value.Kind(), v.Type()
 	switch {
@@ -53,7 +53,7 @@ func (f *field) setValue(v cty.Value) *invalid {
 		}
 		return f.setString(v.AsString())
 	case kind == reflect.Int:
-		n, exact := number(v)
+		n, exact := toInt(v)
 		if t != cty.Number || !exact {
 			return mistyped("an integer")
 		}
@@ -70,36 +70,36 @@ func (f *field) setValue(v cty.Value) *invalid {
 	return f.setTuple(v, mistyped)
 }
 
-func (f *field) setTuple(v cty.Value, mistyped func(string) *invalid) *invalid {
+func (f *field) setTuple(v cty.Value, mistyped func(string) *valueError) *valueError {
 	if !v.Type().IsTupleType() {
 		return mistyped("a list in brackets")
 	}
 	numbers := f.value.Type().Elem().Kind() == reflect.Int
 	parts := []string{} // an empty list differs from an unset one
 	for _, item := range v.AsValueSlice() {
-		n, exact := number(item)
+		n, exact := toInt(item)
 		switch {
 		case numbers && exact:
 			parts = append(parts, fmt.Sprint(n))
 		case !numbers && item.Type() == cty.String && !item.IsNull():
 			parts = append(parts, item.AsString())
 		case numbers:
-			return &invalid{"every item must be an integer", ""}
+			return &valueError{"every item must be an integer", ""}
 		default:
-			return &invalid{"every item must be a quoted string", ""}
+			return &valueError{"every item must be a quoted string", ""}
 		}
 	}
 	return f.setList(parts)
 }
 
-func (f *field) setObject(v cty.Value, mistyped func(string) *invalid) *invalid {
+func (f *field) setObject(v cty.Value, mistyped func(string) *valueError) *valueError {
 	if !v.Type().IsObjectType() {
 		return mistyped("a map such as { key = \"value\" }")
 	}
 	m := map[string]string{}
 	for key, item := range v.AsValueMap() {
 		if item.Type() != cty.String || item.IsNull() {
-			return &invalid{fmt.Sprintf("the value of %q must be a quoted string", key), ""}
+			return &valueError{fmt.Sprintf("the value of %q must be a quoted string", key), ""}
 		}
 		m[key] = item.AsString()
 	}
@@ -107,8 +107,8 @@ func (f *field) setObject(v cty.Value, mistyped func(string) *invalid) *invalid 
 	return nil
 }
 
-// number converts v to an integer, if it is one.
-func number(v cty.Value) (int64, bool) {
+// toInt converts v to an integer, if it is one.
+func toInt(v cty.Value) (int64, bool) {
 	if v.Type() != cty.Number || v.IsNull() || !v.IsKnown() {
 		return 0, false
 	}

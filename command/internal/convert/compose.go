@@ -25,7 +25,7 @@ type compose struct {
 	services  *node
 	name      string
 	namespace string
-	// oneShot holds the services that another service waits for to complete.
+	// oneShot holds the services that must complete before another service starts.
 	oneShot map[string]bool
 }
 
@@ -59,10 +59,10 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		}
 	}
 	if len(c.services.children) > 1 {
-		together := job.add("constraint", "")
-		together.setText("attribute", "node.id")
-		together.setText("operator", "same_property")
-		together.setText("among", c.name)
+		constraint := job.add("constraint", "")
+		constraint.setText("attribute", "node.id")
+		constraint.setText("operator", "same_property")
+		constraint.setText("among", c.name)
 	}
 	names := nameSet{}
 	for _, service := range c.services.children {
@@ -76,7 +76,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 			n.ignore()
 		}
 	}
-	c.leftovers(job, root)
+	c.reportLeftovers(job, root)
 	return nil
 }
 
@@ -105,21 +105,21 @@ func (c *compose) group(b *block, n *node) {
 			c.note(t, init, "it now runs before each instance of %s, in the same network", n.name)
 			init.block("networks").ignore()
 			init.get("restart")
-			c.leftovers(t, init)
+			c.reportLeftovers(t, init)
 		}
 	}
-	c.leftovers(c.task(g, n, task), n)
+	c.reportLeftovers(c.task(g, n, task), n)
 }
 
 func (c *compose) network(g *composeGroup, n *node) {
 	b := g.out.add("network", "")
 	mode := "bridge"
-	switch own := n.get("network_mode"); own.text() {
+	switch networkMode := n.get("network_mode"); networkMode.text() {
 	case "", "bridge":
 	case "host", "none":
-		mode = own.text()
+		mode = networkMode.text()
 	default:
-		c.drop(b, own, "to share a network with %s, move the task to that group", own.text())
+		c.drop(b, networkMode, "to share a network with %s, move the task to that group", networkMode.text())
 	}
 	b.setText("mode", mode)
 	g.bridged = mode == "bridge"

@@ -73,7 +73,7 @@ func (c *compose) config(g *composeGroup, b *block, n *node) {
 	b.copy(n, "init", "runtime")
 	b.set("read_only_rootfs", n.get("read_only"))
 	if bytes := amount(n.get("shm_size")); bytes > 0 {
-		b.setText("shm_size", size(bytes))
+		b.setText("shm_size", formatSize(bytes))
 	}
 	c.privileges(b, n)
 	ulimits := n.block("ulimits")
@@ -120,10 +120,10 @@ func (c *compose) resources(task *block, n *node) {
 	limit := max(amount(limits.get("memory")), amount(n.get("mem_limit")))
 	if limit <= 0 {
 		limit = max(composeMemoryMax, reserved)
-		c.noteOnce(b, n, "services without a memory limit get %s; adjust memory_max", size(composeMemoryMax))
+		c.noteOnce(b, n, "services without a memory limit get %s; adjust memory_max", formatSize(composeMemoryMax))
 	}
-	b.setText("memory", size(min(cmp.Or(reserved, composeMemory), limit)))
-	b.setText("memory_max", size(limit))
+	b.setText("memory", formatSize(min(cmp.Or(reserved, composeMemory), limit)))
+	b.setText("memory_max", formatSize(limit))
 	if pids := cmp.Or(limits.get("pids"), n.get("pids_limit")); amount(pids) > 0 {
 		b.set("pids", pids)
 	}
@@ -153,7 +153,7 @@ func (c *compose) volume(g *composeGroup, task *block, n *node) {
 		tmpfs := config.add("tmpfs", "")
 		tmpfs.setText("path", target)
 		if bytes := amount(n.block("tmpfs").get("size")); bytes > 0 {
-			tmpfs.setText("size", size(bytes))
+			tmpfs.setText("size", formatSize(bytes))
 		}
 	case kind == "volume" && source != "":
 		n.block("volume")

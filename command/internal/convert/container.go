@@ -11,8 +11,8 @@ import (
 
 // This file converts the Docker settings that Nomad and Compose share.
 
-// size formats a number of bytes, rounded up to MiB.
-func size(bytes float64) string { return fmt.Sprintf("%.0fMiB", math.Ceil(bytes/(1<<20))) }
+// formatSize formats a number of bytes, rounded up to MiB.
+func formatSize(bytes float64) string { return fmt.Sprintf("%.0fMiB", math.Ceil(bytes/(1<<20))) }
 
 func addMount(config *block, source, target string, readOnly bool) *block {
 	b := config.add("mount", "")

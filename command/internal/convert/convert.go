@@ -149,10 +149,10 @@ func (c *converter) drop(b *block, n *node, format string, args ...any) {
 	c.note(b, n, "not converted: "+format, args...)
 }
 
-// leftovers reports every unused node below n.
-func (c *converter) leftovers(b *block, n *node) { c.reportUnused(b, n, "") }
+// reportLeftovers reports every unused node below n.
+func (c *converter) reportLeftovers(b *block, n *node) { c.reportUnused(b, n, "") }
 
-// reportUnused implements leftovers. prefix locates n relative to b.
+// reportUnused implements reportLeftovers. prefix locates n relative to b.
 func (c *converter) reportUnused(b *block, n *node, prefix string) {
 	for _, child := range n.items() {
 		switch {

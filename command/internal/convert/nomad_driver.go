@@ -111,7 +111,7 @@ func (s *nomadScope) containerConfig(b *block, n *node) {
 	b.copy(n, "init", "cpu_hard_limit", "runtime")
 	b.set("read_only_rootfs", n.get("readonly_rootfs"))
 	if bytes, ok := s.number(n.get("shm_size")); ok && bytes > 0 {
-		b.setText("shm_size", size(bytes))
+		b.setText("shm_size", formatSize(bytes))
 	}
 	s.privileges(b, n)
 	for _, entry := range n.entries("ulimit") {
@@ -153,7 +153,7 @@ func (s *nomadScope) mount(b *block, n *node) {
 		tmpfs := b.add("tmpfs", "")
 		tmpfs.setText("path", absolute(target))
 		if bytes, ok := s.number(n.block("tmpfs_options").get("size")); ok && bytes > 0 {
-			tmpfs.setText("size", size(bytes))
+			tmpfs.setText("size", formatSize(bytes))
 		}
 	default:
 		s.drop(b, n, "for the Docker volume at %s, use berth volume create with a volume block and volume_mount", target)

@@ -47,13 +47,13 @@ func (c *nomad) group(job *block, n *node, names nameSet) {
 	for _, task := range tasks {
 		(&nomadScope{nomad: c, group: g, task: task}).convertTask()
 	}
-	c.leftovers(b, n)
+	c.reportLeftovers(b, n)
 }
 
 func (s *nomadScope) count() {
 	n, b := s.group.node, s.group.out
 	count := n.get("count")
-	if s.everyNode() {
+	if s.runsOnEveryNode() {
 		if count != nil && s.str(count) != "1" {
 			s.drop(b, count, "a %s job runs once on every node", s.jobType)
 		}
@@ -94,7 +94,7 @@ func (c *nomad) restart(parent *block, blocks ...*node) {
 }
 
 func (s *nomadScope) reschedule() {
-	if s.everyNode() {
+	if s.runsOnEveryNode() {
 		return
 	}
 	blocks := []*node{s.group.node.block("reschedule"), s.job.block("reschedule")}

@@ -36,7 +36,7 @@ func convertNomad(_ context.Context, base *converter, src []byte) error {
 	}
 	job := c.convertJob()
 	c.file.children = append(c.declarations(job), job)
-	c.leftovers(c.file, root)
+	c.reportLeftovers(c.file, root)
 	return c.err
 }
 
@@ -71,7 +71,7 @@ func (c *nomad) rename(b *block, n *node, name, valid string) string {
 	return valid
 }
 
-func (c *nomad) everyNode() bool { return c.jobType == "system" || c.jobType == "sysbatch" }
+func (c *nomad) runsOnEveryNode() bool { return c.jobType == "system" || c.jobType == "sysbatch" }
 
 func (c *nomad) convertJob() *block {
 	n, b := c.job, &block{kind: "job"}
@@ -94,7 +94,7 @@ func (c *nomad) convertJob() *block {
 	}
 	c.datacenters(b)
 	c.placement(b, n)
-	c.launch(b)
+	c.convertLaunch(b)
 	(&nomadScope{nomad: c}).entries(b, n, "meta")
 
 	names := nameSet{}
@@ -104,7 +104,7 @@ func (c *nomad) convertJob() *block {
 	for _, task := range n.blocks("task") { // a task outside a group gets a group of its own
 		c.group(b, &node{name: "group", label: task.label, path: task.path, line: task.line, children: []*node{task}}, names)
 	}
-	c.leftovers(b, n)
+	c.reportLeftovers(b, n)
 	return b
 }
 
@@ -132,8 +132,8 @@ func (c *nomad) datacenters(b *block) {
 	constraint.setText("value", value)
 }
 
-// launch converts the periodic and parameterized blocks.
-func (c *nomad) launch(job *block) {
+// convertLaunch converts the periodic and parameterized blocks.
+func (c *nomad) convertLaunch(job *block) {
 	if n := c.job.block("parameterized"); n != nil {
 		b := job.add("parameters", "")
 		b.copy(n, "payload")
@@ -215,11 +215,11 @@ func (c *nomad) rule(parent *block, n *node) {
 		}
 		return
 	}
-	attribute, known := c.attribute(parent, n, name)
+	attribute, ok := c.attribute(parent, n, name)
 	switch {
 	case nomadOperators[operator] == "" || strings.Contains(value.text(), "${"):
 		c.drop(parent, n, "Berth cannot express %s %s %s", name, operator, value.text())
-	case !known:
+	case !ok:
 		c.drop(parent, n, "Berth has no node attribute for %s %s %s", name, operator, value.text())
 	default:
 		b := parent.add(n.name, "")

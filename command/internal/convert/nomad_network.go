@@ -17,11 +17,11 @@ func (s *nomadScope) network(tasks []*node) {
 	var bridged, onHost bool
 	for _, task := range tasks {
 		config := task.block("config")
-		switch own := config.get("network_mode"); {
-		case !isContainer(s.str(task.peek("driver"))) || s.str(own) == "host":
+		switch taskMode := config.get("network_mode"); {
+		case !isContainer(s.str(task.peek("driver"))) || s.str(taskMode) == "host":
 			onHost = true
-		case own != nil && s.str(own) != "bridge":
-			s.drop(b, own, "all tasks of a group share the group's network")
+		case taskMode != nil && s.str(taskMode) != "bridge":
+			s.drop(b, taskMode, "all tasks of a group share the group's network")
 			fallthrough
 		default:
 			bridged = true

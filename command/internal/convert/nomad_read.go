@@ -72,9 +72,9 @@ func readNomad(src []byte, opts Options) (*nomadReader, *node, error) {
 func parseHCL2(src []byte, filename string) (*hclsyntax.Body, error) {
 	// Format enforces the limits on nesting, which protect the recursive parser.
 	if _, err := jobspec.Format(src, filename+".hcl"); err != nil {
-		var found *jobspec.Errors
-		if errors.As(err, &found) {
-			err = fmt.Errorf("line %d: %s", found.Diagnostics[0].Line, found.Diagnostics[0].Summary)
+		var specErrs *jobspec.Errors
+		if errors.As(err, &specErrs) {
+			err = fmt.Errorf("line %d: %s", specErrs.Diagnostics[0].Line, specErrs.Diagnostics[0].Summary)
 		}
 		return nil, err
 	}
@@ -240,7 +240,7 @@ func (r *nomadReader) reference(e *hclsyntax.ScopeTraversalExpr, s scope) (cty.V
 	case len(e.Traversal) != 2 || len(names) != 2:
 	case names[0] == "local":
 		return r.local(names[1])
-	case r.variables[names[1]].symbolic():
+	case r.variables[names[1]].isSymbolic():
 		return cty.StringVal(markVariable(names[1])), nil
 	}
 	return r.evaluate(e, s)

@@ -34,7 +34,7 @@ func (s *nomadScope) services(owner *node) {
 		for _, check := range n.blocks("check") {
 			s.check(b, check, n.block("check_restart"), port, names)
 		}
-		s.leftovers(b, n)
+		s.reportLeftovers(b, n)
 	}
 }
 
@@ -78,8 +78,8 @@ func (s *nomadScope) check(service *block, n, serviceRestart *node, servicePort 
 	b.setText("type", kind)
 	b.setText("port", port)
 	b.copy(n, "interval", "timeout", "tls_skip_verify")
-	s.positive(b, "success_threshold", n.get("success_before_passing"))
-	s.positive(b, "failure_threshold", n.get("failures_before_critical"))
+	s.setNonZero(b, "success_threshold", n.get("success_before_passing"))
+	s.setNonZero(b, "failure_threshold", n.get("failures_before_critical"))
 	switch kind {
 	case "http":
 		s.httpCheck(b, n)
@@ -96,11 +96,11 @@ func (s *nomadScope) check(service *block, n, serviceRestart *node, servicePort 
 		b.set("start_period", grace)
 	}
 	inherited("ignore_warnings", restart...) // Berth's checks have no warning state
-	s.leftovers(b, n)
+	s.reportLeftovers(b, n)
 }
 
-// positive sets a number for which Nomad's 0 means the default.
-func (c *nomad) positive(b *block, name string, n *node) {
+// setNonZero sets a number for which Nomad's 0 means the default.
+func (c *nomad) setNonZero(b *block, name string, n *node) {
 	if n.text() != "0" {
 		b.set(name, n)
 	}

@@ -51,7 +51,7 @@ func (s *nomadScope) convertTask() {
 		id.setList("audience", identity.texts("aud"))
 		id.copy(identity, "ttl")
 	}
-	s.leftovers(b, n)
+	s.reportLeftovers(b, n)
 }
 
 func signalName(name string) string {
@@ -110,7 +110,7 @@ func (s *nomadScope) resources(task *block) {
 	} else {
 		b.setText("memory_max", mebibytes(limit))
 	}
-	s.positive(b, "pids", config.get("pids_limit"))
+	s.setNonZero(b, "pids", config.get("pids_limit"))
 	for _, device := range n.blocks("device") {
 		parts := strings.Split(device.label, "/") // [vendor/]type[/model]
 		d := b.add("device", validName(parts[min(1, len(parts)-1)], maxName))
@@ -166,7 +166,7 @@ func (s *nomadScope) artifact(task *block, n *node) {
 		}
 	}
 	s.entries(b, n, "headers")
-	s.leftovers(b, n)
+	s.reportLeftovers(b, n)
 }
 
 // checksumWithType adds the hash's name, which Nomad infers from the length.
@@ -223,5 +223,5 @@ func (s *nomadScope) convertTemplate(task *block, n *node, written map[string]bo
 		b.setText("source", file)
 		s.note(b, source, "the file is not translated; it must be below /local and use Berth's template functions")
 	}
-	s.leftovers(b, n)
+	s.reportLeftovers(b, n)
 }

@@ -70,12 +70,12 @@ func translateTemplate(text, left, right string) (string, []string, error) {
 		right = "}}"
 	}
 	var b strings.Builder
-	done := 0
+	offset := 0
 	for _, e := range t.edits {
-		b.WriteString(text[done:e.start] + e.text)
-		done = e.start + pipelineLength(text[e.start:], right)
+		b.WriteString(text[offset:e.start] + e.text)
+		offset = e.start + pipelineLength(text[e.start:], right)
 	}
-	return b.String() + text[done:], t.remarks, nil
+	return b.String() + text[offset:], t.remarks, nil
 }
 
 const maxTemplateNesting = 10_000
@@ -244,9 +244,9 @@ func variablePath(arg string) string {
 
 // env translates env "name". NOMAD_ variables keep their names, because the task's env defines them.
 func (t *templateTranslator) env(name string) string {
-	attribute, known := nomadAttributes[name]
+	attribute, ok := nomadAttributes[name]
 	if strings.HasPrefix(name, "meta.") {
-		attribute, known = name, true
+		attribute, ok = name, true
 	}
 	switch kind, key, _ := strings.Cut(attribute, "."); {
 	case name == "attr.unique.network.ip-address":
@@ -255,7 +255,7 @@ func (t *templateTranslator) env(name string) string {
 		return fmt.Sprintf("index $.node.meta %q", key)
 	case kind == "node" && key != "region":
 		return "$.node." + key
-	case known:
+	case ok:
 		return fmt.Sprintf("index $.node.attributes %q", attribute)
 	case strings.HasPrefix(name, "attr.") || strings.HasPrefix(name, "node."):
 		t.remark("Berth has no node attribute like %s, so it is empty", name)

@@ -32,8 +32,8 @@ var (
 	plainVariable    = regexp.MustCompile(`^[A-Za-z_][\w-]*$`)
 )
 
-// symbolic reports whether references to v can remain in the output.
-func (v *variable) symbolic() bool {
+// isSymbolic reports whether references to v can remain in the output.
+func (v *variable) isSymbolic() bool {
 	switch {
 	case v == nil || !plainVariable.MatchString(v.node.label):
 		return false
@@ -204,7 +204,7 @@ func (r *nomadReader) inlineValue(v cty.Value) cty.Value {
 // declarations returns a variable block for each variable that the converted job refers to.
 func (c *nomad) declarations(job *block) (blocks []*block) {
 	referenced := map[string]bool{}
-	job.references(referenced)
+	job.collectReferences(referenced)
 	for _, name := range slices.Sorted(maps.Keys(c.variables)) {
 		v := c.variables[name]
 		if !referenced[name] {
@@ -231,13 +231,13 @@ func (c *nomad) declarations(job *block) (blocks []*block) {
 		if v.inlined {
 			c.note(b, v.node, "some uses of %q were replaced by its value, so -var changes only the others", name)
 		}
-		c.leftovers(b, v.node)
+		c.reportLeftovers(b, v.node)
 	}
 	return blocks
 }
 
-// references adds the variables that the expressions in b use to found.
-func (b *block) references(found map[string]bool) {
+// collectReferences adds the variables that the expressions in b use to found.
+func (b *block) collectReferences(found map[string]bool) {
 	for _, a := range b.attributes {
 		body, _ := hclsyntax.ParseConfig([]byte("x = "+a.expr+"\n"), "", hcl.InitialPos)
 		attributes, _ := body.Body.JustAttributes()
@@ -250,6 +250,6 @@ func (b *block) references(found map[string]bool) {
 		}
 	}
 	for _, child := range b.children {
-		child.references(found)
+		child.collectReferences(found)
 	}
 }

@@ -99,10 +99,10 @@ func (b *block) setEntry(name, key, value string) {
 }
 
 func (b *block) empty() bool {
-	return len(b.comments)+len(b.attributes) == 0 && !slices.ContainsFunc(b.children, (*block).printed)
+	return len(b.comments)+len(b.attributes) == 0 && !slices.ContainsFunc(b.children, (*block).isPrinted)
 }
 
-func (b *block) printed() bool { return !b.optional || !b.empty() }
+func (b *block) isPrinted() bool { return !b.optional || !b.empty() }
 
 func (b *block) format() []byte {
 	var out bytes.Buffer
@@ -121,7 +121,7 @@ func (b *block) writeBody(out *bytes.Buffer, key func(string) string) {
 		fmt.Fprintf(out, "%s = %s\n", key(a.name), a.expr)
 	}
 	for _, child := range b.children {
-		if !child.printed() {
+		if !child.isPrinted() {
 			continue
 		}
 		if out.Len() > start {

@@ -66,7 +66,7 @@ func (d *daemon) newAgent() error {
 		Reserved: d.reserved(),
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
-		Network: agent.Network(cfg.Agent.Network), Metal: metal(cfg.Agent),
+		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
 	})
@@ -133,9 +133,9 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 		}
 		newDriver := builtin[name]
 		if newDriver == nil {
-			known := slices.AppendSeq([]string{metalDriver}, maps.Keys(builtin))
-			slices.Sort(known)
-			return nil, problem.New(problem.Invalid, "agent.drivers", "unknown driver %q; the built-in drivers are %q", name, known)
+			builtinNames := slices.AppendSeq([]string{metalDriver}, maps.Keys(builtin))
+			slices.Sort(builtinNames)
+			return nil, problem.New(problem.Invalid, "agent.drivers", "unknown driver %q; the built-in drivers are %q", name, builtinNames)
 		}
 		driver, err := newDriver(d)
 		if err != nil {

@@ -166,8 +166,8 @@ func (d *daemon) run(ctx context.Context) error {
 	signal.Notify(reloads, syscall.SIGHUP)
 	defer signal.Stop(reloads)
 
-	var wg sync.WaitGroup
-	stopServer := d.start(ctx, &wg, d.server, "server", cancel)
+	var servers sync.WaitGroup
+	stopServer := d.start(ctx, &servers, d.server, "server", cancel)
 	stopPlugins := d.startPlugins(ctx)
 	var agents sync.WaitGroup
 	stopAgent := d.start(ctx, &agents, d.agent, "agent", cancel)
@@ -181,17 +181,17 @@ func (d *daemon) run(ctx context.Context) error {
 	notifySystemd(d.opts.Getenv, "STOPPING=1")
 	d.log.Info("berth is stopping")
 	if d.stopWorkloads != nil {
-		grace, done := context.WithTimeout(context.WithoutCancel(ctx), stopWorkloadsTimeout)
-		if err := d.stopWorkloads(grace); err != nil {
+		stopCtx, cancelStop := context.WithTimeout(context.WithoutCancel(ctx), stopWorkloadsTimeout)
+		if err := d.stopWorkloads(stopCtx); err != nil {
 			d.log.Error("cannot stop all workloads", "error", err)
 		}
-		done()
+		cancelStop()
 	}
 	stopAgent()
 	agents.Wait()
 	stopPlugins()
 	stopServer()
-	wg.Wait()
+	servers.Wait()
 	if err := context.Cause(ctx); err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, errExited) {
 		return err
 	}
@@ -201,24 +201,24 @@ func (d *daemon) run(ctx context.Context) error {
 // errExited is the cancellation cause after a clean exit, such as a server leaving the cluster.
 var errExited = errors.New("component exited")
 
-// start runs p until stop is called, regardless of ctx, so that the caller controls the shutdown
-// order. It calls ended when p exits.
-func (d *daemon) start(ctx context.Context, wg *sync.WaitGroup, p component, name string, ended context.CancelCauseFunc) (stop func()) {
-	if p == nil {
+// start runs c until stop is called, regardless of ctx, so that the caller controls the shutdown
+// order. It calls onExit when c exits.
+func (d *daemon) start(ctx context.Context, wg *sync.WaitGroup, c component, name string, onExit context.CancelCauseFunc) (stop func()) {
+	if c == nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	wg.Go(func() {
-		err := p.Run(ctx)
+		err := c.Run(ctx)
 		switch {
 		case ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
-			ended(errExited)
+			onExit(errExited)
 		case name == "agent" && problem.Is(err, problem.Exists):
-			ended(&ClonedError{Err: err})
+			onExit(&ClonedError{Err: err})
 		case err != nil:
-			ended(fmt.Errorf("the %s exited: %w", name, err))
+			onExit(fmt.Errorf("the %s exited: %w", name, err))
 		default:
-			ended(errExited)
+			onExit(errExited)
 		}
 	})
 	return cancel

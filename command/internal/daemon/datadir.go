@@ -34,10 +34,10 @@ func (d *daemon) openDataDir() error {
 			WithRemedy("set data_dir, -data-dir or BERTH_DATA_DIR to a writable directory")
 	}
 	for _, role := range []struct {
-		name string
-		here bool
+		name    string
+		enabled bool
 	}{{"server", d.cfg.Server.Enabled}, {"agent", d.cfg.Agent.Enabled}} {
-		if !role.here {
+		if !role.enabled {
 			continue
 		}
 		unlock, err := LockFile(filepath.Join(d.cfg.DataDir, role.name+".lock"), role.name)

@@ -47,9 +47,9 @@ func exposedPorts(cfg *config.Config, hasKeys, hasTLS bool) (exposed []string) {
 			exposed = append(exposed, name+"="+address)
 		}
 	}
-	api := hasTLS || cfg.Auth.Mode == "enforce"
-	check("http", cfg.Addresses.HTTP, cfg.Ports.HTTP, api)
-	check("grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC, api)
+	apiProtected := hasTLS || cfg.Auth.Mode == "enforce"
+	check("http", cfg.Addresses.HTTP, cfg.Ports.HTTP, apiProtected)
+	check("grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC, apiProtected)
 	check("raft", cfg.Addresses.Raft, cfg.Ports.Raft, hasKeys || hasTLS)
 	check("gossip", cfg.Addresses.Gossip, cfg.Ports.Gossip, hasKeys || cfg.Server.GossipKey != "")
 	return exposed

@@ -33,7 +33,7 @@ type mapping struct{ start, end uintptr }
 func unmodifiedMappings(smaps string) (found []mapping) {
 	var m mapping
 	var readOnlyFile bool
-	var zeros int // of the two counters of modified pages
+	var zeros int // how many of the mapping's Anonymous and Swap counters are zero
 	for line := range strings.Lines(smaps) {
 		switch f := strings.Fields(line); {
 		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"): // range, permissions, offset, device, inode

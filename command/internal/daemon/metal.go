@@ -11,8 +11,8 @@ import (
 // metalDriver in agent.drivers enables the conductor. Its tasks run on machines, not on the agent's node.
 const metalDriver = "metal"
 
-// metal returns the conductor's configuration, or nil if the agent is not a conductor.
-func metal(c config.Agent) *agent.Metal {
+// metalConfig returns the conductor's configuration, or nil if the agent is not a conductor.
+func metalConfig(c config.Agent) *agent.Metal {
 	if !slices.Contains(c.Drivers, metalDriver) {
 		return nil
 	}

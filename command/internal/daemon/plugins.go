@@ -58,15 +58,15 @@ func (d *daemon) loadPlugins() ([]drivers.Driver, error) {
 // startPlugins runs the plugins until stop is called, and returns when they are ready or time out.
 // Plugin processes outlive the daemon along with their tasks, except in development mode.
 func (d *daemon) startPlugins(ctx context.Context) (stop func()) {
-	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	for _, p := range d.plugins {
-		wg.Go(func() { _ = p.Run(running) })
+		wg.Go(func() { _ = p.Run(runCtx) })
 	}
-	ready, done := context.WithTimeout(ctx, pluginStartTimeout)
-	defer done()
+	readyCtx, cancelReady := context.WithTimeout(ctx, pluginStartTimeout)
+	defer cancelReady()
 	for _, p := range d.plugins {
-		if err := p.Ready(ready); err != nil {
+		if err := p.Ready(readyCtx); err != nil {
 			d.log.Warn("plugin is not ready yet", "error", problem.From(err).Error())
 		}
 	}

@@ -17,8 +17,8 @@ func (d *daemon) reload(ctx context.Context) {
 	next, err := d.opts.Load()
 	if err != nil {
 		d.log.Error("cannot reload the configuration", "error", problem.From(err).Error())
-		var found *jobspec.Errors
-		if errors.As(err, &found) {
+		var parseErrs *jobspec.Errors
+		if errors.As(err, &parseErrs) {
 			d.opts.PrintError(err)
 		}
 		return

@@ -34,7 +34,7 @@ func (d *daemon) newServer() error {
 	if err != nil {
 		return err
 	}
-	reached, err := Advertised(cfg, listeners)
+	advertised, err := Advertised(cfg, listeners)
 	if err != nil {
 		return err
 	}
@@ -50,9 +50,9 @@ func (d *daemon) newServer() error {
 		IdentityIssuer: cfg.Server.IdentityIssuer,
 		Consensus: consensus.Config{
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
-			Listener: listeners["raft"], RaftAdvertise: reached.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,
-			GossipBind: cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), GossipAdvertise: reached.Gossip, GossipKey: key,
-			GRPCAddress: reached.GRPC, HTTPAddress: reached.HTTP, Version: version.GetVersion(),
+			Listener: listeners["raft"], RaftAdvertise: advertised.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,
+			GossipBind: cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), GossipAdvertise: advertised.Gossip, GossipKey: key,
+			GRPCAddress: advertised.GRPC, HTTPAddress: advertised.HTTP, Version: version.GetVersion(),
 			BootstrapExpect: cfg.Server.BootstrapExpect, Join: config.WithPort(cfg.Server.Join, config.PortGossip),
 			Timing: consensus.Timing{DeadGrace: cfg.Server.DeadServerGrace},
 		},
@@ -108,23 +108,23 @@ func listen(name, address string) (net.Listener, error) {
 // Advertised returns the addresses at which other hosts reach this server. Configured addresses
 // take precedence over listen addresses. A wildcard is replaced by a routable address of the host.
 func Advertised(cfg *config.Config, listeners map[string]net.Listener) (config.Endpoints, error) {
-	var reached config.Endpoints
+	var advertised config.Endpoints
 	for _, e := range []struct {
 		name, configured, bound string
 		port                    int
 		into                    *string
 	}{
-		{"http", cfg.Advertise.HTTP, cfg.Listen(cfg.Addresses.HTTP, cfg.Ports.HTTP), cfg.Ports.HTTP, &reached.HTTP},
-		{"grpc", cfg.Advertise.GRPC, cfg.Listen(cfg.Addresses.GRPC, cfg.Ports.GRPC), cfg.Ports.GRPC, &reached.GRPC},
-		{"raft", cfg.Advertise.Raft, cfg.Listen(cfg.Addresses.Raft, cfg.Ports.Raft), cfg.Ports.Raft, &reached.Raft},
-		{"gossip", cfg.Advertise.Gossip, cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), cfg.Ports.Gossip, &reached.Gossip},
+		{"http", cfg.Advertise.HTTP, cfg.Listen(cfg.Addresses.HTTP, cfg.Ports.HTTP), cfg.Ports.HTTP, &advertised.HTTP},
+		{"grpc", cfg.Advertise.GRPC, cfg.Listen(cfg.Addresses.GRPC, cfg.Ports.GRPC), cfg.Ports.GRPC, &advertised.GRPC},
+		{"raft", cfg.Advertise.Raft, cfg.Listen(cfg.Addresses.Raft, cfg.Ports.Raft), cfg.Ports.Raft, &advertised.Raft},
+		{"gossip", cfg.Advertise.Gossip, cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), cfg.Ports.Gossip, &advertised.Gossip},
 	} {
 		if l := listeners[e.name]; l != nil {
 			e.bound = l.Addr().String()
 		}
 		host, port, err := net.SplitHostPort(e.bound)
 		if err != nil {
-			return reached, problem.New(problem.Invalid, "addresses."+e.name, "%w", err)
+			return advertised, problem.New(problem.Invalid, "addresses."+e.name, "%w", err)
 		}
 		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 			host = hostAddress()
@@ -135,12 +135,12 @@ func Advertised(cfg *config.Config, listeners map[string]net.Listener) (config.E
 			host = e.configured
 		}
 		if host == "" {
-			return reached, problem.New(problem.Invalid, "advertise."+e.name, "this host has no routable address to advertise").
+			return advertised, problem.New(problem.Invalid, "advertise."+e.name, "this host has no routable address to advertise").
 				WithRemedy("set advertise { %s = \"host\" }", e.name)
 		}
 		*e.into = net.JoinHostPort(host, port)
 	}
-	return reached, nil
+	return advertised, nil
 }
 
 // hostAddress returns a non-loopback address of this host, preferably private IPv4, or "".
