@@ -109,7 +109,10 @@ func (d *directory) commit(_ context.Context, b *berthv1.Backup, dir string, _ T
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		return writeError(err)
 	}
-	if err := errors.Join(syncPath(path), syncPath(dir), os.Rename(dir, filepath.Join(d.root, b.GetId())), syncPath(d.root)); err != nil {
+	if err := errors.Join(syncPath(path), syncPath(dir)); err != nil {
+		return writeError(err)
+	}
+	if err := errors.Join(os.Rename(dir, filepath.Join(d.root, b.GetId())), syncPath(d.root)); err != nil {
 		return writeError(err)
 	}
 	return nil

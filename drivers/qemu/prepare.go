@@ -369,8 +369,7 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	part := to + partSuffix
-	return errors.Join(os.WriteFile(part, b, 0o600), os.Rename(part, to))
+	return replaceFile(to, b)
 }
 
 // supportsDirectIO reports whether a directory's file system supports direct I/O.

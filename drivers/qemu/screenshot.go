@@ -52,8 +52,11 @@ func (d *Driver) Screenshot(ctx context.Context, id string) ([]byte, error) {
 		return nil, asProblem(ctx, err)
 	}
 	size, err := png.Seek(0, 2)
-	if err != nil || size > maxScreenshot {
-		return nil, problem.New(problem.Unavailable, "", "invalid screenshot of %d bytes: %w", size, err)
+	if err != nil {
+		return nil, unavailable("reading the screenshot", err)
+	}
+	if size > maxScreenshot {
+		return nil, problem.New(problem.Unavailable, "", "the screenshot has %d bytes; the limit is %d", size, maxScreenshot)
 	}
 	b := make([]byte, size)
 	if _, err := png.ReadAt(b, 0); err != nil {

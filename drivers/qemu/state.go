@@ -90,16 +90,23 @@ func (s stateDir) write(file string, v any) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.OpenFile(s.path(file+partSuffix), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return unavailable("saving the VM's state", err)
-	}
-	defer f.Close()
-	_, err = f.Write(b)
-	if err := errors.Join(err, f.Sync(), os.Rename(f.Name(), s.path(file))); err != nil {
+	if err := replaceFile(s.path(file), b); err != nil {
 		return unavailable("saving the VM's state", err)
 	}
 	return nil
+}
+
+// replaceFile writes a file atomically. After a failure, such as a full disk, the file is unchanged.
+func replaceFile(path string, content []byte) error {
+	f, err := os.OpenFile(path+partSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), path)
 }
 
 // read decodes a file into v and reports whether the file exists.

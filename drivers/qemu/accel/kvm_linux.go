@@ -82,8 +82,10 @@ func newVCPU() (*vcpu, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening /dev/kvm: %w", err)
 	}
-	if n, err := ioctl(kvm, getAPIVersion, 0); err != nil || n != apiVersion {
-		return nil, fmt.Errorf("unsupported KVM API version %d: %w", n, err)
+	if n, err := ioctl(kvm, getAPIVersion, 0); err != nil {
+		return nil, fmt.Errorf("reading the KVM API version: %w", err)
+	} else if n != apiVersion {
+		return nil, fmt.Errorf("unsupported KVM API version %d", n)
 	}
 	v := &vcpu{}
 	if v.vm, err = ioctl(kvm, createVM, 0); err != nil {

@@ -140,7 +140,10 @@ func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int6
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.Chmod(temp, 0o600), syncFile(temp), os.Rename(temp, spec.Path)); err != nil {
+	if err := errors.Join(os.Chmod(temp, 0o600), syncFile(temp)); err != nil {
+		return err
+	}
+	if err := os.Rename(temp, spec.Path); err != nil {
 		return err
 	}
 	return syncFile(filepath.Dir(spec.Path))

@@ -167,7 +167,9 @@ func (s *Store) install(base *Base, path string) (release func(), err error) {
 	release = s.pin(base.Path)
 	if err == nil {
 		s.mu.Lock()
-		err = errors.Join(os.Rename(path+".json", base.Path+".json"), os.Rename(path, base.Path))
+		if err = os.Rename(path+".json", base.Path+".json"); err == nil {
+			err = os.Rename(path, base.Path)
+		}
 		s.mu.Unlock()
 	}
 	if err == nil {
@@ -186,7 +188,10 @@ func (s *Store) recordSource(rs *resolvedSource, digest string) error {
 		return err
 	}
 	path := s.path("refs", rs.ref)
-	return errors.Join(os.WriteFile(path+".new", b, 0o600), os.Rename(path+".new", path))
+	if err := os.WriteFile(path+".new", b, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
 }
 
 func syncFile(path string) error {
