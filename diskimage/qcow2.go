@@ -53,7 +53,7 @@ func Overlay(r io.ReaderAt, size int64) (virtual int64, backing string, err erro
 	at, length := offset(be.Uint64(h[8:])), int64(be.Uint32(h[16:]))
 	if at > 0 {
 		if length == 0 || length > 1023 {
-			return 0, "", invalid("the backing file name is too long (%d bytes)", length)
+			return 0, "", invalid("the backing file name has %d bytes; expected 1 to 1023", length)
 		}
 		name, err := f.read(at, length)
 		if err != nil {

@@ -153,7 +153,7 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 		remaining = 1<<63 - 1
 	}
 	buf := make([]byte, chunkSize)
-	for remaining > 0 {
+	for follow := req.GetFollow(); remaining > 0; {
 		n, err := f.ReadAt(buf[:min(remaining, chunkSize)], offset)
 		if n > 0 {
 			c := &berthv1.FileChunk{Data: buf[:n], Offset: offset}
@@ -172,9 +172,11 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 			offset = 0 // the file was truncated
 			continue
 		}
-		if !req.GetFollow() || !s.awaitGrowth(ctx, req.GetAllocId()) {
+		if !follow || ctx.Err() != nil {
 			return ctx.Err()
 		}
+		// Read once more afterwards: the task may have written just before it exited.
+		follow = s.awaitGrowth(ctx, req.GetAllocId())
 	}
 	return nil
 }
