@@ -29,12 +29,6 @@ func (a *app) imageImport() *cobra.Command {
 		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. \"-\" reads standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
 			"Truncated images and images with a backing file are rejected. Importing a name again does not affect jobs that were already submitted.", nil)
-	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if len(args) != 2 {
-			return usageError(cmd, "missing argument %s", []string{"NAME", "FILE", "nothing else"}[min(len(args), 2)])
-		}
-		return nil
-	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.api()
 		if err != nil {
