@@ -43,7 +43,7 @@ type cluster struct {
 	mu      sync.Mutex
 	address string        // the leader's gRPC address
 	servers []string      // sorted gRPC addresses of the live servers
-	changed chan struct{} // closed at the next change of address or leads
+	changed chan struct{} // closed at the next change of address or isLeader
 }
 
 func newCluster(c *consensus.Consensus, cfg Config) *cluster {
@@ -148,11 +148,11 @@ func (c *cluster) Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome
 	}
 	future := c.Consensus.ProposeAsync(ctx, data)
 	return func() (fsm.Result, error) {
-		answer, err := future.Wait(ctx)
+		result, err := future.Wait(ctx)
 		if err != nil {
 			return fsm.Result{}, err
 		}
-		return answer.(fsm.Result), nil
+		return result.(fsm.Result), nil
 	}
 }
 
@@ -166,8 +166,8 @@ func (c *cluster) ServerConn(id string) (grpc.ClientConnInterface, error) {
 	return nil, problem.New(problem.Unavailable, "server "+id, "its address is not known")
 }
 
-// others returns connections to all other servers.
-func (c *cluster) others() (conns []grpc.ClientConnInterface) {
+// otherConns returns connections to all other servers.
+func (c *cluster) otherConns() (conns []grpc.ClientConnInterface) {
 	for _, m := range c.Consensus.Members() {
 		if m.ID == c.ID() || m.GRPCAddress == "" || m.State != consensus.Alive {
 			continue

@@ -120,8 +120,8 @@ func (g *featureGate) checkServers(need berthv1.Requirement) error {
 // outdated describes the live servers below a feature level.
 func outdated(members []consensus.Member, level uint32) (blockers []string) {
 	for _, m := range members {
-		if has := max(m.FeatureLevel, berthv1.BaseFeatureLevel); m.State == consensus.Alive && has < level {
-			blockers = append(blockers, fmt.Sprintf("%s supports level %d", cmp.Or(m.Name, m.ID), has))
+		if supported := max(m.FeatureLevel, berthv1.BaseFeatureLevel); m.State == consensus.Alive && supported < level {
+			blockers = append(blockers, fmt.Sprintf("%s supports level %d", cmp.Or(m.Name, m.ID), supported))
 		}
 	}
 	return blockers

@@ -94,7 +94,7 @@ func (s *Server) openImages() error {
 	if err != nil {
 		return err
 	}
-	s.images = images.NewKeeper(images.Config{Files: files, State: s.store, Others: s.cluster.others, Log: s.log.With("part", "images")})
+	s.images = images.NewKeeper(images.Config{Files: files, State: s.store, Others: s.cluster.otherConns, Log: s.log.With("part", "images")})
 	return nil
 }
 

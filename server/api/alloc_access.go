@@ -134,12 +134,12 @@ func forwardToAgent[F any](a *API, recv func() (F, error), agent Stream, wrap fu
 
 // request sends an order and returns its single response.
 func (s allocService) request(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
-	var answer *berthv1.StreamFrame
+	var response *berthv1.StreamFrame
 	err := s.follow(ctx, allocID, task, tasks, order, func(f *berthv1.StreamFrame) error {
-		answer = f
+		response = f
 		return nil
 	})
-	return answer, err
+	return response, err
 }
 
 // follow sends an order and passes each response to take.
@@ -181,7 +181,7 @@ type taskRule bool
 
 const (
 	everyTask taskRule = false
-	oneTask   taskRule = true // the only one
+	oneTask   taskRule = true // the group must have exactly one task
 )
 
 // open resolves the allocation and task, writes them into the order, and has the agent open the

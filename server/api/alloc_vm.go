@@ -77,12 +77,12 @@ func (s allocService) DeleteAllocSnapshot(ctx context.Context, q *berthv1.Delete
 }
 
 // checkResponse returns a response, or an error if the agent sent another type.
-func checkResponse[M comparable](answer M) (M, error) {
+func checkResponse[M comparable](response M) (M, error) {
 	var none M
-	if answer == none {
+	if response == none {
 		return none, problem.New(problem.Internal, "", "unexpected response from the agent")
 	}
-	return answer, nil
+	return response, nil
 }
 
 // maxDescription limits a snapshot's description, in bytes.

@@ -67,15 +67,15 @@ func (a *API) admitCall(ctx context.Context, method string, req proto.Message) (
 }
 
 func (c *call) admit(ctx context.Context) error {
-	var known bool
-	c.rule, known = permissions[c.method]
+	var hasRule bool
+	c.rule, hasRule = permissions[c.method]
 	switch {
 	case c.mode == AuthOff && c.rule.needsCredentials && (c.rule.peer == identity.Anonymous || c.rule.peer != c.principal.Kind):
 		return errAuthOff()
 	case c.mode == AuthOff:
 		c.permissions = acl.All()
 		return c.verifyPeer()
-	case !known:
+	case !hasRule:
 		return problem.New(problem.Denied, "", "permission denied: %s has no access rule", c.method)
 	}
 	if err := c.authenticate(ctx); err != nil {

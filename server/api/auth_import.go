@@ -16,7 +16,7 @@ import (
 // importPeriod is how often the server directory is checked for admin tokens.
 const importPeriod = 2 * time.Second
 
-// watchAdminTokens imports the tokens of identity.IssueAdminToken until ctx ends.
+// watchAdminTokens imports the tokens of identity.IssueAdminToken until ctx is cancelled.
 func (a *API) watchAdminTokens(ctx context.Context) {
 	if a.auth.Dir == "" || a.auth.Mode == AuthOff {
 		return

@@ -125,13 +125,13 @@ func onRetainedDisk() rule {
 // reads the backups of every namespace.
 func onBackup(needs acl.Capability) rule {
 	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
-		machine := fieldOf(req, "machine").get()
+		vmName := fieldOf(req, "machine").get()
 		if fieldOf(req, "alloc_id").get() != "" {
-			if _, err := c.authorizeAlloc(ctx, req, acl.Storage); err != nil || machine == "" {
+			if _, err := c.authorizeAlloc(ctx, req, acl.Storage); err != nil || vmName == "" {
 				return err
 			}
 		}
-		namespace, _, _ := strings.Cut(machine, "/")
+		namespace, _, _ := strings.Cut(vmName, "/")
 		return c.require(acl.Storage, cmp.Or(namespace, anyNamespace), "")
 	})
 }

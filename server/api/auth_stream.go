@@ -85,15 +85,15 @@ func (c *call) guardStream(m *method, handler grpc.StreamHandler) grpc.StreamHan
 		if err != nil {
 			return err
 		}
-		c.started()
+		c.auditStart()
 		guarded.first = first
 		err = handler(srv, guarded)
 		return cmp.Or(lostAccess(ctx), err)
 	}
 }
 
-// started writes the audit record of a stream that begins.
-func (c *call) started() {
+// auditStart writes the audit record of a stream that begins.
+func (c *call) auditStart() {
 	switch {
 	case c.rule.audit:
 		c.api.auth.log.Write(c.record("started"))

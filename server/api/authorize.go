@@ -32,7 +32,7 @@ func (c *call) authorizeMethod() error {
 	case c.rule.peer != identity.Anonymous && kind != c.rule.peer:
 		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
 	case c.permissions.Missing(c.rule.needs) != 0:
-		return c.denied("", c.permissions.Missing(c.rule.needs), "")
+		return c.errDenied("", c.permissions.Missing(c.rule.needs), "")
 	}
 	return nil
 }
@@ -53,12 +53,12 @@ func (c *call) require(needs acl.Capability, namespace, field string) error {
 	case missing == 0:
 		return nil
 	case namespace == anyNamespace:
-		return c.denied(field, missing, " in every namespace")
+		return c.errDenied(field, missing, " in every namespace")
 	}
-	return c.denied(field, missing, fmt.Sprintf(" in namespace %q", namespace))
+	return c.errDenied(field, missing, fmt.Sprintf(" in namespace %q", namespace))
 }
 
-func (c *call) denied(field string, missing acl.Capability, where string) error {
+func (c *call) errDenied(field string, missing acl.Capability, where string) error {
 	return problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
 		WithRemedy("see `berth whoami` for your permissions")
 }

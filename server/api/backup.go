@@ -84,8 +84,8 @@ func backupVMName(alloc *berthv1.Alloc, task string) string {
 	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
 }
 
-// ref returns the node to ask for backups, and fills in the VM's name.
-func (s backupService) ref(ctx context.Context, q *berthv1.BackupRef) (*berthv1.BackupRef, *berthv1.Node, error) {
+// resolveRef returns the node to ask for backups, and fills in the VM's name.
+func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*berthv1.BackupRef, *berthv1.Node, error) {
 	q = proto.CloneOf(q)
 	if q.GetAllocId() == "" {
 		if q.GetNode() == "" {
@@ -118,7 +118,7 @@ func (s backupService) request(ctx context.Context, node *berthv1.Node, order *b
 }
 
 func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {
-	q, node, err := s.ref(ctx, q)
+	q, node, err := s.resolveRef(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*
 }
 
 func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) error {
-	q, node, err := s.ref(stream.Context(), q)
+	q, node, err := s.resolveRef(stream.Context(), q)
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,7 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 	o := &berthv1.CaptureOrder{}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Capture{Capture: o}}
 	if q.GetBackup() != nil {
-		ref, node, err := s.ref(ctx, q.GetBackup())
+		ref, node, err := s.resolveRef(ctx, q.GetBackup())
 		if err != nil {
 			return nil, nil, "", err
 		}

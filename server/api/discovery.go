@@ -48,7 +48,7 @@ func servicesFrom(view *state.View, namespace, name string) iter.Seq[*berthv1.Se
 				}
 				sum = &berthv1.ServiceSummary{Namespace: i.GetNamespace(), Name: i.GetService(), CreateRevision: i.GetCreateRevision()}
 			}
-			add(sum, i)
+			addInstance(sum, i)
 		}
 		if sum != nil {
 			yield(sum)
@@ -56,7 +56,7 @@ func servicesFrom(view *state.View, namespace, name string) iter.Seq[*berthv1.Se
 	}
 }
 
-func add(sum *berthv1.ServiceSummary, i *berthv1.ServiceInstance) {
+func addInstance(sum *berthv1.ServiceSummary, i *berthv1.ServiceInstance) {
 	sum.Instances++
 	if i.GetReady() {
 		sum.Ready++
@@ -75,14 +75,14 @@ func (s discoveryService) GetService(ctx context.Context, q *berthv1.GetServiceR
 	topics := []state.Topic{{Table: state.TableServices, Key: state.JobKey(ns, q.GetService())}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.GetServiceResponse, error) {
 		r := &berthv1.GetServiceResponse{Namespace: ns, Name: q.GetService()}
-		known := false
+		found := false
 		for i := range view.ServiceInstances(ns, q.GetService()) {
-			known = true
+			found = true
 			if (q.GetTag() == "" || slices.Contains(i.GetTags(), q.GetTag())) && (i.GetReady() || !q.GetReady()) {
 				r.Instances = append(r.Instances, i)
 			}
 		}
-		if !known {
+		if !found {
 			return nil, problem.New(problem.NotFound, "service", "service %q not found in namespace %q", q.GetService(), ns).
 				WithRemedy("list the services with berth service list -namespace '*'")
 		}

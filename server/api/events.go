@@ -60,7 +60,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 			watch.Close()
 			continue
 		}
-		err := s.a.rest(stream, watch, ticker.C, after)
+		err := s.a.awaitChange(stream, watch, ticker.C, after)
 		watch.Close()
 		if err != nil {
 			return err
@@ -68,8 +68,8 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 	}
 }
 
-// rest waits for a change, and sends a heartbeat if the stream is idle.
-func (a *API) rest(stream grpc.ServerStreamingServer[berthv1.Event], watch *state.Watch, ticker <-chan time.Time, after uint64) error {
+// awaitChange waits for a change, and sends a heartbeat if the stream is idle.
+func (a *API) awaitChange(stream grpc.ServerStreamingServer[berthv1.Event], watch *state.Watch, ticker <-chan time.Time, after uint64) error {
 	select {
 	case <-watch.C:
 		return nil

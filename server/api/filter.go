@@ -112,7 +112,7 @@ func (f *filter) checkExpression(e grammar.Expression, item protoreflect.Message
 
 func (f *filter) checkField(path []string, item protoreflect.MessageDescriptor, bound []string) error {
 	if len(path) == 0 {
-		return filterProblem("a field without a name")
+		return filterProblem("a field name is empty")
 	}
 	if slices.Contains(bound, path[0]) {
 		return nil

@@ -56,11 +56,11 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 	}
 	var resp any
 	began := time.Now()
-	again := func(err error) bool {
+	retryable := func(err error) bool {
 		req, began = shortenWait(req, time.Since(began)), time.Now()
 		return isNotLeader(err) || m.repeatable(req) && problem.Is(err, problem.Unavailable)
 	}
-	err := a.onLeader(ctx, again,
+	err := a.onLeader(ctx, retryable,
 		func() (err error) {
 			if isConsistent(req) {
 				if err := a.leadership.VerifyLeader(ctx); err != nil {
@@ -71,15 +71,15 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 			return err
 		},
 		func(ctx context.Context, conn *grpc.ClientConn) error {
-			answer := m.out.New().Interface()
+			reply := m.out.New().Interface()
 			var header metadata.MD
-			if err := conn.Invoke(outgoing(ctx), m.name, req, answer, grpc.Header(&header)); err != nil {
+			if err := conn.Invoke(outgoing(ctx), m.name, req, reply, grpc.Header(&header)); err != nil {
 				return err
 			}
 			if index := header.Get(HeaderIndex); len(index) > 0 {
 				setHeader(ctx, HeaderIndex, index[0])
 			}
-			resp = answer
+			resp = reply
 			return nil
 		})
 	return resp, err
@@ -116,16 +116,16 @@ func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.St
 		}
 	}
 	begun := false
-	again := func(err error) bool { return isNotLeader(err) && !begun }
-	return a.onLeader(ss.Context(), again,
+	retryable := func(err error) bool { return isNotLeader(err) && !begun }
+	return a.onLeader(ss.Context(), retryable,
 		func() error { begun = true; return handler(srv, ss) },
 		func(ctx context.Context, conn *grpc.ClientConn) error { begun = true; return a.relay(ctx, ss, conn, m) })
 }
 
 // onLeader runs local on the leader, and otherwise remote with a connection to it. It waits for a
-// leader if there is none. again reports which errors are retried.
-func (a *API) onLeader(ctx context.Context, again func(error) bool, local func() error, remote remoteCall) error {
-	var limit <-chan time.Time // started at the first failure
+// leader if there is none. retryable reports which errors are retried.
+func (a *API) onLeader(ctx context.Context, retryable func(error) bool, local func() error, remote remoteCall) error {
+	var timeout <-chan time.Time // started at the first failure
 	for {
 		address, changed := a.leadership.Leader()
 		var last error
@@ -142,11 +142,11 @@ func (a *API) onLeader(ctx context.Context, again func(error) bool, local func()
 		default:
 			last, tried = NotLeader(nil), false
 		}
-		if last == nil || !again(last) || ctx.Err() != nil {
+		if last == nil || !retryable(last) || ctx.Err() != nil {
 			return last
 		}
-		if limit == nil {
-			limit = time.After(a.leaderWait)
+		if timeout == nil {
+			timeout = time.After(a.leaderWait)
 		}
 		var pause <-chan time.Time // without a leader, wait only for a change
 		if tried {
@@ -155,7 +155,7 @@ func (a *API) onLeader(ctx context.Context, again func(error) bool, local func()
 		select {
 		case <-changed:
 		case <-pause:
-		case <-limit:
+		case <-timeout:
 			return last
 		case <-ctx.Done():
 			return last

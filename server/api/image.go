@@ -116,7 +116,7 @@ func checkImage(i *berthv1.Image) error {
 	case !slices.Contains(formats, i.GetFormat()):
 		return problem.New(problem.Invalid, "image.format", "unknown image format %q", i.GetFormat()).WithRemedy("use %s", gateway.OrList(formats[1:]))
 	case len(i.GetDescription()) > 1024 || len(i.GetOs()) > 64 || len(i.GetFirmware()) > 16:
-		return problem.New(problem.Invalid, "image.description", "is too long")
+		return problem.New(problem.Invalid, "image.description", "the description, OS or firmware is too long: the limits are 1024, 64 and 16 bytes")
 	}
 	return nil
 }
@@ -245,7 +245,7 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 			continue
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", gateway.OrList(hideNames(permissionsOf(ctx), jobs...)), name, i.GetDigest()).
+			return nil, problem.New(problem.Conflict, "name", "image %s@%s is in use by %s", name, i.GetDigest(), strings.Join(hideNames(permissionsOf(ctx), jobs...), ", ")).
 				WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
 		}
 		resp.Digests = append(resp.Digests, i.GetDigest())

@@ -24,14 +24,14 @@ const defaultTimeout = time.Minute
 // other services are neither validated nor forwarded.
 func (a *API) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.ChainUnaryInterceptor(a.unary),
-		grpc.ChainStreamInterceptor(a.stream),
+		grpc.ChainUnaryInterceptor(a.interceptUnary),
+		grpc.ChainStreamInterceptor(a.interceptStream),
 		grpc.MaxRecvMsgSize(gateway.MaxRequest),
 	}
 }
 
-// unary intercepts unary calls.
-func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
+// interceptUnary admits, validates and routes a unary call.
+func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	done := a.begin(ctx, info.FullMethod, req)
 	defer func() { err = done(recover(), err) }()
 	message, _ := req.(proto.Message)
@@ -63,8 +63,8 @@ func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 	return a.routeUnary(ctx, m, req.(proto.Message), c.guardUnary(handler))
 }
 
-// stream intercepts streaming calls.
-func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
+// interceptStream admits, validates and routes a streaming call.
+func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	done := a.begin(ss.Context(), info.FullMethod, nil)
 	defer func() { err = done(recover(), err) }()
 	ctx, c, err := a.admitCall(ss.Context(), info.FullMethod, nil)
@@ -75,7 +75,7 @@ func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo,
 	m := methods[info.FullMethod]
 	if m == nil {
 		c.decided = true
-		c.started()
+		c.auditStart()
 		return handler(srv, contextStream{ss, ctx})
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -35,8 +35,8 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 		if err := checkDispatch(view, parent, q); err != nil {
 			return nil, err
 		}
-		if before := view.Dispatched(parent.GetNamespace(), parent.GetName(), q.GetToken()); q.GetToken() != "" && before != nil {
-			return &berthv1.DispatchJobResponse{Job: before.GetName(), EvaluationId: newestEvaluation(view, before).GetId(), RepeatedToken: true}, nil
+		if existing := view.Dispatched(parent.GetNamespace(), parent.GetName(), q.GetToken()); q.GetToken() != "" && existing != nil {
+			return &berthv1.DispatchJobResponse{Job: existing.GetName(), EvaluationId: newestEvaluation(view, existing).GetId(), RepeatedToken: true}, nil
 		}
 		child := schedule.Dispatched(parent, uuid.NewString()[:8], q.GetPayload(), q.GetMeta(), q.GetToken())
 		if err := invalid(jobspec.Validate(child)); err != nil {
@@ -65,7 +65,7 @@ func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobReq
 		return problem.New(problem.Invalid, "job", "job %q has no parameters, so it cannot be dispatched", job.GetName()).
 			WithRemedy("use berth job run, or add a parameters {} block to the job")
 	case job.GetStopped():
-		return stoppedJob(job)
+		return errJobStopped(job)
 	case p.GetPayload() == "required" && len(q.GetPayload()) == 0:
 		return problem.New(problem.Invalid, "payload", "job %q must be dispatched with a payload", job.GetName())
 	case p.GetPayload() == "forbidden" && len(q.GetPayload()) > 0:
@@ -97,7 +97,7 @@ func listOrNone(list []string) string {
 	return gateway.OrList(list)
 }
 
-func stoppedJob(job *berthv1.Job) error {
+func errJobStopped(job *berthv1.Job) error {
 	return problem.New(problem.Conflict, "job", "job %q is stopped", job.GetName()).WithRemedy("submit it again to run it")
 }
 
@@ -113,7 +113,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	case job.GetSchedule() == nil:
 		return nil, problem.New(problem.Invalid, "job", "job %q has no schedule", job.GetName()).WithRemedy("use berth job eval to re-evaluate it, or berth job dispatch for a parameterized job")
 	case job.GetStopped():
-		return nil, stoppedJob(job)
+		return nil, errJobStopped(job)
 	case job.GetSchedule().GetOverlap() == "skip" && len(running) > 0:
 		return nil, problem.New(problem.Conflict, "job", "%q is still running, and overlapping runs are not allowed", running[0].GetName()).
 			WithRemedy("wait for it, or berth job stop %s", running[0].GetName())

@@ -41,7 +41,7 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 			WithRemedy("use constraints to choose the nodes")
 	}
 	if stored.GetStopped() {
-		return nil, stoppedJob(stored)
+		return nil, errJobStopped(stored)
 	}
 	scaled := proto.CloneOf(stored)
 	if event.GetGroup() == "" && len(scaled.GetGroups()) == 1 {

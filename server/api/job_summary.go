@@ -47,10 +47,10 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	superseded := plan.Superseded(view, job)
 	for alloc := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
 		if sum := byName[alloc.GetGroup()]; sum != nil && !superseded(alloc) { // otherwise its group was removed
-			count(sum, alloc)
+			countAlloc(sum, alloc)
 		}
 	}
-	queue(view, job, byName)
+	countQueued(view, job, byName)
 	return groups
 }
 
@@ -62,9 +62,9 @@ func countOf(g *berthv1.Group) uint32 {
 	return g.GetCount()
 }
 
-// count adds an allocation to its group's counts. A stopping allocation counts by its current
+// countAlloc adds an allocation to its group's counts. A stopping allocation counts by its current
 // status.
-func count(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
+func countAlloc(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
 	if alloc.TimedOut() && alloc.Terminal() {
 		sum.Failed++
 		return
@@ -85,9 +85,9 @@ func count(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
 	}
 }
 
-// queue counts the instances that the latest processed evaluation could not place. For system
+// countQueued counts the instances that the latest processed evaluation could not place. For system
 // jobs, the desired count is that evaluation's number of eligible nodes.
-func queue(view *state.View, job *berthv1.Job, byName map[string]*berthv1.GroupSummary) {
+func countQueued(view *state.View, job *berthv1.Job, byName map[string]*berthv1.GroupSummary) {
 	everywhere := job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch
 	if everywhere {
 		for _, sum := range byName {

@@ -27,10 +27,10 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	if err != nil {
 		return nil, err
 	}
-	var takes []string
+	var diskWarnings []string
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored := view.Job(job.GetNamespace(), job.GetName())
-		takes = inheritedDiskWarnings(view, stored)
+		diskWarnings = inheritedDiskWarnings(view, stored)
 		if err := admit(ctx, view, job); err != nil {
 			return registration{}, err
 		}
@@ -40,7 +40,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	if err != nil {
 		return nil, err
 	}
-	resp.Warnings = slices.Concat(jobspec.Warnings(job), takes, resp.GetWarnings())
+	resp.Warnings = slices.Concat(jobspec.Warnings(job), diskWarnings, resp.GetWarnings())
 	return resp, nil
 }
 
@@ -95,10 +95,10 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			}, err
 		}
 		view := s.a.store.View()
-		disks := append(lineage.Warnings(view, job), metal.Warnings(view, job)...)
+		warnings := append(lineage.Warnings(view, job), metal.Warnings(view, job)...)
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
 		if err == nil {
-			resp.Warnings = append(resp.Warnings, disks...)
+			resp.Warnings = append(resp.Warnings, warnings...)
 		}
 		if !problem.Is(err, problem.Conflict) || check || try == registerAttempts {
 			return resp, err

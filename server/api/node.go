@@ -98,8 +98,8 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 		}
 	}
 	for _, r := range q.GetRemove() {
-		has := slices.ContainsFunc(node.GetOperatorTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() })
-		if agents := slices.ContainsFunc(node.GetTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() }); !has && agents {
+		fromOperator := slices.ContainsFunc(node.GetOperatorTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() })
+		if fromAgent := slices.ContainsFunc(node.GetTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() }); !fromOperator && fromAgent {
 			return nil, problem.New(problem.Conflict, "remove", "the taint %q of node %s comes from its agent's configuration", r, node.GetName()).
 				WithRemedy("remove it from taints in the agent's configuration, and reload the agent")
 		}

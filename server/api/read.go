@@ -50,7 +50,7 @@ func read[T any](ctx context.Context, a *API, q blocking, topics []state.Topic, 
 
 // wait returns a view, and the revision of the topics in it.
 func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*state.View, uint64, error) {
-	var over <-chan time.Time
+	var timeout <-chan time.Time
 	for {
 		watch := a.store.Watch(topics...)
 		view := a.store.View()
@@ -59,15 +59,15 @@ func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*stat
 			watch.Close()
 			return view, revision, nil
 		}
-		if over == nil {
+		if timeout == nil {
 			timer := time.NewTimer(waitOf(q))
 			defer timer.Stop()
-			over = timer.C
+			timeout = timer.C
 		}
 		select {
 		case <-watch.C:
 			watch.Close()
-		case <-over:
+		case <-timeout:
 			watch.Close()
 			return view, revision, nil
 		case <-ctx.Done():

@@ -59,7 +59,7 @@ func findRetained(view *state.View, given string) (*berthv1.RetainedDisk, error)
 	case len(found) == 0:
 		return nil, errNoRetainedDisk(given)
 	case len(found) > 1 && found[0].GetId() != given:
-		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", given, len(found)).WithRemedy("give more of the id")
+		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", given, len(found)).WithRemedy("use a longer prefix")
 	}
 	return found[0], nil
 }

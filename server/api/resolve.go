@@ -76,10 +76,10 @@ func (k resolver[T]) find(view *state.View, given string) (T, error) {
 	case 1:
 		return found[0], nil
 	}
-	return none, k.ambiguous(given, found)
+	return none, k.errAmbiguous(given, found)
 }
 
-func (k resolver[T]) ambiguous(given string, found []T) error {
+func (k resolver[T]) errAmbiguous(given string, found []T) error {
 	var names []string
 	for i, item := range found {
 		if i == maxCandidates {
@@ -110,5 +110,5 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	case 1:
 		return named[0], nil
 	}
-	return nil, nodes.ambiguous(given, named)
+	return nil, nodes.errAmbiguous(given, named)
 }

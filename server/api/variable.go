@@ -35,13 +35,13 @@ func (s variableService) ListVariables(ctx context.Context, q *berthv1.ListVaria
 	topics := []state.Topic{{Table: state.TableVariables}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListVariablesResponse, error) {
 		var decryptErr error
-		page, next, err := p.page(ctx, s.decrypted(view, pageOfVariables(view, namespaceOf(q), p), &decryptErr), variableKey)
+		page, next, err := p.page(ctx, s.decryptEach(view, pageOfVariables(view, namespaceOf(q), p), &decryptErr), variableKey)
 		return &berthv1.ListVariablesResponse{Variables: page, NextPageToken: next}, cmp.Or(err, decryptErr)
 	})
 }
 
-// decrypted yields variables with their items. It stops at the first error, and stores it in err.
-func (s variableService) decrypted(view *state.View, stored iter.Seq[*berthv1.Variable], err *error) iter.Seq[*berthv1.Variable] {
+// decryptEach yields variables with their items. It stops at the first error, and stores it in err.
+func (s variableService) decryptEach(view *state.View, stored iter.Seq[*berthv1.Variable], err *error) iter.Seq[*berthv1.Variable] {
 	return func(yield func(*berthv1.Variable) bool) {
 		for v := range stored {
 			if v, *err = s.a.keyring.Decrypt(view, v); *err != nil || !yield(v) {

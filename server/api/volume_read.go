@@ -86,13 +86,13 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 
 // findVolume resolves a name and an optional node name or ID prefix. The node may have been removed.
 func findVolume(view *state.View, namespace, name, node string) (*berthv1.Volume, error) {
-	other := func(v *berthv1.Volume) bool {
+	mismatch := func(v *berthv1.Volume) bool {
 		onNode := node == "" || v.GetNodeName() == node || len(node) >= minPrefix && strings.HasPrefix(v.GetNodeId(), node)
 		return v.GetName() != name || !onNode
 	}
-	found := slices.DeleteFunc(slices.Collect(view.VolumesNamed(namespace, name)), other)
+	found := slices.DeleteFunc(slices.Collect(view.VolumesNamed(namespace, name)), mismatch)
 	if len(found) == 0 {
-		found = slices.DeleteFunc(hostVolumes(view), other)
+		found = slices.DeleteFunc(hostVolumes(view), mismatch)
 	}
 	switch {
 	case len(found) == 1:

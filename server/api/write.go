@@ -20,7 +20,7 @@ const defaultNamespace = fsm.DefaultNamespace
 func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
 	entry := fsm.NewEntry(time.Now(), set)
 	if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {
-		return fsm.Result{}, tooLarge(size, limit)
+		return fsm.Result{}, errTooLarge(size, limit)
 	}
 	result, err := a.proposer.Propose(ctx, entry)
 	if err != nil {
@@ -29,8 +29,8 @@ func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Res
 	return result, result.Err
 }
 
-// tooLarge returns the error for a change that exceeds the size of a log entry.
-func tooLarge(size, limit int) error {
+// errTooLarge returns the error for a change that exceeds the size of a log entry.
+func errTooLarge(size, limit int) error {
 	return problem.New(problem.Invalid, "", "the change needs %d KiB in the Raft log; the limit is %d KiB", (size+1023)>>10, limit>>10).
 		WithRemedy("shorten env, meta and config values, or split the job")
 }

@@ -51,30 +51,30 @@ func decideBootstrap(self Member, members []Member) bootstrapDecision {
 		return bootstrapDecision{wait: fmt.Sprintf("waiting for %d servers; %d are here", self.Expect, len(fresh))}
 	}
 	slices.SortFunc(fresh, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
-	f := bootstrapDecision{members: fresh[:self.Expect]}
+	d := bootstrapDecision{members: fresh[:self.Expect]}
 	h := sha256.New()
-	for _, m := range f.members {
+	for _, m := range d.members {
 		fmt.Fprintf(h, "%s\n", m.ID)
 	}
-	f.digest = hex.EncodeToString(h.Sum(nil)[:8])
-	if !slices.ContainsFunc(f.members, func(m Member) bool { return m.ID == self.ID }) {
+	d.digest = hex.EncodeToString(h.Sum(nil)[:8])
+	if !slices.ContainsFunc(d.members, func(m Member) bool { return m.ID == self.ID }) {
 		return bootstrapDecision{wait: fmt.Sprintf("waiting to be added: %d other servers are about to start the cluster", self.Expect)}
 	}
-	for _, m := range f.members {
+	for _, m := range d.members {
 		promise := m.Promise
 		if m.ID == self.ID {
 			promise = self.Promise
 		}
 		switch promise {
-		case f.digest:
+		case d.digest:
 		case "":
-			f.wait = fmt.Sprintf("waiting for %s to agree on the first %d servers", displayName(m), self.Expect)
+			d.wait = fmt.Sprintf("waiting for %s to agree on the first %d servers", displayName(m), self.Expect)
 		default:
-			f.wait = fmt.Sprintf("%s agreed to another set of first servers; restart it", displayName(m))
+			d.wait = fmt.Sprintf("%s agreed to another set of first servers; restart it", displayName(m))
 		}
 	}
-	f.start = f.wait == "" && f.members[0].ID == self.ID
-	return f
+	d.start = d.wait == "" && d.members[0].ID == self.ID
+	return d
 }
 
 // checkBootstrap refuses a new server that would bootstrap its own cluster although it is
@@ -96,20 +96,20 @@ func (c *Consensus) bootstrap(r *running) string {
 	r.mu.Lock()
 	self := r.self
 	r.mu.Unlock()
-	f := decideBootstrap(self, r.gossip.Members())
-	if len(f.members) == 0 {
-		return f.wait
+	d := decideBootstrap(self, r.gossip.Members())
+	if len(d.members) == 0 {
+		return d.wait
 	}
 	if self.Promise == "" {
-		c.advertise(r, func(m *Member) { m.Promise = f.digest })
-		self.Promise = f.digest
-		f = decideBootstrap(self, r.gossip.Members())
+		c.advertise(r, func(m *Member) { m.Promise = d.digest })
+		self.Promise = d.digest
+		d = decideBootstrap(self, r.gossip.Members())
 	}
-	if !f.start {
-		return f.wait
+	if !d.start {
+		return d.wait
 	}
 	var conf raft.Configuration
-	for _, m := range f.members {
+	for _, m := range d.members {
 		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.RaftAddress)})
 	}
 	c.adopt(r, newID())

@@ -103,20 +103,20 @@ func (c *Consensus) ID() string { return c.conf.ID }
 
 // loadID generates the ID, or checks it against the one in the data directory.
 func (c *Consensus) loadID() error {
-	kept, err := c.stores.Stable.Get(keyServerID)
+	storedID, err := c.stores.Stable.Get(keyServerID)
 	if err != nil && err.Error() != "not found" {
 		return storeProblem(c.stores.dir, stableFile, err)
 	}
 	switch {
-	case len(kept) == 0 && c.conf.ID == "":
+	case len(storedID) == 0 && c.conf.ID == "":
 		c.conf.ID = newID()
-	case len(kept) > 0 && c.conf.ID == "":
-		c.conf.ID = string(kept)
-	case len(kept) > 0 && c.conf.ID != string(kept):
-		return problem.New(problem.Conflict, c.path(stableFile), "the data belongs to server %s, not to %s", kept, c.conf.ID).
+	case len(storedID) > 0 && c.conf.ID == "":
+		c.conf.ID = string(storedID)
+	case len(storedID) > 0 && c.conf.ID != string(storedID):
+		return problem.New(problem.Conflict, c.path(stableFile), "the data belongs to server %s, not to %s", storedID, c.conf.ID).
 			WithRemedy("start the server with its own data directory, or with an empty one")
 	}
-	if len(kept) > 0 {
+	if len(storedID) > 0 {
 		return nil
 	}
 	if err := c.stores.Stable.Set(keyServerID, []byte(c.conf.ID)); err != nil {
@@ -256,13 +256,13 @@ func (r *running) begin() bool {
 
 // drain refuses new calls and waits for pending ones up to a timeout. Only a hung disk exceeds it,
 // because a leader without a quorum steps down and fails its calls.
-func (r *running) drain(atMost time.Duration) {
+func (r *running) drain(timeout time.Duration) {
 	r.callsMu.Lock()
 	r.closing = true
 	r.callsMu.Unlock()
 	done := make(chan struct{})
 	go func() { r.calls.Wait(); close(done) }()
-	t := time.NewTimer(atMost)
+	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
 	case <-done:

@@ -66,9 +66,9 @@ type memberlistGossip struct {
 	changed func()
 	logger  *slog.Logger
 
-	mu    sync.Mutex
-	self  []byte // encoded meta
-	known map[string]*memberState
+	mu      sync.Mutex
+	self    []byte // encoded meta
+	members map[string]*memberState
 }
 
 // memberState is a server's last known state. memberlist drops dead members too early.
@@ -84,7 +84,7 @@ func startMemberlist(c Config) StartGossip {
 		if err != nil {
 			return nil, err
 		}
-		g := &memberlistGossip{cluster: c.Cluster, changed: changed, logger: c.Logger, self: encoded, known: map[string]*memberState{}}
+		g := &memberlistGossip{cluster: c.Cluster, changed: changed, logger: c.Logger, self: encoded, members: map[string]*memberState{}}
 		conf, err := g.config(c)
 		if err != nil {
 			return nil, err
@@ -150,10 +150,10 @@ func splitAddress(field, address string) (string, int, error) {
 func (g *memberlistGossip) Members() []Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	out := make([]Member, 0, len(g.known))
-	for id, s := range g.known {
+	out := make([]Member, 0, len(g.members))
+	for id, s := range g.members {
 		if !s.goneAt.IsZero() && time.Since(s.goneAt) > memberRetention {
-			delete(g.known, id)
+			delete(g.members, id)
 			continue
 		}
 		out = append(out, s.member)
@@ -238,7 +238,7 @@ func (g *memberlistGossip) record(n *memberlist.Node, state State) {
 	}
 	s.member.State = state
 	g.mu.Lock()
-	g.known[m.ID] = s
+	g.members[m.ID] = s
 	g.mu.Unlock()
 	g.changed()
 }

@@ -18,7 +18,7 @@ type pipeline struct {
 
 // AppendEntries implements raft.AppendPipeline.
 func (p pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	late := time.AfterFunc(p.responseTimeout, func() { _ = p.Close() }) // the send then fails
-	defer late.Stop()
+	timer := time.AfterFunc(p.responseTimeout, func() { _ = p.Close() }) // the send then fails
+	defer timer.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }

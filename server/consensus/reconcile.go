@@ -50,9 +50,9 @@ func decide(v view) change {
 	if c := v.decideRemoval(); c.kind != noChange {
 		return c
 	}
-	known := map[string]bool{}
+	isPeer := map[string]bool{}
 	for _, p := range v.peers {
-		known[string(p.ID)] = true
+		isPeer[string(p.ID)] = true
 		m, ok := v.members[string(p.ID)]
 		if !ok || !v.isEligible(m) {
 			continue
@@ -61,14 +61,14 @@ func decide(v view) change {
 			moved := raft.Server{ID: p.ID, Address: address, Suffrage: p.Suffrage}
 			return change{moveServer, moved, fmt.Sprintf("it was at %s", p.Address)}
 		}
-		behind, answers := v.behind[string(p.ID)]
-		if p.Suffrage != raft.Voter && answers && behind <= maxPromotionLag {
+		behind, responsive := v.behind[string(p.ID)]
+		if p.Suffrage != raft.Voter && responsive && behind <= maxPromotionLag {
 			return change{promote, p, "it has caught up"}
 		}
 	}
 	var next change
 	for id, m := range v.members {
-		if !known[id] && v.isEligible(m) && (next.kind == noChange || id < string(next.server.ID)) {
+		if !isPeer[id] && v.isEligible(m) && (next.kind == noChange || id < string(next.server.ID)) {
 			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "it joined the gossip pool"}
 		}
 	}
@@ -94,30 +94,30 @@ func (v view) isEligible(m Member) bool {
 // decideRemoval finds a peer to remove.
 func (v view) decideRemoval() change {
 	for _, p := range v.peers {
-		m, known := v.members[string(p.ID)]
+		m, inGossip := v.members[string(p.ID)]
 		gone, isGone := v.goneFor[string(p.ID)]
-		why := ""
+		reason := ""
 		switch {
 		case string(p.ID) == v.self:
-		case known && m.Leaving:
-			why = "it is leaving"
-		case known && m.State == Left:
-			why = "it left"
+		case inGossip && m.Leaving:
+			reason = "it is leaving"
+		case inGossip && m.State == Left:
+			reason = "it left"
 		case isGone && gone >= v.grace:
-			why = fmt.Sprintf("it has been dead for %v", gone.Round(time.Second))
-		case isGone && v.replaced(p):
-			why = fmt.Sprintf("another server is at its address, %s", p.Address)
+			reason = fmt.Sprintf("it has been dead for %v", gone.Round(time.Second))
+		case isGone && v.isReplaced(p):
+			reason = fmt.Sprintf("another server is at its address, %s", p.Address)
 		}
-		if why != "" && v.quorumWithout(p.ID) {
-			return change{remove, p, why}
+		if reason != "" && v.quorumWithout(p.ID) {
+			return change{remove, p, reason}
 		}
 	}
 	return change{}
 }
 
-// replaced reports whether a new server has taken a peer's address, as after the loss of the host's
+// isReplaced reports whether a new server has taken a peer's address, as after the loss of the host's
 // data. Another peer at that address has only moved.
-func (v view) replaced(p raft.Server) bool {
+func (v view) isReplaced(p raft.Server) bool {
 	for id, m := range v.members {
 		isPeer := slices.ContainsFunc(v.peers, func(s raft.Server) bool { return string(s.ID) == id })
 		if !isPeer && v.isEligible(m) && m.RaftAddress == string(p.Address) {
@@ -192,12 +192,12 @@ func (c *Consensus) view(r *running, gone map[string]time.Time) view {
 		id := string(p.ID)
 		peer[id] = true
 		response, ok := r.trans.progressOf(p.ID)
-		answers := ok && now.Sub(response.at) < 2*c.conf.Timing.Heartbeat
-		if answers {
+		responsive := ok && now.Sub(response.at) < 2*c.conf.Timing.Heartbeat
+		if responsive {
 			v.behind[id] = last - min(last, response.last)
 		}
-		m, known := v.members[id]
-		if id == c.conf.ID || answers && m.State != Left || known && m.State == Alive {
+		m, inGossip := v.members[id]
+		if id == c.conf.ID || responsive && m.State != Left || inGossip && m.State == Alive {
 			delete(gone, id)
 			continue
 		}

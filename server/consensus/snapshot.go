@@ -230,7 +230,7 @@ func (c *Consensus) restore(ctx context.Context, info SnapshotInfo, state io.Rea
 	return err
 }
 
-// completedFuture is a completed raft.Future.
+// completedFuture is a raft.Future whose result is already known.
 type completedFuture struct{ err error }
 
 func (d completedFuture) Error() error { return d.err }

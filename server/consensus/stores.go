@@ -93,8 +93,8 @@ func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
 // removeUnfinished deletes partial snapshots left by a full disk or a crash. hashicorp/raft
 // ignores them, and they can be as large as complete ones.
 func removeUnfinished(snapshots string) error {
-	left, err := filepath.Glob(filepath.Join(snapshots, "*.tmp"))
-	for _, dir := range left {
+	partial, err := filepath.Glob(filepath.Join(snapshots, "*.tmp"))
+	for _, dir := range partial {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
 	return err

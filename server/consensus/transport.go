@@ -23,7 +23,7 @@ type streamLayer struct {
 	advertise raft.ServerAddress
 	server    *tls.Config
 	client    *tls.Config
-	io        time.Duration
+	ioTimeout time.Duration
 
 	mu     sync.Mutex
 	closed bool
@@ -31,7 +31,7 @@ type streamLayer struct {
 }
 
 func newStreamLayer(c Config) (*streamLayer, error) {
-	s := &streamLayer{Listener: c.Listener, id: c.ID, server: c.ServerTLS, client: c.ClientTLS, io: c.Timing.IO, open: map[net.Conn]struct{}{}}
+	s := &streamLayer{Listener: c.Listener, id: c.ID, server: c.ServerTLS, client: c.ClientTLS, ioTimeout: c.Timing.IO, open: map[net.Conn]struct{}{}}
 	s.advertise = raft.ServerAddress(c.RaftAdvertise)
 	if s.advertise == "" {
 		s.advertise = raft.ServerAddress(c.Listener.Addr().String())
@@ -105,7 +105,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	in := &acceptedConn{Conn: conn, of: s}
+	in := &acceptedConn{Conn: conn, layer: s}
 	if s.server != nil {
 		in.Conn = tls.Server(conn, s.server)
 	}
@@ -134,10 +134,10 @@ func (s *streamLayer) Close() error {
 	return err
 }
 
-// acceptedConn is an accepted connection.
+// acceptedConn is an inbound connection that checks the preamble on its first read.
 type acceptedConn struct {
 	net.Conn
-	of           *streamLayer
+	layer        *streamLayer
 	preambleOnce func() error
 }
 
@@ -152,7 +152,7 @@ func (c *acceptedConn) Read(b []byte) (int, error) {
 
 // readPreamble reads the preamble, which also triggers the TLS handshake.
 func (c *acceptedConn) readPreamble() error {
-	if err := c.Conn.SetDeadline(time.Now().Add(c.of.io)); err != nil {
+	if err := c.Conn.SetDeadline(time.Now().Add(c.layer.ioTimeout)); err != nil {
 		return err
 	}
 	var head [2]byte
@@ -166,16 +166,16 @@ func (c *acceptedConn) readPreamble() error {
 	if _, err := io.ReadFull(c.Conn, id); err != nil {
 		return fmt.Errorf("reading the preamble from %s: %w", c.RemoteAddr(), err)
 	}
-	if string(id) != c.of.id {
-		return fmt.Errorf("%s dialled server %q, but this is %q", c.RemoteAddr(), id, c.of.id)
+	if string(id) != c.layer.id {
+		return fmt.Errorf("%s dialled server %q, but this is %q", c.RemoteAddr(), id, c.layer.id)
 	}
 	return c.Conn.SetDeadline(time.Time{})
 }
 
 // Close implements net.Conn.
 func (c *acceptedConn) Close() error {
-	c.of.mu.Lock()
-	delete(c.of.open, c)
-	c.of.mu.Unlock()
+	c.layer.mu.Lock()
+	delete(c.layer.open, c)
+	c.layer.mu.Unlock()
 	return c.Conn.Close()
 }

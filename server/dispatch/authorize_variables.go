@@ -33,9 +33,9 @@ func variablesOf(task *berthv1.Task) (names []string) {
 
 func isVariable(t *berthv1.Topic) bool { return t.GetVariable() != nil }
 
-// permitted removes the variables that no task on the node reads. They get no answer, because an
+// permittedTopics removes the variables that no task on the node reads. They get no answer, because an
 // agent would cache "does not exist" and use it for the next allocation.
-func (s *session) permitted(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
+func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
 	if !s.certified || !slices.ContainsFunc(topics, isVariable) {
 		return topics
 	}
@@ -52,7 +52,7 @@ func (s *session) permitted(view *state.View, topics []*berthv1.Topic) []*berthv
 	})
 }
 
-// permissionTopics returns the parts of the state that permitted depends on.
+// permissionTopics returns the parts of the state that permittedTopics depends on.
 func (s *session) permissionTopics(topics []*berthv1.Topic) []state.Topic {
 	if !s.certified || !slices.ContainsFunc(topics, isVariable) {
 		return nil

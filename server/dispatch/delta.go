@@ -33,10 +33,10 @@ func putUpdateList(list *[]allocUpdate) {
 // typicalUpdateSize is the typical encoded size of an allocation with a small job.
 const typicalUpdateSize = 384
 
-// assignments appends an encoded Assignments after wireHead bytes: the complete set, the changes,
+// appendAssignments appends an encoded Assignments after wireHead bytes: the complete set, the changes,
 // or nothing. The feed may lag behind a complete set, so updates that it already included are
 // skipped.
-func (s *session) assignments(b []byte, complete bool, updates []allocUpdate) []byte {
+func (s *session) appendAssignments(b []byte, complete bool, updates []allocUpdate) []byte {
 	var appliesTo, resultsIn uint64
 	if !complete {
 		updates = slices.DeleteFunc(updates, func(n allocUpdate) bool { return n.revision <= s.completeRevision })

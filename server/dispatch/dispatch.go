@@ -63,7 +63,7 @@ type Timing struct {
 	TTL time.Duration
 	// Redirect is how long a server without a leader keeps its sessions (3 s).
 	Redirect time.Duration
-	// Grace is what a new leader adds to TTL for nodes that it has not heard from yet, so that
+	// Grace is what a new leader adds to TTL for nodes that have sent it no heartbeat yet, so that
 	// agents can reconnect (6 s).
 	Grace time.Duration
 }
@@ -120,7 +120,7 @@ type Dispatcher struct {
 	// registering is a semaphore of size maxRegistrations.
 	registering chan struct{}
 	jobs        encodedJobs
-	// period caches the result of heartbeat in ns, because reading the state waits for entries
+	// period caches the result of heartbeatInterval in ns, because reading the state waits for entries
 	// that are being applied. 0 means unknown.
 	period atomic.Int64
 	synced atomic.Int64 // sessions that have received their complete assignments
@@ -163,14 +163,14 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 // Sessions returns the number of connected agents that have received their complete assignments.
 func (d *Dispatcher) Sessions() int { return int(d.synced.Load()) }
 
-// heartbeat returns the heartbeat interval for agents.
-func (d *Dispatcher) heartbeat() time.Duration {
+// heartbeatInterval returns the heartbeat interval for agents.
+func (d *Dispatcher) heartbeatInterval() time.Duration {
 	nodes := d.cfg.Store.NodeCount()
 	return max(d.cfg.Timing.Heartbeat, time.Duration(nodes)*time.Second/heartbeatsPerSecond)
 }
 
 func (d *Dispatcher) ttl() time.Duration {
-	return max(d.cfg.Timing.TTL, 2*d.heartbeat()+d.cfg.Timing.Heartbeat/2)
+	return max(d.cfg.Timing.TTL, 2*d.heartbeatInterval()+d.cfg.Timing.Heartbeat/2)
 }
 
 // attach makes s its node's session, and closes the previous one.
@@ -202,8 +202,8 @@ func (d *Dispatcher) session(nodeID string) *session {
 	return d.sessions[nodeID]
 }
 
-// all returns the current sessions.
-func (d *Dispatcher) all() []*session {
+// allSessions returns the current sessions.
+func (d *Dispatcher) allSessions() []*session {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	out := make([]*session, 0, len(d.sessions))

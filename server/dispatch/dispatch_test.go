@@ -339,7 +339,7 @@ func TestBurstOfSmallEntriesIsBatched(t *testing.T) {
 // buildAssignments returns the assignments that a session builds, or nil if it builds none.
 func buildAssignments(t *testing.T, s *session, complete bool, updates ...allocUpdate) *berthv1.Assignments {
 	t.Helper()
-	b := s.assignments(nil, complete, updates)
+	b := s.appendAssignments(nil, complete, updates)
 	if len(b) == 0 {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 const (
 	// feedBatch is the number of changes that the feed reads at a time.
 	feedBatch = 4096
-	// maxUnbatchedChanges is the most assignments of one job that an entry may change to bypass batching,
+	// maxUnbatchedChanges is the maximum number of a job's assignments that an entry may change to bypass batching,
 	// as for a small job or a single stop.
 	maxUnbatchedChanges = 16
 )
@@ -37,7 +37,7 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 		}
 		if !ok { // the history was overrun or the state replaced, so resend everything
 			seen = d.cfg.Store.Revision()
-			for _, s := range d.all() {
+			for _, s := range d.allSessions() {
 				s.markAll()
 			}
 		}

@@ -24,7 +24,7 @@ const (
 // follower sends an agent the current data of its watched topics, and every later change.
 type follower struct {
 	s       *session
-	changed chan struct{}            // capacity 1: other topics are wanted
+	changed chan struct{}            // capacity 1; signals a change of topics
 	tokens  map[string]keyring.Token // by topic key; used only by run
 
 	mu     sync.Mutex
@@ -52,7 +52,7 @@ func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 	}
 }
 
-func (f *follower) wanted() []*berthv1.Topic {
+func (f *follower) currentTopics() []*berthv1.Topic {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.topics
@@ -61,10 +61,10 @@ func (f *follower) wanted() []*berthv1.Topic {
 func (f *follower) run(ctx context.Context) {
 	sent := map[string]*berthv1.Known{}
 	for ctx.Err() == nil {
-		topics := f.wanted()
+		topics := f.currentTopics()
 		watch := f.s.server.cfg.Store.Watch(append(stateTopics(topics), f.s.permissionTopics(topics)...)...)
 		view := f.s.server.cfg.Store.View()
-		sent = f.sendChanged(view, f.s.permitted(view, topics), sent)
+		sent = f.sendChanged(view, f.s.permittedTopics(view, topics), sent)
 		select {
 		case <-ctx.Done():
 		case <-watch.C:
@@ -90,15 +90,15 @@ func (f *follower) sendChanged(view *state.View, topics []*berthv1.Topic, sent m
 	next := make(map[string]*berthv1.Known, len(topics))
 	for _, topic := range topics {
 		key := topic.Key()
-		known := topicData(view, topic)
-		if !f.addSecrets(view, known) {
+		data := topicData(view, topic)
+		if !f.addSecrets(view, data) {
 			continue
 		}
-		next[key] = known
-		if before := sent[key]; before != nil && proto.Equal(before, known) {
+		next[key] = data
+		if before := sent[key]; before != nil && proto.Equal(before, data) {
 			continue
 		}
-		f.s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: known}})
+		f.s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: data}})
 	}
 	return next
 }
@@ -152,9 +152,9 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 }
 
 // fillNode fills in a node. Among several, it prefers a ready one, and then the lowest ID.
-func fillNode(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) {
+func fillNode(k *berthv1.Known, view *state.View, match func(*berthv1.Node) bool) {
 	for n := range view.Nodes("") {
-		if !is(n) {
+		if !match(n) {
 			continue
 		}
 		// A machine shares its name with the agent that runs on it, which knows the address.

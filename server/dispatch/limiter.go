@@ -20,11 +20,11 @@ func (r *batchLimiter) delay(waiting int, now time.Time) time.Duration {
 	if waiting == 0 {
 		return 0
 	}
-	left := r.period - now.Sub(r.windowStart)
-	if left <= 0 {
+	remaining := r.period - now.Sub(r.windowStart)
+	if remaining <= 0 {
 		r.windowStart, r.admitted = now, 0
 	} else if r.admitted >= r.limit {
-		return left
+		return remaining
 	}
 	r.admitted += waiting
 	return 0

@@ -38,7 +38,7 @@ const maxSwitches = 5
 
 func newLiveness() *liveness { return &liveness{nodes: map[string]lastHeartbeat{}} }
 
-// touch records that a server has just heard from nodes. It returns those that also have a
+// touch records that a server has received heartbeats from nodes. It returns those that also have a
 // session on another server.
 func (l *liveness) touch(server string, at time.Time, nodes ...string) (duplicates []string) {
 	l.mu.Lock()
@@ -104,12 +104,12 @@ func (l *liveness) noneExpired(now time.Time, ttl time.Duration) bool {
 func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, listening time.Time, grace time.Duration) (expired []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	known := 0
+	tracked := 0
 	l.oldest = now
 	for node := range view.Nodes("") {
 		h, ok := l.nodes[node.GetId()]
 		if ok {
-			known++
+			tracked++
 		}
 		if h.at.Before(listening) {
 			h.at = listening.Add(grace)
@@ -124,7 +124,7 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 			expired = append(expired, node.GetId())
 		}
 	}
-	if known < len(l.nodes) {
+	if tracked < len(l.nodes) {
 		maps.DeleteFunc(l.nodes, func(id string, _ lastHeartbeat) bool { return view.Node(id) == nil })
 	}
 	return expired
@@ -211,7 +211,7 @@ func (d *Dispatcher) forwardHeartbeats(ctx context.Context) error {
 			}
 		}
 		if d.cfg.Cluster.LastContact() > d.cfg.Timing.Redirect {
-			for _, s := range d.all() {
+			for _, s := range d.allSessions() {
 				s.cancel(problem.New(problem.Unavailable, "", "%w", errLeaderless).WithRemedy("dial another server"))
 			}
 		}
@@ -222,14 +222,14 @@ func (d *Dispatcher) forwardOnce(ctx context.Context, last *lastForward) error {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timing.Heartbeat)
 	defer cancel()
 	req := &berthv1.TouchNodesRequest{ServerId: d.cfg.ServerID}
-	period := d.heartbeat()
+	period := d.heartbeatInterval()
 	d.period.Store(int64(period))
 	now, recent, ttl := time.Now(), period+d.cfg.Timing.Heartbeat/2, d.ttl()
 	leader, since := d.leader(), now.Add(-recent)
 	if leader == last.leader { // this leader already has the older heartbeats
 		since = last.at
 	}
-	for _, s := range d.all() {
+	for _, s := range d.allSessions() {
 		switch at := s.lastContact(); {
 		case !at.Before(since):
 			req.NodeIds = append(req.NodeIds, s.nodeID)

@@ -93,11 +93,11 @@ func TestAckDoesNotReleaseUpdates(t *testing.T) {
 		s := &session{nodeID: "n0", server: servers["s1"]}
 		s.mark(allocUpdate{row: rows[0], revision: revision})
 		s.enqueue(&berthv1.ServerMessage{})
-		if out, delta := s.due(t.Context()); len(out) != 1 || delta != nil {
+		if out, delta := s.takeDue(t.Context()); len(out) != 1 || delta != nil {
 			t.Fatalf("before the updates are released: %d messages, a delta: %t", len(out), delta != nil)
 		}
 		s.release()
-		if _, delta := s.due(t.Context()); delta == nil {
+		if _, delta := s.takeDue(t.Context()); delta == nil {
 			t.Error("released updates were not sent")
 		}
 	})

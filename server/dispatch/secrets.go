@@ -9,19 +9,19 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// addSecrets decrypts the variable of known, or adds its identity token. If it returns false,
-// known must not be sent: the agent would conclude that the variable was deleted.
-func (f *follower) addSecrets(view *state.View, known *berthv1.Known) bool {
-	keys, topic := f.s.server.cfg.Keyring, known.GetTopic()
+// addSecrets decrypts the variable in data, or adds its identity token. If it returns false,
+// data must not be sent: the agent would conclude that the variable was deleted.
+func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
+	keys, topic := f.s.server.cfg.Keyring, data.GetTopic()
 	if keys == nil {
-		return known.GetVariable().GetEncrypted() == nil
+		return data.GetVariable().GetEncrypted() == nil
 	}
 	var err error
 	if name := topic.GetIdentity(); name != nil {
 		f.tokens[topic.Key()], err = keys.Identity(view, f.s.nodeID, name, f.tokens[topic.Key()])
-		known.IdentityToken = f.tokens[topic.Key()].JWT
+		data.IdentityToken = f.tokens[topic.Key()].JWT
 	} else {
-		known.Variable, err = keys.Decrypt(view, known.GetVariable())
+		data.Variable, err = keys.Decrypt(view, data.GetVariable())
 	}
 	if err != nil {
 		f.s.server.log.Error("cannot send a secret to an agent", "node_id", f.s.nodeID, "topic", topic.Key(), "error", err)

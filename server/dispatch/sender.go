@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// mark adds updates to the next delta. If it returns true, the caller must release them. Otherwise
-// they are sent with older updates.
+// mark adds an update to the next delta. If it returns true, the caller must release it. Otherwise
+// it is sent with older updates.
 func (s *session) mark(n allocUpdate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,7 +92,7 @@ func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[bert
 // sendDue sends the pending messages. Encoding assignments waits for a slot, and includes updates
 // that arrive meanwhile.
 func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
-	out, assignments := s.due(ctx)
+	out, assignments := s.takeDue(ctx)
 	for _, m := range out {
 		if err := stream.SendMsg(m); err != nil {
 			return err
@@ -110,8 +110,8 @@ func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 	return nil
 }
 
-// due returns the pending messages and the encoded assignments, which may be nil.
-func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer) {
+// takeDue returns the pending messages and the encoded assignments, which may be nil.
+func (s *session) takeDue(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer) {
 	if s.hasUpdates() {
 		select {
 		case s.server.encodeSlots <- struct{}{}:
@@ -142,7 +142,7 @@ func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer
 		defer putUpdateList(list)
 	}
 	buf := wireBuffers.Get(0)
-	if *buf = s.assignments(*buf, complete, updates); len(*buf) == 0 {
+	if *buf = s.appendAssignments(*buf, complete, updates); len(*buf) == 0 {
 		wireBuffers.Put(buf)
 		return out, nil
 	}

@@ -82,7 +82,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, done: ctx.Done(),
 		clusterID: clusterID, instanceID: hello.GetInstanceId(), protocol: protocol,
 		complete: true, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
-		period: d.heartbeat(),
+		period: d.heartbeatInterval(),
 	}
 	_, s.certified = callingNode(ctx)
 	early, err := s.confirmCluster(hello, stream)
@@ -134,7 +134,7 @@ func (s *session) lastContact() time.Time {
 	return s.lastSeen
 }
 
-// welcome sends the cluster's identity and the heartbeat interval.
+// welcome returns the message with the cluster's identity and the heartbeat interval.
 func (s *session) welcome() *berthv1.ServerMessage {
 	return &berthv1.ServerMessage{Body: &berthv1.ServerMessage_Welcome{Welcome: &berthv1.Welcome{
 		ClusterId:       s.clusterID,
@@ -144,9 +144,9 @@ func (s *session) welcome() *berthv1.ServerMessage {
 	}}}
 }
 
-// pace sends the agent a new heartbeat interval. Otherwise an agent that joined a small cluster
+// updateHeartbeatInterval sends the agent a new heartbeat interval. Otherwise an agent that joined a small cluster
 // would keep its short interval as the cluster grows.
-func (s *session) pace() {
+func (s *session) updateHeartbeatInterval() {
 	period := time.Duration(s.server.period.Load())
 	if period > s.period*5/4 || period < s.period*4/5 && period > 0 {
 		s.period = period
@@ -185,7 +185,7 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 				ack.Servers, sentServers = servers, servers
 			}
 			s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: ack}})
-			s.pace()
+			s.updateHeartbeatInterval()
 		case *berthv1.AgentMessage_Report: // encoded in several parts
 			if whole, err := proto.Marshal(body.Report); err == nil {
 				s.report(whole, mem.SliceBuffer(whole))

@@ -102,8 +102,8 @@ const maxEncodedJobs = 512
 func (e *encodedJobs) get(job *berthv1.Job) []byte {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	b, known := e.jobs[job]
-	if !known {
+	b, ok := e.jobs[job]
+	if !ok {
 		b, _ = proto.Marshal(job) // it was decoded from valid UTF-8
 		if e.jobs == nil || len(e.jobs) >= maxEncodedJobs {
 			e.jobs = map[*berthv1.Job][]byte{}

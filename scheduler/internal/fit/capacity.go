@@ -78,11 +78,11 @@ func (x *Fitter) coreCost(set []int, n, smallest, largest int) (threads int, ok 
 	}
 	for size := smallest; size <= largest && n > 0; size++ {
 		for _, c := range set {
-			room := (x.search.sums[c].threads - x.taken[c]) / size
-			if room == 0 || n == 0 {
+			fitting := (x.search.sums[c].threads - x.taken[c]) / size
+			if fitting == 0 || n == 0 {
 				continue
 			}
-			cores := min(n, room, u.CoresOf(c, size))
+			cores := min(n, fitting, u.CoresOf(c, size))
 			x.taken[c] += cores * size
 			threads, n = threads+cores*size, n-cores
 		}

@@ -58,10 +58,10 @@ func (s *cellSearch) begin(x *Fitter, u *topology.Usage, req *Request) {
 	s.x, s.u, s.req = x, u, req
 	s.sums, s.largest = s.sums[:0], totals{}
 	for i := range u.Machine().Cells {
-		left := u.Summary(i)
-		s.sums = append(s.sums, totals{left.Milli, left.Memory, left.Threads, left.Cores})
-		s.largest.milli, s.largest.memory = max(s.largest.milli, left.Milli), max(s.largest.memory, left.Memory)
-		s.largest.threads, s.largest.cores = max(s.largest.threads, left.Threads), max(s.largest.cores, left.Cores)
+		free := u.Summary(i)
+		s.sums = append(s.sums, totals{free.Milli, free.Memory, free.Threads, free.Cores})
+		s.largest.milli, s.largest.memory = max(s.largest.milli, free.Milli), max(s.largest.memory, free.Memory)
+		s.largest.threads, s.largest.cores = max(s.largest.threads, free.Threads), max(s.largest.cores, free.Cores)
 	}
 }
 
@@ -186,7 +186,7 @@ func (s *cellSearch) evaluateNeighbours(seed int) {
 	s.evaluate(span)
 }
 
-// fewestKey is the cache key of Fitter.fewest.
+// fewestKey is the cache key of Fitter.fewestCells.
 type fewestKey struct {
 	machine *topology.Machine
 	shape   string
@@ -205,7 +205,7 @@ func fewestCells(m *topology.Machine, req *Request) int {
 // cachedFewestCells is fewestCells with a cache.
 func (x *Fitter) cachedFewestCells(m *topology.Machine, req *Request) int {
 	key := fewestKey{m, req.Key}
-	if n, known := x.fewestCells[key]; known {
+	if n, ok := x.fewestCells[key]; ok {
 		return n
 	}
 	if x.fewestCells == nil || len(x.fewestCells) >= maxFewest {

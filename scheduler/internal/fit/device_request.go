@@ -55,8 +55,8 @@ func compileDevice(ask *berthv1.DeviceAsk) (DeviceNeed, error) {
 	if d.near == d.Kind && d.Kind != "" {
 		return d, invalid("device "+d.Kind, "near must name a different kind of device: use link for devices of the same kind")
 	}
-	var known bool
-	if d.within, known = proximities[ask.GetWithin()]; !known {
+	var ok bool
+	if d.within, ok = proximities[ask.GetWithin()]; !ok {
 		return d, invalid("device "+d.Kind, "unknown value %q for within", ask.GetWithin())
 	}
 	fixed := []*berthv1.Constraint{}
@@ -139,12 +139,12 @@ func deviceAttribute(dev *topology.Device, name string) (string, bool) {
 	return v, ok
 }
 
-// Available reports whether a device with left thousandths free can serve the request.
-func (d *DeviceNeed) Available(dev *topology.Device, left uint32) bool {
+// Available reports whether a device with the given free share, in thousandths, can serve the request.
+func (d *DeviceNeed) Available(dev *topology.Device, free uint32) bool {
 	if d.Share < topology.WholeDevice {
-		return dev.Shareable && left >= d.Share
+		return dev.Shareable && free >= d.Share
 	}
-	return left == topology.WholeDevice
+	return free == topology.WholeDevice
 }
 
 // DeviceRequest is a task's DeviceNeed with its relations to the others.

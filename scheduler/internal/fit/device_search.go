@@ -63,8 +63,8 @@ func (p *deviceSearch) prepare(u *topology.Usage, req *Request) bool {
 	p.u, p.m, p.req = u, u.Machine(), req
 	n := len(p.m.Devices)
 	p.free, p.accepted = slices.Grow(p.free[:0], n)[:n], slices.Grow(p.accepted[:0], n)[:n]
-	descriptions := (n + 63) / 64
-	p.idle, p.touched = slices.Grow(p.idle[:0], descriptions)[:descriptions], slices.Grow(p.touched[:0], descriptions)[:descriptions]
+	numWords := (n + 63) / 64
+	p.idle, p.touched = slices.Grow(p.idle[:0], numWords)[:numWords], slices.Grow(p.touched[:0], numWords)[:numWords]
 	clear(p.accepted)
 	clear(p.idle)
 	for i := range n {
@@ -78,16 +78,16 @@ func (p *deviceSearch) prepare(u *topology.Usage, req *Request) bool {
 		p.matching, p.picks = append(p.matching, nil), append(p.picks, nil)
 	}
 	for k := range req.DeviceRequests {
-		if p.candidates(k); len(p.matching[k]) < req.DeviceRequests[k].Need.Count {
+		if p.collectCandidates(k); len(p.matching[k]) < req.DeviceRequests[k].Need.Count {
 			return false
 		}
 	}
 	return true
 }
 
-// candidates collects the candidates of request k, with interchangeable devices next to each
+// collectCandidates collects the candidates of request k, with interchangeable devices next to each
 // other.
-func (p *deviceSearch) candidates(k int) {
+func (p *deviceSearch) collectCandidates(k int) {
 	d := p.req.DeviceRequests[k].Need
 	p.matching[k], p.picks[k] = p.matching[k][:0], p.picks[k][:0]
 	kind, last, sorted := p.m.Kind(d.Kind), -1, true

@@ -48,7 +48,7 @@ type GrantedDevice struct {
 
 // Fit chooses a grant. If it reports true, it has added the grant to u.
 func (x *Fitter) Fit(u *topology.Usage, req *Request) (*Choice, bool) {
-	if left := u.Sum(); left.Milli < req.LeastMilli || left.Memory < req.Total.Memory || left.Cores < req.Total.Cores {
+	if free := u.Sum(); free.Milli < req.LeastMilli || free.Memory < req.Total.Memory || free.Cores < req.Total.Cores {
 		return nil, false // the common case on a node that was just filled
 	}
 	if u.Stray() || u.Whole() || req.WholeNode && u.Used() || u.FreeDisk() < req.DiskMiB || !x.choosePorts(u, req) {

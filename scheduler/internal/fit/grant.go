@@ -7,7 +7,7 @@ import (
 )
 
 // grantWriter builds a grant task by task, and tracks the remaining capacity. Aligned resources
-// come from the chosen cells. Others come from any cell, the chosen ones first. Fitter.holds has
+// come from the chosen cells. Others come from any cell, the chosen ones first. Fitter.canHold has
 // established that the capacity suffices.
 type grantWriter struct {
 	u     *topology.Usage
@@ -34,12 +34,12 @@ func (r *grantWriter) reset(s *cellSearch, smallestFirst bool, parts []topology.
 	r.u, r.req, r.set, r.smallestFirst, r.parts = s.u, s.req, s.set, smallestFirst, parts
 	r.cells = append(r.cells[:0], s.set...)
 	r.milli, r.memory, r.threads, r.cores = r.milli[:0], r.memory[:0], r.threads[:0], r.cores[:0]
-	for i, left := range s.sums {
+	for i, free := range s.sums {
 		if len(s.set) < len(s.sums) && !slices.Contains(s.set, i) {
 			r.cells = append(r.cells, i)
 		}
-		r.milli, r.memory = append(r.milli, left.milli), append(r.memory, left.memory)
-		r.threads, r.cores = append(r.threads, left.threads), append(r.cores, left.cores)
+		r.milli, r.memory = append(r.milli, free.milli), append(r.memory, free.memory)
+		r.threads, r.cores = append(r.threads, free.threads), append(r.cores, free.cores)
 	}
 	if len(r.req.Total.Hugepages) > 0 {
 		r.countPages()
@@ -130,41 +130,41 @@ func insertionSort(list []int, rank func(int) uint32) {
 	}
 }
 
-// divided reports whether a resource is split evenly over the cells.
-func (r *grantWriter) divided(a Alignment) bool { return r.req.cells > 0 && r.req.Align&a != 0 }
+// isSplit reports whether a resource is split evenly over the cells.
+func (r *grantWriter) isSplit(a Alignment) bool { return r.req.cells > 0 && r.req.Align&a != 0 }
 
 func (r *grantWriter) addCores(i int, t *taskNeed) bool {
-	if r.divided(alignCPU) {
+	if r.isSplit(alignCPU) {
 		return r.split.share(r.split.cores, uint64(t.Cores), func(k int, n uint64) bool { return r.takeCores(i, r.set[k], int(n)) == int(n) })
 	}
 	if r.smallestFirst && t.Cores > 0 {
 		return r.takeSmallestCores(i, t.Cores)
 	}
-	return r.exclusive(i, t.Cores, r.cores, r.takeCores)
+	return r.addExclusive(i, t.Cores, r.cores, r.takeCores)
 }
 
 func (r *grantWriter) addThreads(i int, t *taskNeed) bool {
-	if r.divided(alignCPU) {
+	if r.isSplit(alignCPU) {
 		return r.split.share(r.split.threads, uint64(t.Threads), func(k int, n uint64) bool { return r.takeThreads(i, r.set[k], int(n)) == int(n) })
 	}
-	return r.exclusive(i, t.Threads, r.threads, r.takeThreads)
+	return r.addExclusive(i, t.Threads, r.threads, r.takeThreads)
 }
 
-// exclusive grants n cores or threads, in one cell if possible.
-func (r *grantWriter) exclusive(task, n int, left []int, take func(task, cell, n int) int) bool {
+// addExclusive grants n cores or threads, in one cell if possible.
+func (r *grantWriter) addExclusive(task, n int, free []int, take func(task, cell, n int) int) bool {
 	if n == 0 {
 		return true
 	}
 	cells := r.cellOrder(task, alignCPU)
 	for _, c := range cells {
-		if left[c] >= n {
+		if free[c] >= n {
 			if n -= take(task, c, n); n == 0 {
 				return true
 			}
 		}
 	}
 	for _, c := range cells {
-		if n -= take(task, c, min(n, left[c])); n == 0 {
+		if n -= take(task, c, min(n, free[c])); n == 0 {
 			return true
 		}
 	}
@@ -226,7 +226,7 @@ func (r *grantWriter) takeThreads(task, cell, n int) int {
 // addShared grants shared CPU in one cell if possible, preferably one that also has the memory.
 func (r *grantWriter) addShared(i int, t *taskNeed) bool {
 	grant := func(c int, n uint64) { r.part(i, c).CPUMilli += uint32(n) }
-	if r.divided(alignCPU) {
+	if r.isSplit(alignCPU) {
 		return r.split.share(r.split.milli, t.Milli, func(k int, n uint64) bool { return r.take(r.set[k], n, r.milli, grant) })
 	}
 	if t.Milli == 0 {
@@ -246,30 +246,30 @@ func (r *grantWriter) addShared(i int, t *taskNeed) bool {
 // addMemory grants memory, preferably in the cells of the task's CPUs.
 func (r *grantWriter) addMemory(i int, t *taskNeed) bool {
 	grant := func(c int, n uint64) { r.part(i, c).MemoryMiB += n }
-	if r.divided(alignMemory) {
+	if r.isSplit(alignMemory) {
 		return r.split.share(r.split.memory, t.Memory, func(k int, n uint64) bool { return r.take(r.set[k], n, r.memory, grant) })
 	}
 	return r.fill(r.cellOrder(i, alignMemory), t.Memory, r.memory, grant)
 }
 
 // take grants n from one cell.
-func (r *grantWriter) take(cell int, n uint64, left []uint64, grant func(cell int, n uint64)) bool {
+func (r *grantWriter) take(cell int, n uint64, free []uint64, grant func(cell int, n uint64)) bool {
 	if n == 0 {
 		return true
 	}
-	if left[cell] < n {
+	if free[cell] < n {
 		return false
 	}
-	left[cell] -= n
+	free[cell] -= n
 	grant(cell, n)
 	return true
 }
 
 // fill grants n from the cells in order.
-func (r *grantWriter) fill(cells []int, n uint64, left []uint64, grant func(cell int, n uint64)) bool {
+func (r *grantWriter) fill(cells []int, n uint64, free []uint64, grant func(cell int, n uint64)) bool {
 	for _, c := range cells {
-		part := min(n, left[c])
-		r.take(c, part, left, grant)
+		part := min(n, free[c])
+		r.take(c, part, free, grant)
 		n -= part
 	}
 	return n == 0
@@ -277,9 +277,9 @@ func (r *grantWriter) fill(cells []int, n uint64, left []uint64, grant func(cell
 
 func (r *grantWriter) addHugepages(i int, t *taskNeed) bool {
 	for _, h := range t.Hugepages {
-		if r.divided(alignHugepages) {
-			left := r.split.pages[r.req.Total.pageIndex(h.SizeKiB)]
-			if !r.split.share(left, h.Count, func(k int, n uint64) bool { return r.takePages(i, r.set[k], h.SizeKiB, n) == n }) {
+		if r.isSplit(alignHugepages) {
+			remaining := r.split.pages[r.req.Total.pageIndex(h.SizeKiB)]
+			if !r.split.share(remaining, h.Count, func(k int, n uint64) bool { return r.takePages(i, r.set[k], h.SizeKiB, n) == n }) {
 				return false
 			}
 			continue

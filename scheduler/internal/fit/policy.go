@@ -34,8 +34,8 @@ var aligns = map[string]Alignment{
 }
 
 func compileTopology(t *berthv1.TopologyPolicy) (policy, Alignment, error) {
-	p, known := policies[t.GetPolicy()]
-	if !known {
+	p, ok := policies[t.GetPolicy()]
+	if !ok {
 		return 0, 0, invalid("topology.policy", "unknown policy %q", t.GetPolicy())
 	}
 	if len(t.GetAlign()) == 0 {
@@ -43,8 +43,8 @@ func compileTopology(t *berthv1.TopologyPolicy) (policy, Alignment, error) {
 	}
 	var a Alignment
 	for _, name := range t.GetAlign() {
-		bit, known := aligns[name]
-		if !known {
+		bit, ok := aligns[name]
+		if !ok {
 			return 0, 0, invalid("topology.align", "unknown resource %q", name)
 		}
 		a |= bit

@@ -41,8 +41,8 @@ type portNeed struct {
 	to     uint32 // the port inside the task, or 0 for the same
 }
 
-// granted returns the grant of the port on a node.
-func (p *portNeed) granted(port uint32, address string) *berthv1.PortGrant {
+// toGrant returns the grant of the port on a node.
+func (p *portNeed) toGrant(port uint32, address string) *berthv1.PortGrant {
 	g := &berthv1.PortGrant{Name: p.name, Port: port, To: p.to, Address: address}
 	if g.To == 0 {
 		g.To = port

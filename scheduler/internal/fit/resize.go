@@ -17,10 +17,10 @@ import (
 // devices as possible. u must not include old, and is left unchanged. The error is of kind
 // problem.Conflict if capacity is lacking.
 func Resize(req *Request, u *topology.Usage, n *berthv1.Node, old *berthv1.Assignment) (*berthv1.Assignment, error) {
-	r := resizer{req: req, u: u, node: n.GetName(), has: map[string]bool{}}
+	r := resizer{req: req, u: u, node: n.GetName(), heldDevices: map[string]bool{}}
 	for _, t := range old.GetTasks() {
 		for _, d := range t.GetDevices() {
-			r.has[d.GetId()] = true
+			r.heldDevices[d.GetId()] = true
 		}
 	}
 	to, err := r.assignment(old)
@@ -51,8 +51,8 @@ type resizer struct {
 	u    *topology.Usage // without the old grant
 	node string
 	skip topology.CPUSet // exclusive CPUs that the group's tasks hold
-	// has marks the devices that the group's tasks hold.
-	has map[string]bool
+	// heldDevices marks the devices that the group's tasks hold.
+	heldDevices map[string]bool
 }
 
 // taskCell is a task's part of one cell.
@@ -82,8 +82,8 @@ func (r *resizer) assignment(old *berthv1.Assignment) (*berthv1.Assignment, erro
 		if parts[i], err = r.parts(t, to.GetTasks()[at].GetCells()); err != nil {
 			return nil, err
 		}
-		r.amounts(t, parts[i])
-		if to.GetTasks()[at].Devices, err = r.devices(t, to.GetTasks()[at]); err != nil {
+		r.divideAmounts(t, parts[i])
+		if to.GetTasks()[at].Devices, err = r.resizeDevices(t, to.GetTasks()[at]); err != nil {
 			return nil, err
 		}
 	}
@@ -130,9 +130,9 @@ func unitsOf(cell *topology.Cell, cpus topology.CPUSet, threads bool) (units []t
 	return units
 }
 
-// amounts divides the task's request over its cells in the current proportions. Each cell keeps
+// divideAmounts divides the task's request over its cells in the current proportions. Each cell keeps
 // its lowest CPUs.
-func (r *resizer) amounts(t *taskNeed, parts []taskCell) {
+func (r *resizer) divideAmounts(t *taskNeed, parts []taskCell) {
 	milli, memory, units := make([]uint64, len(parts)), make([]uint64, len(parts)), make([]uint64, len(parts))
 	for k, p := range parts {
 		milli[k], memory[k], units[k] = uint64(p.grant.GetCpuMilli()), p.grant.GetMemoryMib(), uint64(len(p.units))
@@ -151,51 +151,51 @@ func (r *resizer) amounts(t *taskNeed, parts []taskCell) {
 
 // pick adds the exclusive CPUs that a cell grant still needs.
 func (r *resizer) pick(t *taskNeed, p *taskCell) error {
-	if lack := p.wanted - p.have; lack > 0 && t.Threads > 0 {
-		p.have += r.u.PickThreads(p.cell, lack, &p.kept, &r.skip)
-	} else if lack > 0 {
-		cores, _ := pickCores(r.u, p.cell, lack, !r.u.Machine().Cells[p.cell].Mixed, &p.kept, &r.skip)
+	if missing := p.wanted - p.have; missing > 0 && t.Threads > 0 {
+		p.have += r.u.PickThreads(p.cell, missing, &p.kept, &r.skip)
+	} else if missing > 0 {
+		cores, _ := pickCores(r.u, p.cell, missing, !r.u.Machine().Cells[p.cell].Mixed, &p.kept, &r.skip)
 		p.have += cores
 	}
-	if lack := p.wanted - p.have; lack > 0 {
-		return conflict("%s needs %s in cell %d", r.node, units.Count(uint64(lack), "more exclusive core"), p.grant.GetCell())
+	if missing := p.wanted - p.have; missing > 0 {
+		return conflict("%s needs %s in cell %d", r.node, units.Count(uint64(missing), "more exclusive core"), p.grant.GetCell())
 	}
 	p.grant.Cpus = p.kept.String()
 	return nil
 }
 
-// devices keeps the task's matching devices and adds the missing ones, preferably from its own
+// resizeDevices keeps the task's matching devices and adds the missing ones, preferably from its own
 // cells. Verify checks links and proximity afterwards.
-func (r *resizer) devices(t *taskNeed, grant *berthv1.TaskGrant) ([]*berthv1.DeviceGrant, error) {
-	m, left := r.u.Machine(), slices.Clone(grant.GetDevices())
+func (r *resizer) resizeDevices(t *taskNeed, grant *berthv1.TaskGrant) ([]*berthv1.DeviceGrant, error) {
+	m, unmatched := r.u.Machine(), slices.Clone(grant.GetDevices())
 	check := verifier{req: r.req, m: m, cells: map[int]*Need{}, taken: map[string]bool{}}
-	if check.devices(t, left) == nil {
+	if check.checkDevices(t, unmatched) == nil {
 		return grant.GetDevices(), nil
 	}
 	var out []*berthv1.DeviceGrant
 	for k := range t.Devices {
 		d := &t.Devices[k]
-		lack := d.Count
-		left = slices.DeleteFunc(left, func(g *berthv1.DeviceGrant) bool {
+		missing := d.Count
+		unmatched = slices.DeleteFunc(unmatched, func(g *berthv1.DeviceGrant) bool {
 			at := m.DeviceIndex(g.GetId())
-			keeps := lack > 0 && at >= 0 && g.GetShareMilli() == d.Share && d.Matches(&m.Devices[at])
+			keeps := missing > 0 && at >= 0 && g.GetShareMilli() == d.Share && d.Matches(&m.Devices[at])
 			if keeps {
-				out, lack = append(out, g), lack-1
+				out, missing = append(out, g), missing-1
 			}
 			return keeps
 		})
 		for _, near := range []bool{true, false} {
 			for i := range m.Devices {
 				dev := &m.Devices[i]
-				if lack == 0 || r.has[dev.ID] || near != r.inCells(grant, dev) || !dev.Healthy || !d.Matches(dev) || !d.Available(dev, r.u.FreeDevice(i)) {
+				if missing == 0 || r.heldDevices[dev.ID] || near != r.inCells(grant, dev) || !dev.Healthy || !d.Matches(dev) || !d.Available(dev, r.u.FreeDevice(i)) {
 					continue
 				}
-				r.has[dev.ID] = true
-				out, lack = append(out, &berthv1.DeviceGrant{Kind: dev.Kind, Id: dev.ID, ShareMilli: d.Share}), lack-1
+				r.heldDevices[dev.ID] = true
+				out, missing = append(out, &berthv1.DeviceGrant{Kind: dev.Kind, Id: dev.ID, ShareMilli: d.Share}), missing-1
 			}
 		}
-		if lack > 0 {
-			return nil, conflict("%s needs %d more free %s", r.node, lack, d.Kind)
+		if missing > 0 {
+			return nil, conflict("%s needs %d more free %s", r.node, missing, d.Kind)
 		}
 	}
 	return out, nil
@@ -234,25 +234,25 @@ func InProportion(total uint64, by []uint64) []uint64 {
 	for _, n := range by {
 		sum += n
 	}
-	out, cut, left := make([]uint64, len(by)), make([]uint64, len(by)), total
+	out, remainders, unassigned := make([]uint64, len(by)), make([]uint64, len(by)), total
 	for k, n := range by {
 		if sum == 0 {
-			out[k], cut[k] = total/uint64(len(by)), 1
+			out[k], remainders[k] = total/uint64(len(by)), 1
 		} else {
 			high, low := bits.Mul64(total, n)
-			out[k], cut[k] = bits.Div64(high, low, sum)
+			out[k], remainders[k] = bits.Div64(high, low, sum)
 		}
-		left -= out[k]
+		unassigned -= out[k]
 	}
-	for ; left > 0; left-- {
-		limit := 0
-		for k := range cut {
-			if cut[k] > cut[limit] {
-				limit = k
+	for ; unassigned > 0; unassigned-- {
+		largest := 0
+		for k := range remainders {
+			if remainders[k] > remainders[largest] {
+				largest = k
 			}
 		}
-		out[limit]++
-		cut[limit] = 0
+		out[largest]++
+		remainders[largest] = 0
 	}
 	return out
 }

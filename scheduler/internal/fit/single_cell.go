@@ -19,14 +19,14 @@ func pickCores(u *topology.Usage, cell, n int, lowest bool, dst, skip *topology.
 
 // bestCell returns the fullest cell that can hold the need, preferring cells in use, or -1.
 func bestCell(u *topology.Usage, n *Need) int {
-	best, bestUsed, bestLeft := -1, false, uint64(0)
+	best, bestUsed, bestWeight := -1, false, uint64(0)
 	least := n.LeastMilli()
 	for i := range u.Machine().Cells {
 		if u.FreeMilli(i) < least || !cellHolds(u, i, n) { // the first test rejects most cells cheaply
 			continue
 		}
-		if used, left := u.CellUsed(i), cellWeight(u, i); best < 0 || (used != bestUsed && used) || (used == bestUsed && left < bestLeft) {
-			best, bestUsed, bestLeft = i, used, left
+		if used, weight := u.CellUsed(i), cellWeight(u, i); best < 0 || (used != bestUsed && used) || (used == bestUsed && weight < bestWeight) {
+			best, bestUsed, bestWeight = i, used, weight
 		}
 	}
 	return best

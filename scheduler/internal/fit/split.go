@@ -39,31 +39,31 @@ func divide(dst []uint64, total uint64, cells int) []uint64 {
 
 // share grants a task n as evenly as possible. The remainder comes from the cells with the most
 // left, so cells never differ by more than one.
-func (e *evenSplit) share(left []uint64, n uint64, take func(k int, n uint64) bool) bool {
-	cells := uint64(len(left))
-	each, more := n/cells, n%cells
+func (e *evenSplit) share(remaining []uint64, n uint64, take func(k int, n uint64) bool) bool {
+	cells := uint64(len(remaining))
+	each, extra := n/cells, n%cells
 	e.order = e.order[:0]
-	for k := range left {
+	for k := range remaining {
 		e.order = append(e.order, k)
 	}
 	slices.SortStableFunc(e.order, func(a, b int) int {
 		switch {
-		case left[a] > left[b]:
+		case remaining[a] > remaining[b]:
 			return -1
-		case left[a] < left[b]:
+		case remaining[a] < remaining[b]:
 			return 1
 		}
 		return 0
 	})
 	for i, k := range e.order {
 		part := each
-		if uint64(i) < more {
+		if uint64(i) < extra {
 			part++
 		}
-		if part > 0 && (part > left[k] || !take(k, part)) {
+		if part > 0 && (part > remaining[k] || !take(k, part)) {
 			return false
 		}
-		left[k] -= part
+		remaining[k] -= part
 	}
 	return true
 }

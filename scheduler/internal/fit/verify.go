@@ -35,12 +35,12 @@ func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, given *berthv1.
 			return nil, invalid("assignment.tasks", "task %q has no grant", t.name)
 		}
 		grant := given.GetTasks()[at]
-		if err := c.task(t, grant); err != nil {
+		if err := c.checkTask(t, grant); err != nil {
 			return nil, invalid(fmt.Sprintf("assignment.tasks[%d]", at), "task %q: %w", t.name, err)
 		}
 		out.Tasks = append(out.Tasks, proto.CloneOf(grant))
 	}
-	if err := c.policy(); err != nil {
+	if err := c.checkPolicy(); err != nil {
 		return nil, invalid("assignment", "%w", err)
 	}
 	return out, nil
@@ -65,7 +65,7 @@ func (v *verifier) cell(i int, a Alignment) *Need {
 	return v.cells[i]
 }
 
-func (v *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
+func (v *verifier) checkTask(t *taskNeed, grant *berthv1.TaskGrant) error {
 	var sum Need
 	seen := map[uint32]bool{}
 	for _, part := range grant.GetCells() {
@@ -77,7 +77,7 @@ func (v *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
 			return fmt.Errorf("cell %d is listed twice", part.GetCell())
 		}
 		seen[part.GetCell()] = true
-		if err := v.part(t, i, part, &sum); err != nil {
+		if err := v.addPart(t, i, part, &sum); err != nil {
 			return fmt.Errorf("cell %d: %w", part.GetCell(), err)
 		}
 	}
@@ -101,15 +101,15 @@ func (v *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
 			return fmt.Errorf("no hugepages of %d KiB granted, %d requested", h.SizeKiB, h.Count)
 		}
 	}
-	return v.devices(t, grant.GetDevices())
+	return v.checkDevices(t, grant.GetDevices())
 }
 
 func sizeIndex(list []topology.Hugepages, size uint64) int {
 	return slices.IndexFunc(list, func(h topology.Hugepages) bool { return h.SizeKiB == size })
 }
 
-// part adds one of a task's cell grants to the sums.
-func (v *verifier) part(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) error {
+// addPart adds one of a task's cell grants to the sums.
+func (v *verifier) addPart(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) error {
 	one := Need{Milli: uint64(part.GetCpuMilli()), Memory: part.GetMemoryMib()}
 	if part.GetCpus() != "" {
 		cpus, err := topology.ParseCPUSet(part.GetCpus())
@@ -163,8 +163,8 @@ func coresOf(cell *topology.Cell, cpus topology.CPUSet, whole bool) (cores, thre
 	return cores, 0, nil
 }
 
-// devices checks that the granted devices match the task's requests.
-func (v *verifier) devices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
+// checkDevices checks that the granted devices match the task's requests.
+func (v *verifier) checkDevices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
 	devs := make([]*topology.Device, len(grants))
 	total := 0
 	for k := range t.Need.Devices {
@@ -202,9 +202,9 @@ const maxMatchSteps = 100_000
 func (v *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*topology.Device) error {
 	owner := make([]int, len(devs)) // 1 + index of the request, or 0
 	steps := maxMatchSteps
-	var assign func(ask, left int, from int) bool
-	assign = func(ask, left, from int) bool {
-		if left == 0 {
+	var assign func(ask, missing int, from int) bool
+	assign = func(ask, missing, from int) bool {
+		if missing == 0 {
 			need := &t.Need.Devices[ask]
 			if !v.linkedAll(need, ask+1, owner, devs) {
 				return false
@@ -223,7 +223,7 @@ func (v *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*top
 				continue
 			}
 			owner[i] = ask + 1
-			if assign(ask, left-1, i+1) {
+			if assign(ask, missing-1, i+1) {
 				return true
 			}
 			owner[i] = 0
@@ -269,10 +269,10 @@ func (v *verifier) nearAll(t *taskNeed, owner []int, devs []*topology.Device) bo
 	return true
 }
 
-// policy checks how the aligned resources are distributed over cells.
-func (v *verifier) policy() error {
+// checkPolicy checks how the aligned resources are distributed over cells.
+func (v *verifier) checkPolicy() error {
 	if v.req.cells > 0 {
-		return v.even()
+		return v.checkEvenSplit()
 	}
 	switch v.req.Policy {
 	case SingleCell:
@@ -287,8 +287,8 @@ func (v *verifier) policy() error {
 	return nil
 }
 
-// even checks an even split.
-func (v *verifier) even() error {
+// checkEvenSplit checks an even split.
+func (v *verifier) checkEvenSplit() error {
 	if len(v.cells) > v.req.cells || len(v.cells) < v.req.cells && !v.isPart(&Need{}) {
 		return fmt.Errorf("the grant spans %d cells, but the policy requires %d", len(v.cells), v.req.cells)
 	}
@@ -343,7 +343,7 @@ func (req *Request) verifyPorts(m *topology.Machine, n *berthv1.Node, given []*b
 		case want.Static == 0 && (p.GetPort() < uint32(m.MinPort) || p.GetPort() > uint32(m.MaxPort) || p.GetPort() == 0):
 			return nil, invalid(field, "%d is outside the node's dynamic port range %d-%d", p.GetPort(), m.MinPort, m.MaxPort)
 		}
-		out[i] = want.granted(p.GetPort(), n.GetAddress())
+		out[i] = want.toGrant(p.GetPort(), n.GetAddress())
 	}
 	return out, nil
 }

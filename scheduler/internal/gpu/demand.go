@@ -78,7 +78,7 @@ func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) 
 		return nil
 	}
 	d := &Demand{needs: needs, scored: min(len(needs), maxGPUNeeds), profiles: map[*topology.Machine]*profile{}}
-	var times, volume float64
+	var instances, volume float64
 	for i := range d.needs {
 		n := &d.needs[i]
 		n.size = float64(n.count * n.device.Share)
@@ -87,7 +87,7 @@ func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) 
 		if i >= d.scored {
 			continue
 		}
-		times += n.frequency
+		instances += n.frequency
 		n.level = slices.Index(d.shares, n.device.Share)
 		if n.level < 0 {
 			n.level = len(d.shares)
@@ -96,7 +96,7 @@ func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) 
 	}
 	for i := range d.needs {
 		d.needs[i].volume /= volume
-		d.needs[i].weight = d.needs[i].frequency / times
+		d.needs[i].weight = d.needs[i].frequency / instances
 	}
 	d.scaleBySupply(machines)
 	d.computeExpectedUse()
@@ -106,19 +106,19 @@ func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) 
 // countNeeds merges equal requests, and sorts them by descending frequency.
 func countNeeds(wanted map[*fit.Request]int) []need {
 	byKey := map[string]*need{}
-	for req, times := range wanted {
+	for req, instances := range wanted {
 		device, count := requested(req)
-		if device == nil || times <= 0 {
+		if device == nil || instances <= 0 {
 			continue
 		}
 		n := &need{milli: float64(req.Total.LeastMilli()), memory: float64(req.Total.Memory), count: uint32(count), device: device}
 		n.key = n.makeKey()
-		if known := byKey[n.key]; known != nil {
-			n = known
+		if existing := byKey[n.key]; existing != nil {
+			n = existing
 		} else {
 			byKey[n.key] = n
 		}
-		n.frequency += float64(times)
+		n.frequency += float64(instances)
 	}
 	needs := make([]need, 0, len(byKey))
 	for _, n := range byKey {
@@ -170,27 +170,27 @@ const fillTries = 100
 // whenever they fit.
 func (d *Demand) computeExpectedUse() {
 	var probability [topology.WholeDevice + 1]float64
-	times := 0.0
+	instances := 0.0
 	for i := range d.needs {
-		times += d.needs[i].frequency
+		instances += d.needs[i].frequency
 	}
 	for i := range d.needs {
-		probability[d.needs[i].device.Share] += d.needs[i].frequency / times
+		probability[d.needs[i].device.Share] += d.needs[i].frequency / instances
 	}
-	for left := 1; left <= topology.WholeDevice; left++ {
-		fit, used := 0.0, 0.0
-		for share := 1; share <= left; share++ {
+	for free := 1; free <= topology.WholeDevice; free++ {
+		fitProbability, used := 0.0, 0.0
+		for share := 1; share <= free; share++ {
 			if probability[share] > 0 {
-				fit += probability[share]
-				used += float64(probability[share] * (float64(share) + d.expectedUse[left-share]))
+				fitProbability += probability[share]
+				used += float64(probability[share] * (float64(share) + d.expectedUse[free-share]))
 			}
 		}
-		if fit > 0 {
+		if fitProbability > 0 {
 			missed := 1.0
 			for range fillTries {
-				missed *= max(1-fit, 0)
+				missed *= max(1-fitProbability, 0)
 			}
-			d.expectedUse[left] = float64(used / fit * (1 - missed))
+			d.expectedUse[free] = float64(used / fitProbability * (1 - missed))
 		}
 	}
 }

@@ -22,17 +22,17 @@ const (
 // with only that need, given its CPU and memory; what one more instance of it cannot use; and what
 // random requests leave on each GPU.
 func (d *Demand) cost(p *profile, milli, memory float64) float64 {
-	left := d.free
+	free := d.free
 	var total uint32
 	sum := 0.0
-	for k, l := range left {
+	for k, l := range free {
 		total += l
 		sum += float64(fillWeight * (float64(l) - d.expectedUse[l]))
 		sum -= float64(priceWeight * float64(p.price[k]*float64(l)))
 	}
 	for i, share := range d.shares {
 		d.slots[i], d.below[i] = 0, 0
-		for _, l := range left {
+		for _, l := range free {
 			if n := l / share; n > 0 {
 				d.slots[i] += n
 			} else {
@@ -47,20 +47,20 @@ func (d *Demand) cost(p *profile, milli, memory float64) float64 {
 		}
 		all, slots, below := total, d.slots[n.level], d.below[n.level]
 		if accepted != p.all {
-			all, slots, below = freeOf(left, accepted, n.device.Share)
+			all, slots, below = freeOf(free, accepted, n.device.Share)
 		}
-		times := float64(slots / n.count)
+		instances := float64(slots / n.count)
 		if n.milli > 0 {
-			times = min(times, milli/n.milli)
+			instances = min(instances, milli/n.milli)
 		}
 		if n.memory > 0 {
-			times = min(times, memory/n.memory)
+			instances = min(instances, memory/n.memory)
 		}
 		lost := all
-		if times >= 1 {
+		if instances >= 1 {
 			lost = below
 		}
-		waste := float64(all) - float64(times*n.size) + float64(nextWeight*float64(lost))
+		waste := float64(all) - float64(instances*n.size) + float64(nextWeight*float64(lost))
 		sum += float64(n.weight * waste)
 	}
 	return sum
@@ -68,8 +68,8 @@ func (d *Demand) cost(p *profile, milli, memory float64) float64 {
 
 // freeOf returns the free capacity of the accepted GPUs: in total, in whole shares, and on GPUs
 // with less than one share.
-func freeOf(left []uint32, accepted uint64, share uint32) (all, slots, below uint32) {
-	for k, l := range left {
+func freeOf(free []uint32, accepted uint64, share uint32) (all, slots, below uint32) {
+	for k, l := range free {
 		if accepted>>k&1 == 0 {
 			continue
 		}
@@ -91,8 +91,8 @@ func (d *Demand) Rate(u *topology.Usage, req *fit.Request) uint64 {
 	m := u.Machine()
 	p := d.profileOf(m)
 	milli, memory := d.loadFree(u, p)
-	needs, wants := float64(req.Total.LeastMilli()), float64(req.Total.Memory)
-	if milli < needs || memory < wants {
+	needMilli, needMemory := float64(req.Total.LeastMilli()), float64(req.Total.Memory)
+	if milli < needMilli || memory < needMemory {
 		return Unrated
 	}
 	before := d.cost(p, milli, memory)
@@ -103,12 +103,12 @@ func (d *Demand) Rate(u *topology.Usage, req *fit.Request) uint64 {
 		}
 	}
 	if shared == nil {
-		return ratingOf(d.cost(p, milli-needs, memory-wants) - before)
+		return ratingOf(d.cost(p, milli-needMilli, memory-needMemory) - before)
 	}
 	best := uint64(Unrated)
 	for k := range p.gpus {
 		if d.mayTake(m, p, k, shared) {
-			best = min(best, ratingOf(d.costWith(p, milli-needs, memory-wants, k, shared.Share)-before))
+			best = min(best, ratingOf(d.costWith(p, milli-needMilli, memory-needMemory, k, shared.Share)-before))
 		}
 	}
 	return best
@@ -149,9 +149,9 @@ func (d *Demand) RankShares(u *topology.Usage, req *fit.Request, into []uint64) 
 
 // ratingOf rounds a cost difference to 1/1024 of a milli-GPU, so that floating-point noise decides
 // nothing.
-func ratingOf(more float64) uint64 {
+func ratingOf(delta float64) uint64 {
 	const middle = 1 << 52
-	return uint64(middle + int64(math.Round(float64(more*1024))))
+	return uint64(middle + int64(math.Round(float64(delta*1024))))
 }
 
 // loadFree reads a node's free GPU capacity into d.free, and returns its free CPU and memory.
@@ -170,8 +170,8 @@ func (d *Demand) loadFree(u *topology.Usage, p *profile) (milli, memory float64)
 // mayTake reports whether GPU k matches and is free enough. Of equivalent GPUs, only the first
 // does.
 func (d *Demand) mayTake(m *topology.Machine, p *profile, k int, w *fit.DeviceNeed) bool {
-	dev, left := &m.Devices[p.gpus[k]], d.free[k]
-	return w.Available(dev, left) && w.Matches(dev) && !(p.uniform && slices.Contains(d.free[:k], left))
+	dev, free := &m.Devices[p.gpus[k]], d.free[k]
+	return w.Available(dev, free) && w.Matches(dev) && !(p.uniform && slices.Contains(d.free[:k], free))
 }
 
 // takeFirst subtracts a need from the first GPUs that can serve it. It reports false if there are

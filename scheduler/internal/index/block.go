@@ -94,8 +94,8 @@ func (x *Index) merge(r, k int) {
 		}
 		low, high := min(k, other), max(k, other)
 		into, from := row.blocks[low], &x.blocks[row.blocks[high]]
-		for left := from.taken; left != 0; left &= left - 1 {
-			i := bits.TrailingZeros32(left)
+		for rest := from.taken; rest != 0; rest &= rest - 1 {
+			i := bits.TrailingZeros32(rest)
 			x.put(into, from.ids[i], from.keys[i], from.fits[i])
 		}
 		x.blocks[into].valid &= from.valid

@@ -12,13 +12,13 @@ type sortItem struct {
 // rebuild builds the index from scratch, which also compacts sparse blocks.
 func (x *Index) rebuild() {
 	x.clear()
-	list := x.list()
+	list := x.collectItems()
 	x.blocks = slices.Grow(x.blocks, len(list)/blockFill+1)
-	x.fill(x.sorted(list))
+	x.fill(x.radixSort(list))
 }
 
-// list updates all entries and returns those that fit a shape.
-func (x *Index) list() []sortItem {
+// collectItems updates all entries and returns those that fit a shape.
+func (x *Index) collectItems() []sortItem {
 	all := 0
 	has := func(slot int32) bool { return x.source.Node(slot) != nil }
 	for slot := range x.source.Slots() {
@@ -51,21 +51,21 @@ func (x *Index) list() []sortItem {
 // digitBits is the number of bits per pass of the radix sort.
 const digitBits = 11
 
-// sorted radix-sorts the list by three digits of the hashes and then by the digits in which keys
+// radixSort sorts the list by three digits of the hashes and then by the digits in which keys
 // differ. An insertion sort fixes the rare remaining ties.
-func (x *Index) sorted(list []sortItem) []sortItem {
+func (x *Index) radixSort(list []sortItem) []sortItem {
 	other := make([]sortItem, len(list))
 	var every, some uint64 = ^uint64(0), 0
 	for i := range list {
 		every, some = every&list[i].key, some|list[i].key
 	}
 	for shift := 64 - 3*digitBits; shift < 64; shift += digitBits {
-		byDigit(other, list, false, shift)
+		sortByDigit(other, list, false, shift)
 		list, other = other, list
 	}
 	for shift := 0; shift < 64; shift += digitBits {
 		if (every^some)>>shift&(1<<digitBits-1) != 0 {
-			byDigit(other, list, true, shift)
+			sortByDigit(other, list, true, shift)
 			list, other = other, list
 		}
 	}
@@ -77,8 +77,8 @@ func (x *Index) sorted(list []sortItem) []sortItem {
 	return list
 }
 
-// byDigit is a stable counting sort by one digit of the keys or hashes.
-func byDigit(into, list []sortItem, byKey bool, shift int) {
+// sortByDigit is a stable counting sort by one digit of the keys or hashes.
+func sortByDigit(into, list []sortItem, byKey bool, shift int) {
 	var next [1 << digitBits]int32
 	for i := range list {
 		next[list[i].digit(byKey, shift)]++

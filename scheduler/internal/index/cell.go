@@ -16,9 +16,9 @@ func (x *Index) fitting(slot int32, v *Vector) uint64 {
 		if u.FreeMilli(i) < s.leastInCell {
 			continue
 		}
-		left, l := u.Summary(i), &s.levels
-		found |= l[CPU].mask(saturate(left.Milli)) & l[Memory].mask(saturate(left.Memory)) &
-			l[Cores].mask(uint32(left.Cores)) & l[Threads].mask(uint32(left.Threads)) & l[Hugepages].mask(u.FreeHugeMiB(i))
+		free, l := u.Summary(i), &s.levels
+		found |= l[CPU].mask(saturate(free.Milli)) & l[Memory].mask(saturate(free.Memory)) &
+			l[Cores].mask(uint32(free.Cores)) & l[Threads].mask(uint32(free.Threads)) & l[Hugepages].mask(u.FreeHugeMiB(i))
 	}
 	return word &^ (wanted &^ found)
 }
@@ -35,14 +35,14 @@ func (x *Index) mayFit(e *entry, shape int) bool {
 	u := x.source.Usage(e.slot)
 	clear(need[cellDims:])
 	for i := range u.Machine().Cells {
-		if v := leftInCell(u, i); v.Covers(&need) {
+		if v := freeInCell(u, i); v.Covers(&need) {
 			return true
 		}
 	}
 	return false
 }
 
-func leftInCell(u *topology.Usage, cell int) Vector {
+func freeInCell(u *topology.Usage, cell int) Vector {
 	s := u.Summary(cell)
 	return Vector{CPU: saturate(s.Milli), Memory: saturate(s.Memory), Cores: uint32(s.Cores), Threads: uint32(s.Threads), Hugepages: u.FreeHugeMiB(cell)}
 }

@@ -24,7 +24,7 @@ func (x *Index) find(q *Query, filter Filter) int32 {
 		}
 		x.stats.Rows++
 		w := x.rows[i]
-		fits, left := &w.fits[q.lane], k > 0
+		fits, mayHaveEntries := &w.fits[q.lane], k > 0
 		for k = next(fits[:len(w.blocks)], k, bit); k < len(w.blocks); k = next(fits[:len(w.blocks)], k+1, bit) {
 			if x.blocks[w.blocks[k]].prune(w, k, bit) {
 				continue
@@ -33,11 +33,11 @@ func (x *Index) find(q *Query, filter Filter) int32 {
 			if entry >= 0 {
 				return entry
 			}
-			if left = left || nonEmpty; !nonEmpty {
+			if mayHaveEntries = mayHaveEntries || nonEmpty; !nonEmpty {
 				x.updateUnions(w, k)
 			}
 		}
-		if !left {
+		if !mayHaveEntries {
 			rowFits[i] = w.union(q.lane)
 		}
 	}
@@ -46,14 +46,14 @@ func (x *Index) find(q *Query, filter Filter) int32 {
 // next returns the index of the first word from k on that has the bit, or len(words). Most words
 // do not, so it tests eight at a time.
 func next(words []uint64, k int, bit uint64) int {
-	left := words[k:]
-	for len(left) >= 8 && (left[0]|left[1]|left[2]|left[3]|left[4]|left[5]|left[6]|left[7])&bit == 0 {
-		left = left[8:]
+	rest := words[k:]
+	for len(rest) >= 8 && (rest[0]|rest[1]|rest[2]|rest[3]|rest[4]|rest[5]|rest[6]|rest[7])&bit == 0 {
+		rest = rest[8:]
 	}
-	for len(left) > 0 && left[0]&bit == 0 {
-		left = left[1:]
+	for len(rest) > 0 && rest[0]&bit == 0 {
+		rest = rest[1:]
 	}
-	return len(words) - len(left)
+	return len(words) - len(rest)
 }
 
 // prune reports whether no entry of the block has the bit, and then updates the row's unions.
@@ -125,9 +125,9 @@ func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, n
 	return best, nonEmpty
 }
 
-// after appends the slots of the matching entries that follow entry in its block, the last one
+// appendFollowing appends the slots of the matching entries that follow entry in its block, the last one
 // first.
-func (x *Index) after(q *Query, filter Filter, entry int32, into []int32) []int32 {
+func (x *Index) appendFollowing(q *Query, filter Filter, entry int32, into []int32) []int32 {
 	b := &x.blocks[x.entries[entry].at/blockSize]
 	first := x.keyOf(entry)
 	lane, all := uint64(1)<<(q.lane&(maxLanes-1)), filter == nil
@@ -172,8 +172,8 @@ func (b *block) fitting(shape int) uint32 {
 }
 
 // boolToBit returns 1 for true and 0 for false.
-func boolToBit(is bool) (n uint32) {
-	if is {
+func boolToBit(b bool) (n uint32) {
+	if b {
 		n = 1
 	}
 	return n
@@ -195,8 +195,8 @@ func (x *Index) precedes(a, b int32, key uint64) bool {
 
 // validate computes a block's bits for a new shape.
 func (x *Index) validate(b *block, shape int) {
-	for left := b.taken; left != 0; left &= left - 1 {
-		i := bits.TrailingZeros32(left)
+	for rest := b.taken; rest != 0; rest &= rest - 1 {
+		i := bits.TrailingZeros32(rest)
 		if b.fits[i] &^= 1 << shape; x.mayFit(&x.entries[b.ids[i]], shape) {
 			b.fits[i] |= 1 << shape
 		}

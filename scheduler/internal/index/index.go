@@ -102,7 +102,7 @@ type Source interface {
 	// Hash returns the stable hash that breaks ties between equal keys.
 	Hash(slot int32) uint64
 	// Key returns the sort key of a node with the given free capacity, or false to omit the node.
-	Key(slot int32, left *Vector) (key uint64, ok bool)
+	Key(slot int32, free *Vector) (key uint64, ok bool)
 }
 
 // New returns an index that follows the changes in log. It is built by the first Sync.

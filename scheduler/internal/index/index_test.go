@@ -143,7 +143,7 @@ func checkBlock(t *testing.T, x *Index, r, k int) {
 		}
 		fitting := x.fitting(e.slot, &e.free)
 		for s := range x.shapes.needs {
-			if x.shapes.known>>s&1 != 0 && fitting>>s&1 != 0 != x.mayFit(e, s) {
+			if x.shapes.registered>>s&1 != 0 && fitting>>s&1 != 0 != x.mayFit(e, s) {
 				t.Fatalf("wrong levels for %v and need %v", e.free, x.shapes.needs[s])
 			}
 		}

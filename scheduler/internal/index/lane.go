@@ -23,8 +23,8 @@ func (l *lane) has(slot int32) bool {
 	return (l.counts == nil || l.counts.Is(slot, l.level)) && l.nodes.Has(slot)
 }
 
-func (l *lane) is(v NodeSet, own *slotset.Counts, level int32) bool {
-	return l.nodes == v && l.counts == own && l.level == level
+func (l *lane) is(v NodeSet, counts *slotset.Counts, level int32) bool {
+	return l.nodes == v && l.counts == counts && l.level == level
 }
 
 // maxLanes limits the lanes of an index, and the least recently used is evicted. maxCountedLanes
@@ -37,34 +37,34 @@ const (
 )
 
 // laneOf returns the number of a lane, and creates it if necessary.
-func (x *Index) laneOf(v NodeSet, own *slotset.Counts, level int32) int {
-	kind, oldest := 0, -1 // lanes of the same kind
+func (x *Index) laneOf(v NodeSet, counts *slotset.Counts, level int32) int {
+	sameKind, oldest := 0, -1 // lanes of the same kind
 	for l := range x.lanes {
 		at := &x.lanes[l]
-		if at.is(v, own, level) {
+		if at.is(v, counts, level) {
 			at.used = x.clock
 			return l
 		}
-		if (at.counts == nil) == (own == nil) {
-			if kind++; oldest < 0 || at.used < x.lanes[oldest].used {
+		if (at.counts == nil) == (counts == nil) {
+			if sameKind++; oldest < 0 || at.used < x.lanes[oldest].used {
 				oldest = l
 			}
 		}
 	}
 	limit := maxLanes - maxCountedLanes
-	if own != nil {
-		if limit = maxCountedLanes; kind == limit && x.clock-x.lanes[oldest].used < minCountedLaneAge {
+	if counts != nil {
+		if limit = maxCountedLanes; sameKind == limit && x.clock-x.lanes[oldest].used < minCountedLaneAge {
 			return x.laneOf(v, nil, 0)
 		}
 	}
-	if kind < limit {
+	if sameKind < limit {
 		oldest = len(x.lanes)
 		x.addLane()
-		if own != nil {
+		if counts != nil {
 			x.countedLanes++
 		}
 	}
-	x.makeLane(oldest, lane{v, own, level, x.clock})
+	x.makeLane(oldest, lane{v, counts, level, x.clock})
 	return oldest
 }
 
@@ -77,14 +77,14 @@ func (x *Index) addLane() {
 }
 
 // makeLane installs a lane as number l. Its unions start with all bits set.
-func (x *Index) makeLane(l int, is lane) {
-	x.lanes[l] = is
+func (x *Index) makeLane(l int, ln lane) {
+	x.lanes[l] = ln
 	// Visit entries and blocks in memory order.
 	x.listed = extend(x.listed, max(len(x.entries), 1))
 	bit, listed := uint64(1)<<l, x.listed
 	for i := range x.entries {
 		e := &x.entries[i]
-		listed[i] = is.has(e.slot)
+		listed[i] = ln.has(e.slot)
 		e.lanes = e.lanes&^bit | bit&-uint64(boolToBit(listed[i]))
 	}
 	for k := range x.blocks {

@@ -23,7 +23,7 @@ type Filter interface {
 // Start synchronises x and begins a search for the shape. SetLane must be called next.
 func (q *Query) Start(x *Index, shape *Shape, h *Hint) {
 	x.clock++
-	if s := &x.shapes; s.known>>h.shape&1 == 0 || s.names[h.shape] != shape.Key {
+	if s := &x.shapes; s.registered>>h.shape&1 == 0 || s.names[h.shape] != shape.Key {
 		h.shape = x.shapeOf(shape)
 	}
 	x.shapes.used[h.shape] = x.clock
@@ -62,7 +62,7 @@ func (q *Query) Find(f Filter) (slot int32) {
 // Following appends the matches that follow slot in its block, the last one first. They are valid
 // until the next Sync.
 func (q *Query) Following(slot int32, f Filter, into []int32) []int32 {
-	return q.x.after(q, f, q.x.entryOf(slot), into)
+	return q.x.appendFollowing(q, f, q.x.entryOf(slot), into)
 }
 
 // MoveTo sets the current position to a node that the query has returned, and returns the node's

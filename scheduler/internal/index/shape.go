@@ -10,14 +10,14 @@ const maxShapes = 64
 
 // shapes holds the recently requested shapes.
 type shapes struct {
-	number map[string]int
-	names  [maxShapes]string
-	needs  [maxShapes]Vector
-	used   [maxShapes]uint64
-	levels [Dims]levels
-	active []int // dimensions that any shape needs
-	known  uint64
-	inCell uint64 // shapes that need a single cell
+	number     map[string]int
+	names      [maxShapes]string
+	needs      [maxShapes]Vector
+	used       [maxShapes]uint64
+	levels     [Dims]levels
+	active     []int // dimensions that any shape needs
+	registered uint64
+	inCell     uint64 // shapes that need a single cell
 	// leastInCell is the smallest CPU need among those.
 	leastInCell uint64
 }
@@ -51,7 +51,7 @@ func lowest(bucket int) uint32 {
 
 // fitting returns a bit for each shape that v covers.
 func (s *shapes) fitting(v *Vector) uint64 {
-	word := s.known
+	word := s.registered
 	for _, d := range s.active {
 		word &= s.levels[d].mask(v[d])
 	}
@@ -69,11 +69,11 @@ func (l *levels) mask(v uint32) uint64 {
 
 // add registers a shape and returns its number. If all numbers are in use, it evicts the least
 // recently used.
-func (s *shapes) add(g *Shape, now uint64) int {
+func (s *shapes) add(g *Shape, clock uint64) int {
 	if s.number == nil {
 		s.number = map[string]int{}
 	}
-	i := bits.TrailingZeros64(^s.known)
+	i := bits.TrailingZeros64(^s.registered)
 	if i == maxShapes {
 		i = 0
 		for k := range s.used {
@@ -83,14 +83,14 @@ func (s *shapes) add(g *Shape, now uint64) int {
 		}
 		delete(s.number, s.names[i])
 	}
-	s.number[g.Key], s.names[i], s.needs[i], s.used[i] = i, g.Key, g.Floor, now
-	s.known |= 1 << i
+	s.number[g.Key], s.names[i], s.needs[i], s.used[i] = i, g.Key, g.Floor, clock
+	s.registered |= 1 << i
 	if s.inCell &^= 1 << i; g.inCell {
 		s.inCell |= 1 << i
 	}
 	s.leastInCell = math.MaxUint64
-	for left := s.inCell; left != 0; left &= left - 1 {
-		s.leastInCell = min(s.leastInCell, uint64(s.needs[bits.TrailingZeros64(left)][CPU]))
+	for rest := s.inCell; rest != 0; rest &= rest - 1 {
+		s.leastInCell = min(s.leastInCell, uint64(s.needs[bits.TrailingZeros64(rest)][CPU]))
 	}
 	s.active = s.active[:0]
 	for d := range s.levels {
@@ -104,12 +104,12 @@ func (s *shapes) add(g *Shape, now uint64) int {
 // mayFitUnlisted reports whether g might fit a node that no known shape fits. Single-cell shapes
 // count only if g is one too, because a node may have capacity that none of its cells has.
 func (s *shapes) mayFitUnlisted(g *Shape) bool {
-	known := s.known
+	candidates := s.registered
 	if !g.inCell {
-		known &^= s.inCell
+		candidates &^= s.inCell
 	}
-	for ; known != 0; known &= known - 1 {
-		if g.Floor.Covers(&s.needs[bits.TrailingZeros64(known)]) {
+	for ; candidates != 0; candidates &= candidates - 1 {
+		if g.Floor.Covers(&s.needs[bits.TrailingZeros64(candidates)]) {
 			return false
 		}
 	}
@@ -120,8 +120,8 @@ func (s *shapes) mayFitUnlisted(g *Shape) bool {
 func (l *levels) build(s *shapes, d int) bool {
 	for k, from := 0, uint32(0); ; k++ {
 		at := level{top: math.MaxUint32}
-		for left := s.known; left != 0; left &= left - 1 {
-			i := bits.TrailingZeros64(left)
+		for rest := s.registered; rest != 0; rest &= rest - 1 {
+			i := bits.TrailingZeros64(rest)
 			if n := s.needs[i][d]; n <= from || d == Threads && n == s.needs[i][Cores] { // no node has fewer threads than cores
 				at.shapes |= 1 << i
 			} else {
@@ -139,17 +139,17 @@ func (l *levels) build(s *shapes, d int) bool {
 		}
 		l.start[b] = k
 	}
-	return l.all[0].shapes != s.known
+	return l.all[0].shapes != s.registered
 }
 
 // shapeOf returns the number of a shape, and registers it if it is new. A new shape's bits start
 // set in all unions, and unlisted entries that cover it are added to blocks.
 func (x *Index) shapeOf(g *Shape) int {
-	if s, known := x.shapes.number[g.Key]; known {
+	if s, ok := x.shapes.number[g.Key]; ok {
 		x.shapes.used[s] = x.clock
 		return s
 	}
-	least := x.shapes.mayFitUnlisted(g)
+	recheckUnlisted := x.shapes.mayFitUnlisted(g)
 	s := x.shapes.add(g, x.clock)
 	bit := uint64(1) << s
 	for b := range x.blocks {
@@ -167,7 +167,7 @@ func (x *Index) shapeOf(g *Shape) int {
 			x.rowFits[l][r] |= bit
 		}
 	}
-	for id := 0; least && id < len(x.entries); id++ {
+	for id := 0; recheckUnlisted && id < len(x.entries); id++ {
 		if e := &x.entries[id]; e.at == unlisted && e.free.Covers(&g.Floor) {
 			x.update(e.slot)
 		}

@@ -7,13 +7,13 @@ func (x *Index) Sync() {
 	if x.seen == x.log.n {
 		return
 	}
-	changes, all := x.log.since(x.seen)
-	if !all || slices.ContainsFunc(changes, func(m Change) bool { return m.Static }) {
+	changes, complete := x.log.since(x.seen)
+	if !complete || slices.ContainsFunc(changes, func(m Change) bool { return m.Static }) {
 		for l := range x.lanes {
 			x.lanes[l].nodes.Refresh()
 		}
 	}
-	if !all {
+	if !complete {
 		x.rebuild()
 	}
 	x.apply(changes)

@@ -66,26 +66,26 @@ func (c *Counts) find(slot int32) int {
 }
 
 // Add changes a slot's count, which never falls below 0, and returns the previous one.
-func (c *Counts) Add(slot, by int32) (was int32) {
+func (c *Counts) Add(slot, delta int32) (previous int32) {
 	if 4*(c.used+1) > 3*len(c.table) {
 		c.grow()
 	}
 	i := c.find(slot)
 	e := &c.table[i]
-	was = e.n
-	c.Total += int(max(was+by, 0) - was)
-	switch now := was + by; {
-	case now > 0 && was == 0:
-		*e = count{slot, now}
+	previous = e.n
+	c.Total += int(max(previous+delta, 0) - previous)
+	switch updated := previous + delta; {
+	case updated > 0 && previous == 0:
+		*e = count{slot, updated}
 		if c.used++; c.present != nil {
 			c.present.Set(slot, true)
 		}
-	case now > 0:
-		e.n = now
-	case was > 0:
+	case updated > 0:
+		e.n = updated
+	case previous > 0:
 		c.remove(i)
 	}
-	return was
+	return previous
 }
 
 // Drop sets a slot's count to 0.

@@ -7,11 +7,11 @@ import (
 )
 
 // Count formats a number with a noun: "1 core", "2 cores".
-func Count(n uint64, what string) string {
+func Count(n uint64, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return strconv.FormatUint(n, 10) + " " + what + "s"
+	return strconv.FormatUint(n, 10) + " " + noun + "s"
 }
 
 // CPU formats millicores: "500m", "2 cores", "1.5 cores".

@@ -103,22 +103,22 @@ func Run(cfg Config, meter Meter, progress func(format string, args ...any)) (*R
 		return nil, err
 	}
 	result := &Result{Config: cfg, Reference: map[string]*Figures{}}
-	memory, err := w.buildEngine(result, progress)
+	primary, err := w.buildEngine(result, progress)
 	if err != nil {
 		return nil, err
 	}
-	contenders, err := w.referenceContenders(memory, progress)
+	contenders, err := w.referenceContenders(primary, progress)
 	if err != nil {
 		return nil, err
 	}
-	contenders = append([]*contender{memory}, contenders...)
+	contenders = append([]*contender{primary}, contenders...)
 	if err := w.churn(contenders, progress); err != nil {
 		return nil, err
 	}
 	for _, s := range contenders {
 		progress("measuring the fragmentation of %s", s.name)
 		out := result.Engine
-		if s != memory {
+		if s != primary {
 			out = &Figures{}
 			result.Reference[s.name] = out
 		}
@@ -187,7 +187,7 @@ func (c *contender) measureMemory(out *Figures, built time.Duration) error {
 	if n := c.allocs(); n > 0 {
 		out.BytesPerAlloc = float64(full-min(empty, full)) / float64(n)
 	}
-	once := func() time.Duration {
+	placeEachShape := func() time.Duration {
 		start := c.w.meter.CPU()
 		for i := range c.w.shapes {
 			for _, g := range c.w.shapes[i].groups {
@@ -198,8 +198,8 @@ func (c *contender) measureMemory(out *Figures, built time.Duration) error {
 		}
 		return c.w.meter.CPU() - start
 	}
-	first := once()
-	out.IndexBuildMS = max(first-once(), 0).Seconds() * 1000
+	first := placeEachShape()
+	out.IndexBuildMS = max(first-placeEachShape(), 0).Seconds() * 1000
 	out.FleetBuildMS = built.Seconds() * 1000
 	indexed := c.w.meter.Heap()
 	out.IndexBytesPerNode = float64(indexed-min(indexed, full)) / float64(c.w.cfg.Nodes)
@@ -293,9 +293,9 @@ func (b *benchmark) verify(contenders []*contender) (*contender, error) {
 }
 
 // warm runs slices without measuring them, so that reusable buffers reach their size.
-func (b *benchmark) warm(contenders []*contender, turns int) {
+func (b *benchmark) warm(contenders []*contender, count int) {
 	for _, s := range contenders {
-		for number := range turns {
+		for number := range count {
 			s.slice(min(b.cfg.asksPerSlice(), s.perSlice()), number, nil)
 		}
 		s.figures = measurements{}

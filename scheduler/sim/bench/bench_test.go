@@ -182,7 +182,7 @@ func TestChurnIsSteady(t *testing.T) {
 		t.Errorf("%d live and %d waiting became %d and %d", jobs, waiting, len(s.live), len(s.queue))
 	}
 	on := int32(0)
-	for _, n := range s.on {
+	for _, n := range s.perSlot {
 		on += n
 	}
 	if int(on) != s.allocs() {

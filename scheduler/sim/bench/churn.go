@@ -40,7 +40,9 @@ func (c *contender) reached(part float64) bool {
 	return amount{milli: c.w.capacity.milli, memory: c.w.capacity.memory}.used(c.used) >= part
 }
 
-func scarce(used, of amount) float64 { return amount{gpus: of.gpus, pages: of.pages}.used(used) }
+func scarce(used, capacity amount) float64 {
+	return amount{gpus: capacity.gpus, pages: capacity.pages}.used(used)
+}
 
 // settle releases and places asks until the given fraction of the fleet is in use.
 func (c *contender) settle(part float64) {
@@ -77,11 +79,11 @@ func (c *contender) slice(n, number int, shadow *contender) {
 		c.alternate(shadow)
 	case number%countEvery == 0:
 		mallocs, placed := c.w.meter.Mallocs(), c.figures.placed
-		c.batched()
+		c.measureBatch()
 		c.figures.mallocs += c.w.meter.Mallocs() - mallocs
 		c.figures.counted += c.figures.placed - placed
 	default:
-		c.batched()
+		c.measureBatch()
 	}
 	for i := range c.ready {
 		if !c.record(&c.ready[i], &c.results[i]) {
@@ -91,8 +93,8 @@ func (c *contender) slice(n, number int, shadow *contender) {
 	}
 }
 
-// batched measures all releases of a slice, and then all placements.
-func (c *contender) batched() {
+// measureBatch measures all releases of a slice, and then all placements.
+func (c *contender) measureBatch() {
 	m, f := &c.w.meter, &c.figures
 	start := m.CPU()
 	for i := range c.released {
@@ -143,13 +145,13 @@ func (c *contender) alternate(shadow *contender) {
 		case shadow != nil:
 			c.compare(shadow, ask, res)
 		case c.verified:
-			c.count(res, &c.best)
+			c.countMismatches(res, &c.best)
 		}
 	}
 }
 
-// count counts the instances whose node or grant differs from the expected one.
-func (c *contender) count(got, want *scheduler.Result) {
+// countMismatches counts the instances whose node or grant differs from the expected one.
+func (c *contender) countMismatches(got, want *scheduler.Result) {
 	n := max(len(got.Placed), len(want.Placed))
 	c.figures.compared += n
 	for i := range n {
@@ -164,7 +166,7 @@ func (c *contender) count(got, want *scheduler.Result) {
 func (c *contender) compare(shadow *contender, ask *scheduler.Ask, got *scheduler.Result) {
 	want := &shadow.results[0]
 	shadow.place(shadow, want, ask)
-	c.count(got, want)
+	c.countMismatches(got, want)
 	shadow.undo(ask.Group, want)
 	if len(got.Placed) < ask.Count {
 		return // the contender reverts the whole ask

@@ -78,18 +78,18 @@ func (s *shuffle) Next() (int32, bool) {
 	return s.order[i], true
 }
 
-// roundRobin yields all slots round-robin.
-type roundRobin struct{ at, slots, left int32 }
+// roundRobin yields all slots in order, continuing where the last search ended.
+type roundRobin struct{ at, slots, remaining int32 }
 
 // Start implements scheduler.Sampler.
-func (r *roundRobin) Start(slots int) { r.slots, r.left = int32(slots), int32(slots) }
+func (r *roundRobin) Start(slots int) { r.slots, r.remaining = int32(slots), int32(slots) }
 
 // Next implements scheduler.Sampler.
 func (r *roundRobin) Next() (int32, bool) {
-	if r.left == 0 {
+	if r.remaining == 0 {
 		return 0, false
 	}
-	r.left--
+	r.remaining--
 	r.at = (r.at + 1) % r.slots
 	return r.at, true
 }
@@ -107,7 +107,7 @@ type contender struct {
 	live      []placedAsk
 	used      amount
 	queue     []int32 // released shapes that will arrive again
-	on        []int32 // instances by slot
+	perSlot   []int32 // instances by slot
 	jobs      int
 	filledOwn bool // the policy filled its own fleet
 	// verified is set if each placement is compared with a full scan.
@@ -121,7 +121,7 @@ type contender struct {
 	best     scheduler.Result   // the full scan's result
 }
 
-// placedAsk is a placed ask.
+// placedAsk is an ask whose instances hold grants.
 type placedAsk struct {
 	shape int32
 	group *scheduler.Group
@@ -154,7 +154,7 @@ type benchmark struct {
 }
 
 func (b *benchmark) newContender(p policy, salt uint64) (*contender, error) {
-	s := &contender{policy: p, w: b, fleet: scheduler.NewFleet(), stream: rng{b.cfg.Seed}, on: make([]int32, len(b.nodes))}
+	s := &contender{policy: p, w: b, fleet: scheduler.NewFleet(), stream: rng{b.cfg.Seed}, perSlot: make([]int32, len(b.nodes))}
 	s.shuffle.random = rng{b.cfg.Seed ^ salt}
 	s.results = make([]scheduler.Result, b.cfg.asksPerSlice())
 	for _, n := range b.nodes {
@@ -204,7 +204,7 @@ func (c *contender) undo(g *scheduler.Group, res *scheduler.Result) {
 func (c *contender) account(l *placedAsk, sign int32) {
 	c.used.add(c.w.shapes[l.shape].perInstance, int64(sign)*int64(len(l.held)))
 	for i := range l.held {
-		c.on[l.held[i].slot] += sign
+		c.perSlot[l.held[i].slot] += sign
 	}
 }
 
@@ -234,6 +234,6 @@ func (c *contender) copyFrom(o *contender) {
 	}
 	c.live = append(c.live, o.live...)
 	c.queue = append(c.queue, o.queue...)
-	copy(c.on, o.on)
+	copy(c.perSlot, o.perSlot)
 	c.used, c.stream, c.jobs = o.used, o.stream, o.jobs
 }

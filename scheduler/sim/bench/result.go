@@ -56,7 +56,7 @@ func (c *contender) summarise(out, engine *Figures) {
 	}
 	c.settle(fragmentationUtil)
 	empty := 0
-	for _, n := range c.on {
+	for _, n := range c.perSlot {
 		if n == 0 {
 			empty++
 		}

@@ -15,5 +15,5 @@ func (d *rng) next() uint64 {
 // below returns a number from 0 to n-1. The modulo bias is negligible for small n.
 func (d *rng) below(n int) int { return int(d.next() % uint64(n)) }
 
-// between returns a number from least to most, inclusive.
-func (d *rng) between(least, most int) int { return least + d.below(most-least+1) }
+// between returns a number from lo to hi, inclusive.
+func (d *rng) between(lo, hi int) int { return lo + d.below(hi-lo+1) }

@@ -56,7 +56,7 @@ func capacityOf(nodes []*berthv1.Node) amount {
 // shape is one kind of ask, compiled for every constraint class.
 type shape struct {
 	name        string
-	perInstance amount // per instance
+	perInstance amount
 	groups      []*scheduler.Group
 }
 

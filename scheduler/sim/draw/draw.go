@@ -68,11 +68,11 @@ type box struct {
 
 // painter computes the layout.
 type painter struct {
-	f      *Fleet
-	on     map[string][]*Alloc // by node ID, in a stable order
-	colour map[string]int      // by job
-	size   size
-	boxes  []box
+	f            *Fleet
+	allocsByNode map[string][]*Alloc // by node ID, in a stable order
+	colour       map[string]int      // by job
+	size         size
+	boxes        []box
 }
 
 // size holds the dimensions of a drawing, in pixels.
@@ -101,18 +101,18 @@ func sizeFor(nodes int) size {
 const colours = 12
 
 func newPainter(f *Fleet) *painter {
-	p := &painter{f: f, on: map[string][]*Alloc{}, colour: map[string]int{}, size: sizeFor(len(f.Nodes))}
+	p := &painter{f: f, allocsByNode: map[string][]*Alloc{}, colour: map[string]int{}, size: sizeFor(len(f.Nodes))}
 	var jobs []string
 	for i := range f.Allocs {
 		a := &f.Allocs[i]
-		p.on[a.GetNodeId()] = append(p.on[a.GetNodeId()], a)
+		p.allocsByNode[a.GetNodeId()] = append(p.allocsByNode[a.GetNodeId()], a)
 		jobs = append(jobs, a.GetNamespace()+"/"+a.GetJob())
 	}
 	slices.Sort(jobs)
 	for i, job := range slices.Compact(jobs) {
 		p.colour[job] = i % colours
 	}
-	for _, allocs := range p.on {
+	for _, allocs := range p.allocsByNode {
 		slices.SortStableFunc(allocs, func(a, b *Alloc) int {
 			return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetJob(), b.GetJob()),
 				cmp.Compare(a.GetGroup(), b.GetGroup()), cmp.Compare(a.GetIndex(), b.GetIndex()), cmp.Compare(a.GetId(), b.GetId()))
@@ -157,24 +157,24 @@ func (p *painter) legend() []entry {
 		}
 	}
 	count := map[string]int{}
-	for _, allocs := range p.on {
+	for _, allocs := range p.allocsByNode {
 		for _, a := range allocs {
 			count[a.GetNamespace()+"/"+a.GetJob()]++
 			marked[a.Mark] = true
 		}
 	}
 	if !p.f.ByPriority {
-		const most = 12
+		const maxJobs = 12
 		var jobs []string
 		for job := range count {
 			jobs = append(jobs, job)
 		}
 		slices.SortFunc(jobs, func(a, b string) int { return cmp.Or(cmp.Compare(count[b], count[a]), cmp.Compare(a, b)) })
-		for _, job := range jobs[:min(len(jobs), most)] {
+		for _, job := range jobs[:min(len(jobs), maxJobs)] {
 			out = append(out, entry{fmt.Sprintf("j%d", p.colour[job]), fmt.Sprintf("%s (%d)", job, count[job])})
 		}
-		if len(jobs) > most {
-			out = append(out, entry{"", fmt.Sprintf("and %d more jobs", len(jobs)-most)})
+		if len(jobs) > maxJobs {
+			out = append(out, entry{"", fmt.Sprintf("and %d more jobs", len(jobs)-maxJobs)})
 		}
 	}
 	out = append(out, entry{"free", "free"}, entry{"reserved", "reserved or unhealthy"})

@@ -172,7 +172,7 @@ func TestGeometry(t *testing.T) {
 			if b.w <= 0 || b.h <= 0 || b.x < 0 || b.y < 0 || b.x+b.w > width || b.y+b.h > height {
 				t.Fatalf("%+v is not in a picture of %dx%d", b, width, height)
 			}
-			if frames(&b) {
+			if isFrame(&b) {
 				check()
 				frame = b
 				nodes = append(nodes, b)

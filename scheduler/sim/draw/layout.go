@@ -18,7 +18,7 @@ func (p *painter) layout() (boxes []box, width, height int) {
 	x, y, shelf, right := margin, margin, 0, p.size.width
 	for i := range nodes {
 		first := len(p.boxes)
-		w, h := p.node(&nodes[i])
+		w, h := p.layoutNode(&nodes[i])
 		if x > margin && x+w+margin > p.size.width {
 			x, y, shelf = margin, y+shelf+margin, 0
 		}
@@ -54,13 +54,13 @@ func (p *painter) inner() int { return perRow * p.size.core }
 // line returns the height of a line of text.
 func (p *painter) line() int { return p.size.text + p.size.gap }
 
-// node lays out a node at the origin: its frame, its name, its cells in two columns, and the
+// layoutNode lays out a node at the origin: its frame, its name, its cells in two columns, and the
 // devices without a cell.
-func (p *painter) node(n *Node) (width, height int) {
+func (p *painter) layoutNode(n *Node) (width, height int) {
 	frame := len(p.boxes)
 	p.boxes = append(p.boxes, box{}) // filled in at the end
 	pad := p.size.gap
-	allocs := p.on[n.GetId()]
+	allocs := p.allocsByNode[n.GetId()]
 	hold := holdings(n.GetHardware(), allocs)
 	cells := hold.cells
 	columns := min(max(len(cells), 1), 2)
@@ -71,7 +71,7 @@ func (p *painter) node(n *Node) (width, height int) {
 		tallest := 0
 		for k := i; k < min(i+columns, len(cells)); k++ {
 			first := len(p.boxes)
-			h := p.cell(&cells[k])
+			h := p.layoutCell(&cells[k])
 			for b := first; b < len(p.boxes); b++ {
 				p.boxes[b].x += pad + (k-i)*(p.inner()+pad)
 				p.boxes[b].y += y
@@ -81,7 +81,7 @@ func (p *painter) node(n *Node) (width, height int) {
 		y += tallest + pad
 	}
 	if len(hold.unlocated) > 0 {
-		y += p.devices(hold.unlocated, pad, y, width-2*pad) + pad
+		y += p.layoutDevices(hold.unlocated, pad, y, width-2*pad) + pad
 	}
 	class := [...]string{"node", "node new", "node old"}[n.Mark]
 	p.boxes[frame] = box{0, 0, width, y, class, "", ""}
@@ -90,43 +90,43 @@ func (p *painter) node(n *Node) (width, height int) {
 
 func (n *Node) title(allocs int) string {
 	mark := [...]string{"", ", new", ", leaving"}[n.Mark]
-	format := fmt.Sprintf("%s%s: %s, %s", n.GetName(), mark, n.GetStatus(), n.GetArch())
+	text := fmt.Sprintf("%s%s: %s, %s", n.GetName(), mark, n.GetStatus(), n.GetArch())
 	if n.GetEligibility() != berthv1.Node_eligible {
-		format += ", ineligible"
+		text += ", ineligible"
 	}
-	return fmt.Sprintf("%s, %d allocations", format, allocs)
+	return fmt.Sprintf("%s, %d allocations", text, allocs)
 }
 
-// cell lays out a cell at the origin and returns its height.
-func (p *painter) cell(c *cellHolding) int {
+// layoutCell lays out a cell at the origin and returns its height.
+func (p *painter) layoutCell(c *cellHolding) int {
 	y := 0
 	if p.size.labels {
 		p.boxes = append(p.boxes, box{0, 0, p.inner(), p.line(), "label", "", fmt.Sprintf("cell %d", c.id)})
 		y += p.line()
 	}
-	y += p.cores(c, y)
+	y += p.layoutCores(c, y)
 	for _, b := range c.bars {
-		y += p.bar(&b, y) + max(p.size.gap/2, 1)
+		y += p.layoutBar(&b, y) + max(p.size.gap/2, 1)
 	}
 	if len(c.devices) > 0 {
-		y += p.devices(c.devices, 0, y, p.inner())
+		y += p.layoutDevices(c.devices, 0, y, p.inner())
 	}
 	return y
 }
 
-// cores lays out one square per core, divided if its threads have different holders.
-func (p *painter) cores(c *cellHolding, y int) int {
+// layoutCores lays out one square per core, divided if its threads have different holders.
+func (p *painter) layoutCores(c *cellHolding, y int) int {
 	s := p.size.core
 	side := max(s-1, 1)
 	for i, threads := range c.cores {
 		x, top := i%perRow*s, y+i/perRow*s
 		if same(threads) || side < len(threads) {
-			p.boxes = append(p.boxes, p.part(box{x: x, y: top, w: side, h: side}, c, threads[0]))
+			p.boxes = append(p.boxes, p.paintThread(box{x: x, y: top, w: side, h: side}, c, threads[0]))
 			continue
 		}
 		for k, t := range threads {
 			from, to := k*side/len(threads), (k+1)*side/len(threads)
-			p.boxes = append(p.boxes, p.part(box{x: x + from, y: top, w: to - from, h: side}, c, t))
+			p.boxes = append(p.boxes, p.paintThread(box{x: x + from, y: top, w: to - from, h: side}, c, t))
 		}
 	}
 	return (len(c.cores)+perRow-1)/perRow*s + max(p.size.gap/2, 1)
@@ -141,8 +141,8 @@ func same(threads []thread) bool {
 	return true
 }
 
-// part colours a core or one of its threads.
-func (p *painter) part(b box, c *cellHolding, t thread) box {
+// paintThread colours a core or one of its threads.
+func (p *painter) paintThread(b box, c *cellHolding, t thread) box {
 	switch {
 	case t.holder != nil:
 		b.class, b.title = p.class(t.holder), p.describe(t.holder, fmt.Sprintf("CPUs %s of cell %d", c.cpusOf(t.holder), c.id))
@@ -154,8 +154,8 @@ func (p *painter) part(b box, c *cellHolding, t thread) box {
 	return b
 }
 
-// bar lays out the holders of an amount across the cell's width.
-func (p *painter) bar(b *bar, y int) int {
+// layoutBar lays out the holders of an amount across the cell's width.
+func (p *painter) layoutBar(b *bar, y int) int {
 	h := max(p.size.core*2/3, 2)
 	at := uint64(0)
 	x := 0
@@ -173,8 +173,8 @@ func (p *painter) bar(b *bar, y int) int {
 	return h
 }
 
-// devices lays out one square per device, in rows.
-func (p *painter) devices(list []deviceHolding, x, y, width int) int {
+// layoutDevices lays out one square per device, in rows.
+func (p *painter) layoutDevices(list []deviceHolding, x, y, width int) int {
 	side := 2 * p.size.core
 	gap := max(p.size.gap/2, 1)
 	row := max(width/(side+gap), 1)

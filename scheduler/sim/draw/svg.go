@@ -49,7 +49,7 @@ func render(f *Fleet, legend []entry, boxes []box, width, height int) []byte {
 	text := sizeFor(len(f.Nodes)).text
 	for i := 0; i < len(boxes); {
 		end := i + 1
-		for end < len(boxes) && !frames(&boxes[end]) {
+		for end < len(boxes) && !isFrame(&boxes[end]) {
 			end++
 		}
 		renderNode(&b, boxes[i:end], text)
@@ -68,7 +68,7 @@ func render(f *Fleet, legend []entry, boxes []box, width, height int) []byte {
 	return b.Bytes()
 }
 
-func frames(b *box) bool { return strings.HasPrefix(b.class, "node") }
+func isFrame(b *box) bool { return strings.HasPrefix(b.class, "node") }
 
 // renderNode writes a node's frame and content.
 func renderNode(b *bytes.Buffer, boxes []box, text int) {
@@ -105,11 +105,11 @@ func titleElement(title string) string {
 
 // clip truncates text to the width of its box. A character is about 0.6 of the font size wide.
 func clip(text string, width, size int) string {
-	most := max(width*10/(size*6), 1)
-	if utf8.RuneCountInString(text) <= most {
+	maxChars := max(width*10/(size*6), 1)
+	if utf8.RuneCountInString(text) <= maxChars {
 		return text
 	}
-	return string([]rune(text)[:most-1]) + "…"
+	return string([]rune(text)[:maxChars-1]) + "…"
 }
 
 func escape(text string) string {

@@ -65,7 +65,7 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 		return nil, problem.New(problem.Invalid, "-policy", "unknown policy %q for events", policy).WithRemedy("use berth or spread")
 	}
 	for _, n := range start.Nodes {
-		p.node(n)
+		p.upsertNode(n)
 	}
 	for _, j := range start.Jobs {
 		p.jobs[key(j.GetNamespace(), j.GetName())] = j
@@ -87,7 +87,7 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 			return nil, problem.New(problem.Invalid, "events", "line %d: invalid event: %w", number, err).
 				WithRemedy("record events with berth events -json or GET /v1/events")
 		}
-		p.event(e)
+		p.applyEvent(e)
 	}
 	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
 		return nil, problem.New(problem.Invalid, "events", "a line exceeds %d bytes", maxLine)
@@ -102,7 +102,7 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 
 func key(namespace, name string) string { return namespace + "/" + name }
 
-func (p *replay) event(e *berthv1.Event) {
+func (p *replay) applyEvent(e *berthv1.Event) {
 	if e.GetTopic() == "" {
 		return // a heartbeat
 	}
@@ -120,7 +120,7 @@ func (p *replay) event(e *berthv1.Event) {
 	case e.GetJob() != nil:
 		p.jobs[key(e.GetJob().GetNamespace(), e.GetJob().GetName())] = e.GetJob()
 	case e.GetNode() != nil:
-		p.node(e.GetNode())
+		p.upsertNode(e.GetNode())
 	case e.GetTopic() == "node" && deleted:
 		p.removeNode(e.GetKey())
 	case e.GetAlloc() != nil && e.GetAlloc().HoldsGrant():

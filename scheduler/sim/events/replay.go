@@ -34,8 +34,8 @@ func newReplay(policy string) *replay {
 		placed: map[string]placed{}, seen: map[string]bool{}, result: Result{Policy: policy, Samples: []Sample{}}}
 }
 
-// node adds or updates a node. If its hardware changed, its allocations are dropped.
-func (p *replay) node(n *berthv1.Node) {
+// upsertNode adds or updates a node. If its hardware changed, its allocations are dropped.
+func (p *replay) upsertNode(n *berthv1.Node) {
 	rebuilt, err := p.fleet.UpsertNode(n)
 	if !rebuilt {
 		return

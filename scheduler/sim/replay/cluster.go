@@ -22,9 +22,9 @@ type cluster struct {
 
 type node struct {
 	cpu, memory int64
-	left        []int16 // free milli-GPUs of each GPU
-	total       int     // sum of left
-	free        int     // number of wholly free GPUs
+	freeMilli   []int16 // free milli-GPUs of each GPU
+	total       int     // sum of freeMilli
+	freeGPUs    int     // number of wholly free GPUs
 	model       string
 	pods        int
 	// version counts placements, to invalidate cached scores.
@@ -52,9 +52,9 @@ func newCluster(nodes []trace.Node, order []int) *cluster {
 	c := &cluster{order: order}
 	for _, i := range order {
 		n := node{cpu: nodes[i].CPUMilli, memory: nodes[i].MemoryMiB, model: nodes[i].Model, fragmentVersion: -1,
-			total: nodes[i].GPUs * wholeGPU, free: nodes[i].GPUs, classes: map[int]int{}}
+			total: nodes[i].GPUs * wholeGPU, freeGPUs: nodes[i].GPUs, classes: map[int]int{}}
 		for range nodes[i].GPUs {
-			n.left = append(n.left, wholeGPU)
+			n.freeMilli = append(n.freeMilli, wholeGPU)
 		}
 		c.nodes = append(c.nodes, n)
 	}
@@ -68,21 +68,21 @@ func shapesOf(pods []trace.Pod) ([]shape, []int) {
 		gpus, milli int
 		models      string
 	}
-	known := map[key]int{}
+	indexByKey := map[key]int{}
 	var shapes []shape
-	of := make([]int, len(pods))
+	podShapes := make([]int, len(pods))
 	for i := range pods {
 		p := &pods[i]
 		k := key{p.CPUMilli, p.MemoryMiB, p.GPUs, p.GPUMilli, strings.Join(p.Models, "|")}
-		at, ok := known[k]
+		at, ok := indexByKey[k]
 		if !ok {
 			at = len(shapes)
-			known[k] = at
+			indexByKey[k] = at
 			shapes = append(shapes, shape{p.CPUMilli, p.MemoryMiB, p.GPUs, p.GPUMilli, p.Models})
 		}
-		of[i] = at
+		podShapes[i] = at
 	}
-	return shapes, of
+	return shapes, podShapes
 }
 
 // fits reports whether the node has the capacity for a pod.
@@ -90,20 +90,22 @@ func (n *node) fits(s *shape) bool {
 	if n.cpu < s.cpu || n.memory < s.memory || n.pods >= maxPods {
 		return false
 	}
-	return s.gpus == 0 || n.has(s.models) && n.gpusWith(s.milli) >= s.gpus
+	return s.gpus == 0 || n.hasModel(s.models) && n.gpusWith(s.milli) >= s.gpus
 }
 
-// has reports whether the node has one of the models. An empty list matches any.
-func (n *node) has(models []string) bool { return len(models) == 0 || slices.Contains(models, n.model) }
+// hasModel reports whether the node has one of the models. An empty list matches any.
+func (n *node) hasModel(models []string) bool {
+	return len(models) == 0 || slices.Contains(models, n.model)
+}
 
 // gpusWith returns the number of GPUs with at least milli free.
 func (n *node) gpusWith(milli int) int {
 	if milli == wholeGPU {
-		return n.free
+		return n.freeGPUs
 	}
 	count := 0
-	for _, left := range n.left {
-		if int(left) >= milli {
+	for _, free := range n.freeMilli {
+		if int(free) >= milli {
 			count++
 		}
 	}
@@ -113,8 +115,8 @@ func (n *node) gpusWith(milli int) int {
 // tightest returns the first GPU with the least free capacity that suffices.
 func (n *node) tightest(milli int) int {
 	best := -1
-	for i, left := range n.left {
-		if int(left) >= milli && (best < 0 || left < n.left[best]) {
+	for i, free := range n.freeMilli {
+		if int(free) >= milli && (best < 0 || free < n.freeMilli[best]) {
 			best = i
 		}
 	}
@@ -127,8 +129,8 @@ func (n *node) choose(s *shape, gpu int) []int {
 		return []int{gpu}
 	}
 	var gpus []int
-	for i := range n.left {
-		if n.left[i] == wholeGPU && len(gpus) < s.gpus {
+	for i := range n.freeMilli {
+		if n.freeMilli[i] == wholeGPU && len(gpus) < s.gpus {
 			gpus = append(gpus, i)
 		}
 	}
@@ -142,10 +144,10 @@ func (n *node) place(s *shape, gpus []int) {
 	n.pods++
 	n.version++
 	for _, i := range gpus {
-		if n.left[i] == wholeGPU {
-			n.free--
+		if n.freeMilli[i] == wholeGPU {
+			n.freeGPUs--
 		}
-		n.left[i] -= int16(s.milli)
+		n.freeMilli[i] -= int16(s.milli)
 	}
 	if s.shared() {
 		n.classes[0]++

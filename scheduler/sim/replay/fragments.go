@@ -25,9 +25,9 @@ func newTypical(pods []trace.Pod) *typical {
 	for i := range bare {
 		bare[i].MemoryMiB = 0
 	}
-	shapes, of := shapesOf(bare)
+	shapes, podShapes := shapesOf(bare)
 	count := make([]int, len(shapes))
-	for _, s := range of {
+	for _, s := range podShapes {
 		count[s]++
 	}
 	order := make([]int, len(shapes))
@@ -74,9 +74,9 @@ const (
 )
 
 // fragment returns the node's free milli-GPUs that the next pod is not expected to be able to use:
-// F in the paper. left is the free capacity of each GPU.
-func (t *typical) fragment(n *node, cpu int64, left []int16, scratch *fragmentScratch) float64 {
-	scratch.count(t.levels, left)
+// F in the paper. free is the free capacity of each GPU.
+func (t *typical) fragment(n *node, cpu int64, free []int16, scratch *fragmentScratch) float64 {
+	scratch.count(t.levels, free)
 	total := float64(scratch.total)
 	var sums [buckets]float64
 	for i := range t.shapes {
@@ -87,7 +87,7 @@ func (t *typical) fragment(n *node, cpu int64, left []int16, scratch *fragmentSc
 			sums[cpuOnlyFits] += w * total
 		case s.gpus == 0:
 			sums[cpuOnlyLacks] += w * total
-		case !n.has(s.models):
+		case !n.hasModel(s.models):
 			sums[wrongModel] += w * total
 		case scratch.with[at] >= s.gpus && enough:
 			sums[lacksGPU] += w * float64(scratch.below[at])
@@ -113,14 +113,14 @@ type fragmentScratch struct {
 	total       int
 }
 
-func (f *fragmentScratch) count(levels []int, left []int16) {
+func (f *fragmentScratch) count(levels []int, free []int16) {
 	f.with, f.below, f.total = f.with[:0], f.below[:0], 0
-	for _, l := range left {
+	for _, l := range free {
 		f.total += int(l)
 	}
 	for _, milli := range levels {
 		with, below := 0, 0
-		for _, l := range left {
+		for _, l := range free {
 			if int(l) >= milli {
 				with++
 			} else {

@@ -42,13 +42,13 @@ func (gpuPacking) score(n *node, s *shape) (int, int) {
 	if s.gpus == 0 {
 		return 0, -1
 	}
-	if n.free == len(n.left) {
-		return max(33-n.free, n.free), -1
+	if n.freeGPUs == len(n.freeMilli) {
+		return max(33-n.freeGPUs, n.freeGPUs), -1
 	}
-	left := slices.Sorted(slices.Values(n.left))
+	free := slices.Sorted(slices.Values(n.freeMilli))
 	newlyUsed, used := 0, 0
 	wanted := s.gpus
-	for _, l := range left {
+	for _, l := range free {
 		if wanted == 0 || int(l) < s.milli {
 			continue
 		}
@@ -90,41 +90,41 @@ func (gpuClustering) score(n *node, s *shape) (int, int) {
 
 // fgd prefers the node on which fragmentation grows least.
 type fgd struct {
-	typical *typical
-	left    []int16
-	scratch fragmentScratch
+	typical   *typical
+	freeMilli []int16
+	scratch   fragmentScratch
 }
 
 func (f *fgd) score(n *node, s *shape) (int, int) {
 	if n.version != n.fragmentVersion {
-		n.fragments, n.fragmentVersion = f.typical.fragment(n, n.cpu, n.left, &f.scratch), n.version
+		n.fragments, n.fragmentVersion = f.typical.fragment(n, n.cpu, n.freeMilli, &f.scratch), n.version
 	}
 	before := n.fragments
 	after := func() int {
-		x := (before - f.typical.fragment(n, n.cpu-s.cpu, f.left, &f.scratch)) / 1000
+		x := (before - f.typical.fragment(n, n.cpu-s.cpu, f.freeMilli, &f.scratch)) / 1000
 		return int(100 * (1 / (1 + math.Exp(-x))))
 	}
-	f.left = append(f.left[:0], n.left...)
+	f.freeMilli = append(f.freeMilli[:0], n.freeMilli...)
 	if !s.shared() {
 		wanted := s.gpus
-		for i := range f.left {
-			if f.left[i] == wholeGPU && wanted > 0 {
-				f.left[i], wanted = 0, wanted-1
+		for i := range f.freeMilli {
+			if f.freeMilli[i] == wholeGPU && wanted > 0 {
+				f.freeMilli[i], wanted = 0, wanted-1
 			}
 		}
 		return after(), -1
 	}
 	best, gpu := -1, -1
-	for i, left := range n.left {
+	for i, free := range n.freeMilli {
 		// An earlier GPU with the same free capacity has the same score and wins the tie.
-		if int(left) < s.milli || slices.Contains(n.left[:i], left) {
+		if int(free) < s.milli || slices.Contains(n.freeMilli[:i], free) {
 			continue
 		}
-		f.left[i] -= int16(s.milli)
+		f.freeMilli[i] -= int16(s.milli)
 		if score := after(); score > best {
 			best, gpu = score, i
 		}
-		f.left[i] = left
+		f.freeMilli[i] = free
 	}
 	return best, gpu
 }

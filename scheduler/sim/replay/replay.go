@@ -45,7 +45,7 @@ func Policies() []string {
 
 // Run places the pods in the given order. Only policy Random calls intn.
 func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy string, intn func(int) int) (*Result, error) {
-	shapes, of := shapesOf(pods)
+	shapes, podShapes := shapesOf(pods)
 	typical := newTypical(pods)
 	p, err := newPlacer(nodes, shapes, typical, order, policy, intn)
 	if err != nil {
@@ -64,9 +64,9 @@ func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy stri
 	var arrived int64
 	for _, i := range order.Pods {
 		arrived += pods[i].Demand()
-		if g, placed := p.place(of[i]); !placed {
+		if g, placed := p.place(podShapes[i]); !placed {
 			r.Unplaced++
-		} else if accounts.record(&shapes[of[i]], g) {
+		} else if accounts.record(&shapes[podShapes[i]], g) {
 			r.AllocatedMilli += pods[i].Demand()
 		}
 		allocated.add(arrived, r.CapacityMilli, hundredths(part(float64(r.AllocatedMilli))))
@@ -110,7 +110,7 @@ func newLedger(nodes []trace.Node, typical *typical) *ledger {
 	l := &ledger{nodes: newCluster(nodes, order).nodes, typical: typical}
 	for i := range l.nodes {
 		n := &l.nodes[i]
-		n.fragments = typical.fragment(n, n.cpu, n.left, &l.scratch)
+		n.fragments = typical.fragment(n, n.cpu, n.freeMilli, &l.scratch)
 		l.fragments += n.fragments
 	}
 	return l
@@ -120,21 +120,21 @@ func newLedger(nodes []trace.Node, typical *typical) *ledger {
 // request.
 func (l *ledger) record(s *shape, g grant) bool {
 	n := &l.nodes[g.node]
-	if !n.fits(s) || !n.grants(s, g.gpus) {
+	if !n.fits(s) || !n.validGPUs(s, g.gpus) {
 		l.violations++
 		return false
 	}
 	n.place(s, g.gpus)
 	l.fragments -= n.fragments
-	n.fragments = l.typical.fragment(n, n.cpu, n.left, &l.scratch)
+	n.fragments = l.typical.fragment(n, n.cpu, n.freeMilli, &l.scratch)
 	l.fragments += n.fragments
 	return true
 }
 
-// grants reports whether gpus are distinct, as many as the pod requests, and each free enough.
-func (n *node) grants(s *shape, gpus []int) bool {
+// validGPUs reports whether gpus are distinct, as many as the pod requests, and each free enough.
+func (n *node) validGPUs(s *shape, gpus []int) bool {
 	for i, gpu := range gpus {
-		if gpu < 0 || gpu >= len(n.left) || int(n.left[gpu]) < s.milli || slices.Contains(gpus[:i], gpu) {
+		if gpu < 0 || gpu >= len(n.freeMilli) || int(n.freeMilli[gpu]) < s.milli || slices.Contains(gpus[:i], gpu) {
 			return false
 		}
 	}

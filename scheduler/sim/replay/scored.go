@@ -6,7 +6,7 @@ type scored struct {
 	c      *cluster
 	shapes []shape
 	rule   rule
-	known  [][]entry // by shape, then node
+	cache  [][]entry // by shape, then node
 }
 
 // entry is a cached score.
@@ -17,18 +17,18 @@ type entry struct {
 }
 
 func newScored(c *cluster, shapes []shape, r rule) *scored {
-	return &scored{c: c, shapes: shapes, rule: r, known: make([][]entry, len(shapes))}
+	return &scored{c: c, shapes: shapes, rule: r, cache: make([][]entry, len(shapes))}
 }
 
 func (p *scored) place(at int) (grant, bool) {
 	s := &p.shapes[at]
-	if p.known[at] == nil {
-		p.known[at] = make([]entry, len(p.c.nodes))
+	if p.cache[at] == nil {
+		p.cache[at] = make([]entry, len(p.c.nodes))
 	}
 	best := int32(-1)
 	var chosen int
-	for i := range p.known[at] {
-		e, n := &p.known[at][i], &p.c.nodes[i]
+	for i := range p.cache[at] {
+		e, n := &p.cache[at][i], &p.c.nodes[i]
 		if e.version != n.version+1 {
 			e.version, e.score = n.version+1, -1
 			if n.fits(s) {
@@ -43,7 +43,7 @@ func (p *scored) place(at int) (grant, bool) {
 	if best < 0 {
 		return grant{}, false
 	}
-	n, gpu := &p.c.nodes[chosen], int(p.known[at][chosen].gpu)
+	n, gpu := &p.c.nodes[chosen], int(p.cache[at][chosen].gpu)
 	if gpu < 0 && s.shared() {
 		gpu = n.tightest(s.milli)
 	}
@@ -75,8 +75,8 @@ func (p *random) place(at int) (grant, bool) {
 	n, gpu := &p.c.nodes[chosen], -1
 	if s.shared() {
 		p.fit = p.fit[:0]
-		for i, left := range n.left {
-			if int(left) >= s.milli {
+		for i, free := range n.freeMilli {
+			if int(free) >= s.milli {
 				p.fit = append(p.fit, i)
 			}
 		}

@@ -18,11 +18,11 @@ const resolution = 300
 // ReadFlavors reads flavour definitions, one "vCPU,GB letter" per line.
 func ReadFlavors(r io.Reader) (map[string]Room, error) {
 	flavors := map[string]Room{}
-	err := lines(r, func(line int, first, rest string) error {
-		cpu, gb, two := strings.Cut(first, ",")
+	err := forEachLine(r, func(line int, first, rest string) error {
+		cpu, gb, hasComma := strings.Cut(first, ",")
 		n, err := strconv.ParseInt(cpu, 10, 64)
 		memory, err2 := strconv.ParseFloat(gb, 64)
-		if !two || err != nil || err2 != nil || rest == "" || n < 1 || n > maxCPU || !(memory > 0 && memory <= maxGB) {
+		if !hasComma || err != nil || err2 != nil || rest == "" || n < 1 || n > maxCPU || !(memory > 0 && memory <= maxGB) {
 			return lineError(line, `invalid flavour %q: expected a line such as "2,3.5 g"`, clip(first+" "+rest))
 		}
 		flavors[rest] = Room{n, int64(memory * 1024)}
@@ -36,14 +36,14 @@ func ReadFlavors(r io.Reader) (map[string]Room, error) {
 func ReadIntervals(r io.Reader) (map[int]int64, error) {
 	type span struct{ from, to int64 }
 	bins := map[int]span{}
-	err := lines(r, func(line int, first, rest string) error {
+	err := forEachLine(r, func(line int, first, rest string) error {
 		seconds, err := strconv.ParseInt(first, 10, 40)
 		bin, err2 := strconv.Atoi(rest)
 		if err != nil || err2 != nil || seconds < 0 || bin < 0 {
 			return lineError(line, `invalid interval %q: expected seconds and a bin, such as "600 2"`, clip(first+" "+rest))
 		}
-		b, known := bins[bin]
-		if !known {
+		b, ok := bins[bin]
+		if !ok {
 			b = span{seconds, seconds}
 		}
 		bins[bin] = span{min(b.from, seconds), max(b.to, seconds)}
@@ -62,7 +62,7 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifetimes map[int]int64) ([]Machine, error) {
 	var vms []Machine
 	next := newLines(durations)
-	err := lines(arrivals, func(line int, first, rest string) error {
+	err := forEachLine(arrivals, func(line int, first, rest string) error {
 		at, err := strconv.ParseInt(first, 10, 40)
 		if err != nil || at < 0 {
 			return lineError(line, "invalid time %q: expected seconds", clip(first))
@@ -80,12 +80,12 @@ func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifeti
 				}
 				continue
 			}
-			room, known := flavors[token]
-			if !known {
+			flavor, ok := flavors[token]
+			if !ok {
 				return lineError(line, "unknown flavour %q", clip(token))
 			}
-			m := Machine{Room: room, Cells: 1, From: at}
-			if m.Until, err = until(at, bins[k], lifetimes); err != nil {
+			m := Machine{Room: flavor, Cells: 1, From: at}
+			if m.Until, err = exitTime(at, bins[k], lifetimes); err != nil {
 				return lineError(line, "%w", err)
 			}
 			vms = append(vms, m)
@@ -104,7 +104,7 @@ func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifeti
 	return vms, err
 }
 
-func until(at int64, token string, lifetimes map[int]int64) (int64, error) {
+func exitTime(at int64, token string, lifetimes map[int]int64) (int64, error) {
 	if len(token) < 2 || token[0] != 'U' && token[0] != 'C' {
 		return 0, fmt.Errorf(`invalid lifetime %q: expected a value such as "U15" or "C46"`, clip(token))
 	}
@@ -115,8 +115,8 @@ func until(at int64, token string, lifetimes map[int]int64) (int64, error) {
 	if token[0] == 'C' {
 		return 0, nil
 	}
-	life, known := lifetimes[bin]
-	if !known {
+	life, ok := lifetimes[bin]
+	if !ok {
 		return 0, fmt.Errorf("unknown bin %d", bin)
 	}
 	return at + life, nil
@@ -128,7 +128,7 @@ type textLine struct{ first, rest string }
 // maxLine is the maximum length of a line in bytes.
 const maxLine = 16 << 20
 
-// lines returns an iterator over the non-empty lines.
+// newLines returns an iterator over the non-empty lines.
 func newLines(r io.Reader) func() (textLine, bool) {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
@@ -143,7 +143,7 @@ func newLines(r io.Reader) func() (textLine, bool) {
 	}
 }
 
-func lines(r io.Reader, fn func(line int, first, rest string) error) error {
+func forEachLine(r io.Reader, fn func(line int, first, rest string) error) error {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
 	n := 0

@@ -22,7 +22,7 @@ type berth struct {
 // kind is equal for identical VMs.
 type kind struct {
 	group  groupID
-	room   Room
+	size   Room
 	cells  int
 	domain int
 }
@@ -46,9 +46,9 @@ func nodeOf(h *Host, i int) *berthv1.Node {
 		n.Attributes["node.rack"] = h.Rack
 	}
 	cpu := 0
-	for c, room := range h.Cells {
-		cell := &berthv1.Cell{Id: uint32(c), MemoryMib: uint64(room.Memory)}
-		for range room.CPU {
+	for c, capacity := range h.Cells {
+		cell := &berthv1.Cell{Id: uint32(c), MemoryMib: uint64(capacity.Memory)}
+		for range capacity.CPU {
 			cell.Cores = append(cell.Cores, fmt.Sprint(cpu))
 			cpu++
 		}
@@ -63,7 +63,7 @@ func (b *berth) compile(vms []Machine, rules Rules) error {
 	jobs, order := map[groupID]*berthv1.Job{}, []groupID(nil)
 	names, specs := map[kind]string{}, map[kind]*berthv1.Group{}
 	kindOf := func(m *Machine) kind {
-		k := kind{room: m.Room, cells: m.Cells}
+		k := kind{size: m.Room, cells: m.Cells}
 		if m.Strategy != Alone {
 			k.group, k.domain = groupID{m.Strategy, m.Group}, m.Domain
 		}
@@ -77,7 +77,7 @@ func (b *berth) compile(vms []Machine, rules Rules) error {
 			jobs[k.group] = job
 			order = append(order, k.group)
 		}
-		if _, known := names[k]; !known {
+		if _, ok := names[k]; !ok {
 			names[k] = fmt.Sprintf("d%d-%d", k.domain, len(job.Groups))
 			specs[k] = groupFor(&vms[i], names[k])
 			job.Groups = append(job.Groups, specs[k])

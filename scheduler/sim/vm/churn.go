@@ -64,7 +64,7 @@ func Churn(hosts []Host, vms []Machine, name string) (*Churned, error) {
 	}
 	c.advanceTo(vms[len(vms)-1].From + sampleEvery)
 	c.out.Violations = c.ledger.violations
-	c.means()
+	c.computeMeans()
 	return c.out, nil
 }
 
@@ -82,7 +82,7 @@ func (c *churn) advanceTo(now int64) {
 	for {
 		if len(c.exits) > 0 && c.exits[0].at <= min(now, c.next) {
 			e := heap.Pop(&c.exits).(exit)
-			c.policy.release(e.machine, c.ledger.release(e.machine, &c.vms[e.machine]))
+			c.policy.release(e.vm, c.ledger.release(e.vm, &c.vms[e.vm]))
 			continue
 		}
 		if c.next >= now {
@@ -102,16 +102,16 @@ func (c *churn) sample() Sample {
 			s.EmptyHosts++
 			continue
 		}
-		for cell, room := range c.ledger.hosts[h].Cells {
-			all += room.CPU
-			used += room.CPU - c.ledger.free[h][cell].CPU
+		for cell, capacity := range c.ledger.hosts[h].Cells {
+			all += capacity.CPU
+			used += capacity.CPU - c.ledger.free[h][cell].CPU
 		}
 	}
 	s.PackingPercent = percent(used, all)
 	return s
 }
 
-func (c *churn) means() {
+func (c *churn) computeMeans() {
 	samples := c.out.Samples[len(c.out.Samples)/10:]
 	for _, s := range samples {
 		n := float64(len(samples))
@@ -121,10 +121,10 @@ func (c *churn) means() {
 	}
 }
 
-// exit is the exit of a VM.
+// exit is the scheduled end of a VM's lifetime.
 type exit struct {
-	at      int64
-	machine int
+	at int64
+	vm int
 }
 
 // exitHeap is a min-heap of future exits.
@@ -132,7 +132,7 @@ type exitHeap []exit
 
 func (e exitHeap) Len() int { return len(e) }
 func (e exitHeap) Less(i, j int) bool {
-	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].machine < e[j].machine
+	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].vm < e[j].vm
 }
 func (e exitHeap) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 

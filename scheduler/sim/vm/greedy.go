@@ -26,19 +26,19 @@ type members struct {
 	n     int
 }
 
-// bestFit is best fit: the least CPU left in the VM's cells, then the least memory.
+// bestFit prefers the least CPU left in the VM's cells, then the least memory.
 func bestFit(a, b Room) int {
 	return cmp.Or(cmp.Compare(a.CPU, b.CPU), cmp.Compare(a.Memory, b.Memory))
 }
 
-// worstFit is worst fit.
+// worstFit is the reverse order of bestFit.
 func worstFit(a, b Room) int { return bestFit(b, a) }
 
 func newGreedy(hosts []Host, vms []Machine, rules Rules, order func(a, b Room) int) *greedy {
-	return &greedy{hosts: hosts, free: roomsOf(hosts), vms: vms, rules: rules, groups: map[groupID]*members{}, order: order}
+	return &greedy{hosts: hosts, free: capacitiesOf(hosts), vms: vms, rules: rules, groups: map[groupID]*members{}, order: order}
 }
 
-func roomsOf(hosts []Host) [][]Room {
+func capacitiesOf(hosts []Host) [][]Room {
 	free := make([][]Room, len(hosts))
 	for i := range hosts {
 		free[i] = append([]Room(nil), hosts[i].Cells...)
@@ -51,15 +51,15 @@ func (g *greedy) place(i int) (location, bool) {
 	group := g.group(m)
 	part := m.part()
 	var best location
-	var bestLeft Room
+	var bestRemaining Room
 	found := false
 	for h := range g.hosts {
 		if group != nil && !group.permits(m, &g.hosts[h], h, g.rules) {
 			continue
 		}
-		cells, left, ok := g.cells(h, m.Cells, part)
-		if ok && (!found || g.order(left, bestLeft) < 0) {
-			best, bestLeft, found = location{h, cells}, left, true
+		cells, remaining, ok := g.pickCells(h, m.Cells, part)
+		if ok && (!found || g.order(remaining, bestRemaining) < 0) {
+			best, bestRemaining, found = location{h, cells}, remaining, true
 			if g.order == nil {
 				break
 			}
@@ -71,8 +71,8 @@ func (g *greedy) place(i int) (location, bool) {
 	return best, found
 }
 
-// cells picks a host's cells: the first that fit or, with an order, the best one at a time.
-func (g *greedy) cells(h, count int, part Room) (picked []int, left Room, ok bool) {
+// pickCells picks a host's cells: the first that fit or, with an order, the best one at a time.
+func (g *greedy) pickCells(h, count int, part Room) (picked []int, remaining Room, ok bool) {
 	for range count {
 		best := -1
 		for c, free := range g.free[h] {
@@ -84,12 +84,12 @@ func (g *greedy) cells(h, count int, part Room) (picked []int, left Room, ok boo
 			}
 		}
 		if best < 0 {
-			return nil, left, false
+			return nil, remaining, false
 		}
 		picked = append(picked, best)
-		left = Room{left.CPU + g.free[h][best].CPU - part.CPU, left.Memory + g.free[h][best].Memory - part.Memory}
+		remaining = Room{remaining.CPU + g.free[h][best].CPU - part.CPU, remaining.Memory + g.free[h][best].Memory - part.Memory}
 	}
-	return picked, left, true
+	return picked, remaining, true
 }
 
 func contains(list []int, x int) bool {
@@ -103,21 +103,21 @@ func contains(list []int, x int) bool {
 
 func (g *greedy) release(i int, p location) { g.change(&g.vms[i], p, -1) }
 
-// change adds a VM to its place, or removes it.
-func (g *greedy) change(m *Machine, p location, by int) {
+// change adds a VM to a location if delta is 1, and removes it if delta is -1.
+func (g *greedy) change(m *Machine, p location, delta int) {
 	part := m.part()
 	for _, c := range p.cells {
-		g.free[p.host][c].CPU -= int64(by) * part.CPU
-		g.free[p.host][c].Memory -= int64(by) * part.Memory
+		g.free[p.host][c].CPU -= int64(delta) * part.CPU
+		g.free[p.host][c].Memory -= int64(delta) * part.Memory
 	}
 	if group := g.group(m); group != nil {
 		rack := g.hosts[p.host].Rack
-		group.n += by
-		group.hosts[p.host] += by
+		group.n += delta
+		group.hosts[p.host] += delta
 		if group.racks[rack] == nil {
 			group.racks[rack] = map[int]int{}
 		}
-		group.racks[rack][m.Domain] += by
+		group.racks[rack][m.Domain] += delta
 	}
 }
 
@@ -142,11 +142,11 @@ func (x *members) permits(m *Machine, host *Host, h int, rules Rules) bool {
 		if rules.SameHost {
 			return x.n == 0 || x.hosts[h] > 0
 		}
-		here := 0
+		inRack := 0
 		for _, n := range x.racks[host.Rack] {
-			here += n
+			inRack += n
 		}
-		return x.n == 0 || here > 0
+		return x.n == 0 || inRack > 0
 	case FaultDomain:
 		for domain, n := range x.racks[host.Rack] {
 			if domain != m.Domain && n > 0 {

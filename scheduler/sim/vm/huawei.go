@@ -69,8 +69,8 @@ func ReadMachines(r io.Reader) ([]Machine, error) {
 		if m.CPU == 0 || m.Memory == 0 || m.Cells == 0 || m.CPU%int64(max(m.Cells, 1)) != 0 {
 			t.Fail("numa", "%d CPUs and %d MiB cannot be divided over %d cells", m.CPU, m.Memory, m.Cells)
 		}
-		known := false
-		if m.Strategy, known = strategies[t.Text("strategy")]; !known {
+		ok := false
+		if m.Strategy, ok = strategies[t.Text("strategy")]; !ok {
 			t.Fail("strategy", "%q is not affinity, anti-affinity, fault_domain or empty", t.Text("strategy"))
 		}
 		if m.Strategy != Alone {
@@ -90,15 +90,15 @@ func ReadMachines(r io.Reader) ([]Machine, error) {
 func hostName(i int) string { return "host-" + strconv.Itoa(i) }
 
 // UniformHosts returns n identical hosts whose capacity is divided evenly over the cells.
-func UniformHosts(n, cells int, room Room) ([]Host, error) {
-	if n < 1 || n > 1<<20 || cells < 1 || cells > 64 || room.CPU < int64(cells) || room.CPU > maxCPU*int64(cells) || room.Memory < int64(cells) {
-		return nil, problem.New(problem.Invalid, "-hosts", "cannot create %d hosts with %d cells, %d CPUs and %d MiB each", n, cells, room.CPU, room.Memory)
+func UniformHosts(n, cells int, capacity Room) ([]Host, error) {
+	if n < 1 || n > 1<<20 || cells < 1 || cells > 64 || capacity.CPU < int64(cells) || capacity.CPU > maxCPU*int64(cells) || capacity.Memory < int64(cells) {
+		return nil, problem.New(problem.Invalid, "-hosts", "cannot create %d hosts with %d cells, %d CPUs and %d MiB each", n, cells, capacity.CPU, capacity.Memory)
 	}
 	hosts := make([]Host, n)
 	for i := range hosts {
 		hosts[i].Name = hostName(i)
 		for range cells {
-			hosts[i].Cells = append(hosts[i].Cells, Room{room.CPU / int64(cells), room.Memory / int64(cells)})
+			hosts[i].Cells = append(hosts[i].Cells, Room{capacity.CPU / int64(cells), capacity.Memory / int64(cells)})
 		}
 	}
 	return hosts, nil

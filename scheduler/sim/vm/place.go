@@ -75,7 +75,7 @@ type ledger struct {
 }
 
 func newLedger(hosts []Host) *ledger {
-	return &ledger{hosts: hosts, free: roomsOf(hosts), vms: make([]int, len(hosts)), at: map[int]location{}}
+	return &ledger{hosts: hosts, free: capacitiesOf(hosts), vms: make([]int, len(hosts)), at: map[int]location{}}
 }
 
 // record records a VM. It counts a violation if the number of cells is wrong or a cell is
@@ -144,29 +144,29 @@ func (b *ledger) fragmentation(vms []Machine) float64 {
 	slices.SortFunc(shapes, func(a, b shape) int {
 		return cmp.Or(cmp.Compare(a.CPU, b.CPU), cmp.Compare(a.Memory, b.Memory), cmp.Compare(a.cells, b.cells))
 	})
-	useless, all := 0.0, int64(0)
+	stranded, all := 0.0, int64(0)
 	for h := range b.hosts {
 		free := int64(0)
-		for _, room := range b.free[h] {
-			free += room.CPU
+		for _, cell := range b.free[h] {
+			free += cell.CPU
 		}
 		all += free
 		for _, s := range shapes {
 			fitting := 0
-			for _, room := range b.free[h] {
-				if room.holds(s.Room) {
+			for _, cell := range b.free[h] {
+				if cell.holds(s.Room) {
 					fitting++
 				}
 			}
 			if fitting < s.cells {
-				useless += float64(free) * float64(counts[s]) / float64(len(vms))
+				stranded += float64(free) * float64(counts[s]) / float64(len(vms))
 			}
 		}
 	}
 	if all == 0 {
 		return 0
 	}
-	return 100 * useless / float64(all)
+	return 100 * stranded / float64(all)
 }
 
 // groupViolations counts the pairs of VMs that break their group's rule in the final state.
@@ -178,7 +178,7 @@ func groupViolations(hosts []Host, vms []Machine, at map[int]location, rules Rul
 			groups[key] = append(groups[key], i)
 		}
 	}
-	wrong := 0
+	violations := 0
 	for _, members := range groups {
 		for k, i := range members {
 			for _, j := range members[:k] {
@@ -187,19 +187,19 @@ func groupViolations(hosts []Host, vms []Machine, at map[int]location, rules Rul
 				switch vms[i].Strategy {
 				case Affinity:
 					if rules.SameHost && a != b || !rules.SameHost && !sameRack {
-						wrong++
+						violations++
 					}
 				case AntiAffinity:
 					if a == b {
-						wrong++
+						violations++
 					}
 				case FaultDomain:
 					if sameRack && vms[i].Domain != vms[j].Domain {
-						wrong++
+						violations++
 					}
 				}
 			}
 		}
 	}
-	return wrong
+	return violations
 }

@@ -68,19 +68,19 @@ func (w *simulation) askFor(job *berthv1.Job, g *berthv1.Group, reason string, c
 	if runsOnEveryNode(job) {
 		a.Nodes = w.fleet.Feasible(compiled)
 		if reason != ForJob { // existing nodes already have their instance
-			a.Nodes = slices.DeleteFunc(a.Nodes, func(id string) bool { return !w.added(id) })
+			a.Nodes = slices.DeleteFunc(a.Nodes, func(id string) bool { return !w.isAdded(id) })
 		}
 		a.Count = len(a.Nodes)
 	}
 	return a, nil
 }
 
-// runsOnEveryNode reports whether the job runs on every node.
+// runsOnEveryNode reports whether the job is a system or sysbatch job.
 func runsOnEveryNode(job *berthv1.Job) bool {
 	return job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch
 }
 
-func (w *simulation) added(id string) bool {
+func (w *simulation) isAdded(id string) bool {
 	return slices.ContainsFunc(w.answer.Added, func(n *berthv1.Node) bool { return n.GetId() == id })
 }
 
@@ -90,11 +90,11 @@ func (w *simulation) countMissing(job *berthv1.Job, g *berthv1.Group) (displaced
 		return 0, len(w.answer.Added)
 	}
 	t := w.tallies[scheduler.GroupKey{Namespace: job.GetNamespace(), Job: job.GetName(), Group: g.GetName()}]
-	there := t.staying + t.displaced
+	existing := t.staying + t.displaced
 	if job.GetType() == berthv1.Job_batch {
-		there += t.complete
+		existing += t.complete
 	}
-	return t.displaced, max(scheduler.GroupCount(g)-there, 0)
+	return t.displaced, max(scheduler.GroupCount(g)-existing, 0)
 }
 
 // place places all asks by descending priority, and then looks for victims for those that failed.
@@ -116,7 +116,7 @@ func (w *simulation) place(asks []*ask) {
 		asks = asks[n:]
 	}
 	for _, f := range failures {
-		w.unplaced(f.unit, f.unplaced)
+		w.recordUnplaced(f.unit, f.unplaced)
 	}
 }
 
@@ -157,8 +157,8 @@ func (w *simulation) placeUnit(unit []*ask) []scheduler.Unplaced {
 	return unplaced
 }
 
-// unplaced records the instances of a unit that did not fit, with their victims.
-func (w *simulation) unplaced(unit []*ask, failed []scheduler.Unplaced) {
+// recordUnplaced records the instances of a unit that did not fit, with their victims.
+func (w *simulation) recordUnplaced(unit []*ask, failed []scheduler.Unplaced) {
 	results := make([]Unplaced, len(unit))
 	for i, a := range unit {
 		k := a.Group.Key

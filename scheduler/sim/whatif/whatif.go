@@ -84,7 +84,7 @@ func Ask(s *State, q *Question) (*Answer, error) {
 		w.jobs[j.GetNamespace()+"/"+j.GetName()] = j
 	}
 	w.answer.Before = loadOf(s.Nodes, s.Allocs)
-	if err := w.change(); err != nil {
+	if err := w.changeNodes(); err != nil {
 		return nil, err
 	}
 	w.build()
@@ -114,8 +114,8 @@ type simulation struct {
 // tally counts a group's instances. up is the running part of staying.
 type tally struct{ displaced, staying, up, complete int }
 
-// change computes the resulting set of nodes.
-func (w *simulation) change() error {
+// changeNodes computes the resulting set of nodes.
+func (w *simulation) changeNodes() error {
 	removed, err := w.find("-remove-nodes", w.q.Remove)
 	if err != nil {
 		return err
@@ -139,12 +139,12 @@ func (w *simulation) change() error {
 			w.nodes = append(w.nodes, n)
 		}
 	}
-	return w.add()
+	return w.addNodes()
 }
 
 const maxAdded = 100_000
 
-func (w *simulation) add() error {
+func (w *simulation) addNodes() error {
 	switch {
 	case w.q.Add == 0 && w.q.Like == "":
 		return nil

@@ -111,7 +111,7 @@ func (n *Network) at(address string) *fakeGossip {
 	return nil
 }
 
-// propagate propagates membership among all live servers that know each other, directly or
+// propagate spreads membership among all live servers that know each other, directly or
 // indirectly, and notifies those whose view changed.
 func (n *Network) propagate() {
 	n.mu.Lock()

@@ -48,9 +48,9 @@ type memorySnapshots struct {
 }
 
 type memorySnapshot struct {
-	of   *memorySnapshots
-	meta raft.SnapshotMeta
-	data bytes.Buffer
+	store *memorySnapshots
+	meta  raft.SnapshotMeta
+	data  bytes.Buffer
 }
 
 // Create implements raft.SnapshotStore.
@@ -58,7 +58,7 @@ func (m *memorySnapshots) Create(version raft.SnapshotVersion, index, term uint6
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.created++
-	return &memorySnapshot{of: m, meta: raft.SnapshotMeta{Version: version, ID: strconv.Itoa(m.created), Index: index, Term: term,
+	return &memorySnapshot{store: m, meta: raft.SnapshotMeta{Version: version, ID: strconv.Itoa(m.created), Index: index, Term: term,
 		Configuration: conf, ConfigurationIndex: confIndex}}, nil
 }
 
@@ -95,11 +95,11 @@ func (s *memorySnapshot) Cancel() error { return nil }
 
 // Close implements raft.SnapshotSink.
 func (s *memorySnapshot) Close() error {
-	s.of.mu.Lock()
-	defer s.of.mu.Unlock()
+	s.store.mu.Lock()
+	defer s.store.mu.Unlock()
 	s.meta.Size = int64(s.data.Len())
-	if s.of.last == nil || s.of.last.meta.Index <= s.meta.Index {
-		s.of.last = s
+	if s.store.last == nil || s.store.last.meta.Index <= s.meta.Index {
+		s.store.last = s
 	}
 	return nil
 }

@@ -36,8 +36,8 @@ func authorizationOf(r *http.Request) string {
 	return r.Header.Get("Authorization")
 }
 
-// printableTokens refuses credentials that gRPC metadata cannot carry.
-func printableTokens(next http.Handler) http.Handler {
+// requirePrintableToken refuses credentials that gRPC metadata cannot carry.
+func requirePrintableToken(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.ContainsFunc(authorizationOf(r), func(c rune) bool { return c < ' ' || c > '~' }) {
 			WriteProblem(w, problem.New(problem.Unauthenticated, "", "malformed token: it has characters that are not printable ASCII"))

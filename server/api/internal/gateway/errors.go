@@ -44,7 +44,7 @@ func problemJSON(p *berthv1.Problem) []byte {
 // toValidUTF8 makes a problem valid UTF-8, because it may quote client input.
 func toValidUTF8(p *berthv1.Problem) *berthv1.Problem {
 	v := &berthv1.Problem{
-		Kind: text(p.GetKind()), Field: text(p.GetField()), Reason: text(p.GetReason()), Remedy: text(p.GetRemedy()),
+		Kind: validUTF8(p.GetKind()), Field: validUTF8(p.GetField()), Reason: validUTF8(p.GetReason()), Remedy: validUTF8(p.GetRemedy()),
 	}
 	for _, c := range p.GetCauses() {
 		v.Causes = append(v.Causes, toValidUTF8(c))
@@ -52,4 +52,4 @@ func toValidUTF8(p *berthv1.Problem) *berthv1.Problem {
 	return v
 }
 
-func text(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
+func validUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }

@@ -66,7 +66,7 @@ func New(c Config) (*Gateway, error) {
 		runtime.WithErrorHandler(g.fail),
 		runtime.WithRoutingErrorHandler(g.noRoute),
 		runtime.WithMiddlewares(g.checkRequest),
-		runtime.WithForwardResponseOption(unhealthy),
+		runtime.WithForwardResponseOption(setHealthStatus),
 		runtime.WithIncomingHeaderMatcher(func(string) (string, bool) { return "", false }),
 		runtime.WithOutgoingHeaderMatcher(g.outgoingHeader),
 		runtime.WithOutgoingTrailerMatcher(func(string) (string, bool) { return "", false }),
@@ -208,9 +208,9 @@ func matches(pattern, path string) bool {
 	})
 }
 
-// unhealthy sets status 503 on an unhealthy server's response.
-func unhealthy(_ context.Context, w http.ResponseWriter, answer proto.Message) error {
-	if h, ok := answer.(*berthv1.Health); ok && !h.GetHealthy() {
+// setHealthStatus sets status 503 on an unhealthy server's response.
+func setHealthStatus(_ context.Context, w http.ResponseWriter, resp proto.Message) error {
+	if h, ok := resp.(*berthv1.Health); ok && !h.GetHealthy() {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	return nil

@@ -52,11 +52,11 @@ func (g *Gateway) Handler() http.Handler {
 	guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		WriteProblem(w, problem.New(problem.Denied, "Origin", "cross-origin browser requests are not allowed"))
 	}))
-	return g.recovered(guard.Handler(cleanPaths(printableTokens(routes))))
+	return g.recoverPanics(guard.Handler(requireCleanPath(requirePrintableToken(routes))))
 }
 
-// cleanPaths refuses paths that http.ServeMux would answer with a redirect.
-func cleanPaths(next http.Handler) http.Handler {
+// requireCleanPath refuses paths that http.ServeMux would answer with a redirect.
+func requireCleanPath(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if clean := path.Clean("/" + r.URL.Path); clean != r.URL.Path && r.URL.Path != console.Prefix {
 			WriteProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
@@ -67,8 +67,8 @@ func cleanPaths(next http.Handler) http.Handler {
 	})
 }
 
-// recovered converts a handler's panic to a problem.
-func (g *Gateway) recovered(next http.Handler) http.Handler {
+// recoverPanics converts a handler's panic to a problem.
+func (g *Gateway) recoverPanics(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() {
 			p := recover()

@@ -108,10 +108,10 @@ func EnumNames(enum protoreflect.EnumDescriptor) string {
 	return OrList(names)
 }
 
-// OrList joins words as "a, b or c".
-func OrList(text []string) string {
-	if len(text) < 2 {
-		return strings.Join(text, "")
+// OrList joins items as "a, b or c".
+func OrList(items []string) string {
+	if len(items) < 2 {
+		return strings.Join(items, "")
 	}
-	return strings.Join(text[:len(text)-1], ", ") + " or " + text[len(text)-1]
+	return strings.Join(items[:len(items)-1], ", ") + " or " + items[len(items)-1]
 }

@@ -98,11 +98,11 @@ func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.
 }
 
 // readStart reads the first frame of a session.
-func readStart(ctx context.Context, ws *websocket.Conn, frame proto.Message, is func() bool) error {
+func readStart(ctx context.Context, ws *websocket.Conn, frame proto.Message, isStart func() bool) error {
 	if err := readFrame(ctx, ws, frame); err != nil {
 		return err
 	}
-	if !is() {
+	if !isStart() {
 		return problem.New(problem.Invalid, "start", "the first frame of a session must be start")
 	}
 	return nil
@@ -139,8 +139,8 @@ func relayFrames[F proto.Message](ctx context.Context, cancel context.CancelFunc
 		}
 		if err != nil {
 			select {
-			case why := <-refused:
-				return why
+			case cause := <-refused:
+				return cause
 			default:
 			}
 			return err
