@@ -310,7 +310,9 @@ func (r *nodeFinder) nextIndexed() (rank, bool) {
 	} else if r.ask.wanted()-r.placed > 1 && !r.rated && !r.scorer.changesOtherScores() {
 		r.ahead = r.query.Following(slot, r.filter(), r.ahead)
 	}
-	r.current = slot
+	if r.current = slot; r.own != nil {
+		r.own.byNode.Touch(slot)
+	}
 	key, tie := r.query.MoveTo(slot)
 	return rank{key: key, tie: tie, slot: slot}, true
 }

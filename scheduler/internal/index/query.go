@@ -69,7 +69,7 @@ func (q *Query) Following(slot int32, f Filter, into []int32) []int32 {
 // key and hash.
 func (q *Query) MoveTo(slot int32) (key, hash uint64) {
 	id := q.x.entryOf(slot)
-	q.from = q.x.boundOf(id, q.x.keyOf(id))
+	q.from = bound{order{q.x.keyOf(id), q.x.entries[id].hash}, q.x.source.Node(slot)}
 	return q.from.key, q.from.hash
 }
 

@@ -11,6 +11,7 @@ type Counts struct {
 	// present marks the slots with a count. It is built on the first lookup in a large table,
 	// because it is far smaller. Most batch jobs never need it.
 	present Bitmap
+	touched int32 // keeps the compiler from removing the read in Touch
 }
 
 // bitmapThreshold is the number of slots from which lookups use the bitmap.
@@ -50,6 +51,14 @@ func (c *Counts) makeBitmap() {
 
 // Len returns the number of slots with a count.
 func (c *Counts) Len() int { return c.used }
+
+// Touch reads the table where Add will look for a slot, so that the cache miss overlaps with the
+// caller's next ones.
+func (c *Counts) Touch(slot int32) {
+	if c.used > 0 {
+		c.touched = c.table[c.home(slot)].n
+	}
+}
 
 // home returns the position at which probing for a slot starts.
 func (c *Counts) home(slot int32) int {
