@@ -37,8 +37,8 @@ func Contents(r io.ReaderAt, size int64) (*io.SectionReader, *Info, error) {
 	return io.NewSectionReader(qcow2Contents{q}, 0, q.virtual), info, nil
 }
 
-// qcow2Contents reads a qcow2 image exactly and without a cache. The caller keeps reads within
-// the virtual size.
+// qcow2Contents reads a qcow2 image without a cache. Unlike qcow2.ReadAt, it honors subcluster
+// allocation. The caller must keep reads within the virtual size.
 type qcow2Contents struct{ q *qcow2 }
 
 func (c qcow2Contents) ReadAt(p []byte, off int64) (int, error) {

@@ -33,7 +33,8 @@ const (
 // Info describes an image.
 type Info struct {
 	Format Format
-	// VirtualSize is the size that a guest sees, in bytes. For an OVA it is that of its disk.
+	// VirtualSize is the size that a guest sees, in bytes. For an OVA it is the size of the disk
+	// inside.
 	VirtualSize int64
 	Hints       Hints
 	// Disk is the disk in an OVA.
@@ -182,7 +183,8 @@ func (f *file) readUpTo(off, n int64) []byte {
 // section returns a part of the image, which must be in bounds.
 func (f *file) section(off, n int64) *io.SectionReader { return io.NewSectionReader(f.r, off, n) }
 
-// offset converts an untrusted number. One that is too large becomes an offset beyond any file.
+// offset converts an untrusted number to a file offset. A number that is too large becomes an
+// offset beyond the end of any file.
 func offset(n uint64) int64 { return int64(min(n, math.MaxInt64>>1)) }
 
 var (

@@ -2,7 +2,8 @@ package diskimage
 
 import "bytes"
 
-// partitionTypes are the partition types that reveal something about the installed system.
+// partitionTypes are the GPT partition types that indicate the installed OS, its architecture or
+// its firmware.
 var partitionTypes = []struct {
 	guid     []byte
 	arch, os string

@@ -90,7 +90,7 @@ func (a *ova) reference(id string) ovfFile {
 	return ovfFile{}
 }
 
-// inspectOVA reads an OVA with one uncompressed disk in place. Unpack handles the others.
+// inspectOVA reads an OVA with one uncompressed disk in place. Other OVAs need Unpack.
 func inspectOVA(f *file) (*Info, error) {
 	a, err := openOVA(f)
 	if err != nil {
@@ -209,7 +209,7 @@ type envelope struct {
 	} `xml:"VirtualSystem"`
 }
 
-// hints returns the descriptor's hints, falling back to the disk's.
+// hints returns the hints of the OVF descriptor, combined with the hints found on the disk.
 func (e *envelope) hints(disk Hints) Hints {
 	description := strings.ToLower(e.System.OS.Type + " " + e.System.OS.Description)
 	for _, x := range []struct{ keyword, os string }{

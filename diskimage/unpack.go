@@ -10,7 +10,7 @@ import (
 	"strconv"
 )
 
-// maxDisks limits the disks of an OVA.
+// maxDisks is the maximum number of disks in an OVA.
 const maxDisks = 32
 
 // Scratch is a temporary file. Its Write must limit the size, because compressed data can

@@ -77,7 +77,7 @@ type Info struct {
 // reject unsupported requests early.
 type Capability string
 
-// Capabilities that apply to any kind of task. Those of VM drivers are in vm.go.
+// Capabilities that apply to any kind of task. The VM capabilities are in vm.go.
 const (
 	CapSignal Capability = "signal"
 	CapExec   Capability = "exec"
@@ -143,7 +143,8 @@ type Dirs struct {
 	// State holds the driver's sockets, pid files and recovery data. The task cannot see it.
 	State string
 	// Storage maps the names of shared storage to their directories. Place is the task's
-	// subdirectory in each; its replacements on any host use the same one. See package storage.
+	// subdirectory in each of them. A replacement task uses the same subdirectory on any host. See
+	// package storage.
 	Storage map[string]string
 	Place   string
 }

@@ -11,13 +11,13 @@ const (
 	// of other drivers in a group that has its own network namespace.
 	CapNetwork Capability = "network"
 	// CapRootFS means that tasks have their own root filesystem, so the agent adds
-	// /etc/resolv.conf, /etc/hosts and /etc/hostname to Task.Mounts in host mode too.
-	// Task.KillSignal is empty for them unless the job sets it.
+	// /etc/resolv.conf, /etc/hosts and /etc/hostname to Task.Mounts even in host network mode. For
+	// such a driver, Task.KillSignal is empty unless the job sets it.
 	CapRootFS Capability = "rootfs"
 )
 
-// CapMounts means that the driver honours Task.Mounts, which CapRootFS implies. The agent refuses
-// to start a task of any other driver that mounts a volume.
+// CapMounts means that the driver honours Task.Mounts. CapRootFS implies it. If a driver has
+// neither, the agent refuses to start its tasks that mount a volume.
 const CapMounts Capability = "mounts"
 
 // Network is the network that the agent has set up for a task's allocation. The zero value is
@@ -25,7 +25,7 @@ const CapMounts Capability = "mounts"
 type Network struct {
 	// Namespace is the path of the network namespace to join; empty for the host's.
 	Namespace string `json:"namespace,omitempty"`
-	// Hostname is set in a UTS namespace of the task's own; empty keeps the host's name.
+	// Hostname is set in the task's private UTS namespace; empty keeps the host's name.
 	Hostname string `json:"hostname,omitempty"`
 	// Addresses are the allocation's own addresses, IPv4 first.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`

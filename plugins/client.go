@@ -177,8 +177,8 @@ func (p *Plugin) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 	}
 }
 
-// hasExited reports whether the plugin process has exited. A call that failed with err may have noticed
-// the exit before go-plugin does.
+// hasExited reports whether a call failed with err because the plugin process has exited. It waits
+// briefly, because the call may fail before go-plugin detects the exit.
 func (l *link) hasExited(ctx context.Context, err error) bool {
 	// Canceled means that the connection was closed because the process exited.
 	if !problem.Is(err, problem.Unavailable) && !problem.Is(err, problem.Canceled) || ctx.Err() != nil {
@@ -268,7 +268,7 @@ func (p *Plugin) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, p.asProblem(ctx, err)
 	}
 	start := &berthv1.ExecTaskStart{Id: id, Command: req.Command, Env: req.Env, Tty: req.TTY, Size: sizeToWire(req.Size)}
-	// Recv reports a failed Send, with the driver's error.
+	// If Send fails, Recv returns the driver's error.
 	_ = stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Start{Start: start}})
 	go sendInput(streamCtx, stream, req)
 	exit, err := receiveOutput(stream, req)

@@ -36,7 +36,7 @@ func (p *Plugin) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return p.asProblem(ctx, err)
 	}
 	start := &berthv1.AttachTaskStart{Id: id, Channel: string(channel)}
-	// Recv reports a failed Send, with the driver's error.
+	// If Send fails, Recv returns the driver's error.
 	_ = stream.Send(&berthv1.AttachTaskFrame{Frame: &berthv1.AttachTaskFrame_Start{Start: start}})
 	go forwardInput(stream, rw) // exits with the stream, or at the latest when the caller closes rw
 	for {

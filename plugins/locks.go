@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// taskLocks serializes the operations that change a task. The agent does so too, but an RPC can return
-// before its operation has finished: a cancelled Start may still be running here when the
-// following Remove arrives.
+// taskLocks serializes the operations that change a task. The agent also serializes them, but an
+// RPC can return before its operation has finished: a cancelled Start may still be running in the
+// plugin when the following Remove arrives.
 type taskLocks struct {
 	mu   sync.Mutex
 	busy map[string]chan struct{} // by task ID; closed when the operation finishes

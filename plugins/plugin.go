@@ -45,7 +45,7 @@ type Plugin struct {
 	mu      sync.Mutex
 	up      chan struct{} // closed while link is set; replaced when link is cleared
 	link    *link
-	lastErr error // why link is nil
+	lastErr error // the reason why link is nil
 	info    drivers.Info
 	tasks   map[string]trackedTask // started or recovered through this Plugin
 }
@@ -89,7 +89,7 @@ func (p *Plugin) Run(ctx context.Context) error {
 			err = problem.New(problem.Unavailable, "", "plugin %s exited", p.cfg.Name)
 		}
 		if time.Since(started) > p.cfg.MaxPause {
-			backoff = p.cfg.MinPause // it ran long enough to reset the backoff
+			backoff = p.cfg.MinPause // the plugin ran long enough to reset the backoff
 		}
 		p.log.Warn("plugin is not running", "error", err, "retry_in", backoff)
 		p.markDown(problem.New(problem.Unavailable, "", "%w; restarting in %s", err, backoff))

@@ -26,7 +26,8 @@ func versions(w *grpcPlugin) map[int]goplugin.PluginSet {
 	return sets
 }
 
-// linkFor returns the connection to the plugin, unless the plugin would ignore part of the task.
+// linkFor returns the connection to the plugin. It fails if the plugin's protocol version is too
+// old to carry the task's mounts or network namespace.
 func (p *Plugin) linkFor(t *drivers.Task) (*link, error) {
 	l, err := p.current()
 	if err != nil || l.protocol >= sandboxProtocol || len(t.Mounts) == 0 && t.Network.Namespace == "" {

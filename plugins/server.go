@@ -159,7 +159,7 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 	resize := make(chan drivers.TerminalSize)
 	exited := make(chan struct{})
 	var receiver sync.WaitGroup
-	// The goroutine exits when this method's return closes the stream, so it is not waited for.
+	// The goroutine is not waited for: it exits when the stream closes, after this method returns.
 	receiver.Go(func() { receiveInput(stream, input, resize, exited) })
 	var mu sync.Mutex
 	exit, err := p.Exec(stream.Context(), start.GetId(), &drivers.ExecRequest{
@@ -226,7 +226,8 @@ func (w frameWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// recoverPanic converts a driver panic to an error, because the process may hold other tasks.
+// recoverPanic converts a driver panic to an error, because a crash would affect the plugin's
+// other tasks.
 func recoverPanic(err *error) {
 	if r := recover(); r != nil {
 		*err = status.Errorf(codes.Internal, "the driver panicked: %v\n%s", r, debug.Stack())

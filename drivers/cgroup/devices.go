@@ -11,7 +11,7 @@ import (
 // charMajors is the kernel's CHRDEV_MAJOR_MAX.
 const charMajors = 512
 
-// Device is access to one character device.
+// Device grants access to one character device.
 type Device struct {
 	Major, Minor uint32
 	// Permissions is a subset of "rwm".

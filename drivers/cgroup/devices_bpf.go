@@ -29,7 +29,7 @@ func deviceFilter(majors []uint32, allow []Device) []instruction {
 		skipIfAny = unix.BPF_JMP | unix.BPF_JSET
 	)
 	program := []instruction{{load, context<<4 | access, 0, 0}, {load, context<<4 | major, 4, 0}, {load, context<<4 | minor, 8, 0}}
-	// rule returns verdict unless one of the jumps skips it.
+	// rule appends instructions that return verdict, unless one of the jumps skips them.
 	rule := func(verdict uint32, jumps ...instruction) {
 		for i, jump := range jumps {
 			jump.offset = int16(len(jumps) - i + 1)

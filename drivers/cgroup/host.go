@@ -12,11 +12,12 @@
 //
 // # Why not a library
 //
-// The exec driver's shim runs next to every task and links this package, so it has minimal
-// imports. containerd/cgroups would add net, os/exec, encoding/json, D-Bus, eBPF and protobuf, and
-// make the shim several times larger. It also has separate v1 and v2 APIs, whereas a hybrid host
-// needs one group that spans both. Using it only outside the shim would leave the probing, the
-// choice of hierarchy per controller and the killing here, and add two adapters.
+// The exec driver's shim runs next to every task and links this package, so the package has
+// minimal imports. containerd/cgroups would add net, os/exec, encoding/json, D-Bus, eBPF and
+// protobuf, and make the shim several times larger. That library also has separate v1 and v2 APIs,
+// whereas a hybrid host needs one group that spans both. If it were used only outside the shim,
+// this package would still have to probe, choose a hierarchy per controller and kill processes,
+// and would need two adapters as well.
 package cgroup
 
 import (
@@ -47,7 +48,7 @@ type Host struct {
 type hierarchy struct {
 	mount       string
 	v2          bool
-	controllers []string // the relevant ones; in v1 also "blkio", "cpuacct" and "freezer"
+	controllers []string // those that Berth uses; in v1 also "blkio", "cpuacct" and "freezer"
 }
 
 // Probe finds the hierarchies for groups under the given parent. It creates nothing, and fails if

@@ -15,7 +15,7 @@ type Limits struct {
 	CPUMilli uint64
 	// CPUHard also enforces CPUMilli as a quota.
 	CPUHard bool
-	// CPUs and Mems are the CPUs and NUMA nodes that it may use, in list format.
+	// CPUs and Mems are the CPUs and NUMA nodes that the group may use, in list format.
 	CPUs, Mems string
 	// MemoryBytes is the limit at which the kernel kills processes. Swap is disabled.
 	MemoryBytes uint64

@@ -13,9 +13,9 @@ import (
 // pruneTimeout bounds how long Tidy waits for holds to be released.
 const pruneTimeout = time.Minute
 
-// Hold prevents Tidy, in any process on the host, from removing the shared groups until
-// release is called. Callers hold it while they create and join a group. It locks the
-// first hierarchy's root directory, so it leaves no file.
+// Hold prevents Tidy, in any process on the host, from removing the shared groups until release is
+// called. Callers use it while they create and join a group. The lock is taken on the first
+// hierarchy's root directory, so there is no lock file to clean up.
 func (h *Host) Hold() (release func()) {
 	unlock, _ := h.flock(unix.LOCK_SH)
 	return unlock
@@ -40,8 +40,9 @@ func (h *Host) flock(how int) (unlock func(), ok bool) {
 // Tidy removes the named groups and the parent if they are empty, so that an idle host has
 // no cgroups left.
 //
-// A hold may belong to another parent, whose owner will not remove this one. Tidy therefore
-// waits for holds, unless the parent has another group: removing that one calls Tidy again.
+// A hold may belong to a process that uses a different parent and will never clean up this one, so
+// Tidy waits for holds to be released. It does not wait if the parent contains another group,
+// because Tidy is called again when that group is removed.
 func (h *Host) Tidy(names ...string) {
 	if h.undelegated != nil {
 		h.undelegated.Tidy(names...)
@@ -52,8 +53,8 @@ func (h *Host) Tidy(names ...string) {
 	}
 }
 
-// tryPrune removes the named groups and the parent if they are empty. It returns false,
-// and removes nothing, during a hold.
+// tryPrune removes the named groups and the parent if they are empty. While a Hold is in effect,
+// it removes nothing and returns false.
 func (h *Host) tryPrune(names []string) bool {
 	unlock, ok := h.flock(unix.LOCK_EX | unix.LOCK_NB)
 	defer unlock()

@@ -100,7 +100,7 @@ func openstackNetwork(text string) (map[string]any, error) {
 	}
 	unsupported := func(reason string) error {
 		return problem.New(problem.Unsupported, "network_config", "not supported on a config drive: %s", reason).
-			WithRemedy(`use datasource = "nocloud", or configure it by user_data`)
+			WithRemedy(`use datasource = "nocloud", or configure the network in user_data`)
 	}
 	n, err := decodeNetwork(text, wrapped)
 	if err != nil {
@@ -133,7 +133,7 @@ func openstackNetwork(text string) (map[string]any, error) {
 // networks returns one entry for each static address and for DHCP of each family.
 func (e *addressing) networks(link string) ([]any, error) {
 	var list []any
-	first := map[bool]map[string]any{} // by family (true: IPv6); it carries the routes
+	first := map[bool]map[string]any{} // first entry per address family (true: IPv6), which gets the routes
 	add := func(kind string, ipv6 bool) map[string]any {
 		m := map[string]any{"id": fmt.Sprintf("%s-%d", link, len(list)), "link": link, "type": kind}
 		if list = append(list, m); first[ipv6] == nil {

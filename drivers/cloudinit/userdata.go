@@ -109,7 +109,8 @@ func (in *Input) additions() listConfig {
 	return added
 }
 
-// config encodes a cloud-config as JSON, whose strings are strings in every version of YAML.
+// config encodes a cloud-config as JSON, so that no version of YAML reads a string as another
+// type.
 func (l listConfig) config() ([]byte, error) {
 	var b strings.Builder
 	e := json.NewEncoder(&b)
@@ -140,7 +141,7 @@ func nullLists(text string, added listConfig) (listConfig, error) {
 		}
 		if value != nil {
 			return nil, problem.New(problem.Invalid, "user_data", "cannot append to %q, which is not a list", key).
-				WithRemedy("write it as a list, or remove the settings that append to it (user, ssh_keys, ready)")
+				WithRemedy("use a list, or remove the settings that append to this key (user, ssh_keys, ready)")
 		}
 		null[key] = []any{}
 	}

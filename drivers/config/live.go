@@ -33,8 +33,8 @@ func copyLive(m, next protoreflect.Message) {
 	}
 }
 
-// copyLiveList copies the live fields of blocks with matching labels. If the list itself is live, it
-// gets the blocks of next, in that order.
+// copyLiveList copies the live fields of blocks with matching labels. If the list itself is live,
+// blocks are also added, removed and reordered to match next.
 func copyLiveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, isLive bool) {
 	label := labelOf(f.Message())
 	old, wanted := map[string]protoreflect.Message{}, next.Get(f).List()

@@ -36,7 +36,7 @@ const (
 // Images configures registries, archives and image garbage collection.
 type Images = image.Config
 
-// Policy lists the access to the host that jobs may request.
+// Policy specifies which host access jobs may request.
 type Policy = spec.Policy
 
 // Config configures the driver.
@@ -50,9 +50,9 @@ type Config struct {
 	Runtimes map[string]string
 	Images   Images
 	Policy   Policy
-	// CgroupParent is the parent of the containers' cgroups. Default: that of package cgroup.
+	// CgroupParent is the parent of the containers' cgroups. If empty, package cgroup chooses it.
 	CgroupParent string
-	// LogProgram returns the executable that copies logs. Default: the current one.
+	// LogProgram returns the executable that copies logs. Default: the current executable.
 	LogProgram func() string
 	// Log may be nil.
 	Log *slog.Logger
@@ -166,7 +166,7 @@ func (d *Driver) lookup(id string) (*task, error) {
 	return nil, notFound(id)
 }
 
-// lock takes a task's entry in d.locks.
+// lock locks a task ID in d.locks.
 func (d *Driver) lock(id string) (unlock func()) {
 	d.locks.Lock(id)
 	return func() { _ = d.locks.Unlock(id) }

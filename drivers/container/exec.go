@@ -127,8 +127,8 @@ func (p *process) resize(ctx context.Context, sizes <-chan drivers.TerminalSize)
 	}
 }
 
-// delete kills the process if necessary and releases it. After an error, the process is deleted
-// with its container.
+// delete kills the process if necessary and releases it. If that fails, the process is deleted
+// later with its container.
 func (p *process) delete(ctx context.Context) {
 	ctx, cancel := detach(ctx)
 	defer cancel()

@@ -22,7 +22,7 @@ const (
 )
 
 // logger manages the process that copies a container's output from two FIFOs to its log files.
-// The process holds a file lock, by which any later agent can tell whether it is alive.
+// The process holds a file lock, so a restarted agent can check whether it is still running.
 type logger struct {
 	stdout, stderr, lockFile string
 

@@ -54,7 +54,7 @@ func (d *Driver) checkHost(ctx context.Context) (string, error) {
 	switch {
 	case missing != "":
 		return "", problem.New(problem.Unavailable, "", "%s is not installed", missing).
-			WithRemedy("apt-get install containerd runc containernetworking-plugins")
+			WithRemedy("run: apt-get install containerd runc containernetworking-plugins")
 	case private:
 		return "private containerd at " + d.daemon.Socket(), nil
 	case !listening:

@@ -16,8 +16,9 @@ import (
 	"github.com/berthd/berth/drivers"
 )
 
-// createdFile is written to the state directory before anything is created for a task. Without
-// it, a task that failed because containerd is down can be removed, and report its failure.
+// createdFile is written to the state directory before anything is created for a task. If the file
+// is absent, Remove does not need containerd, so a task that failed because containerd is down can
+// still be removed and report its failure.
 const createdFile = "created"
 
 // Remove implements drivers.Driver.
@@ -26,7 +27,8 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, h *drivers.Handle)
 	return d.remove(ctx, t, h != nil || d.daemon.Listening())
 }
 
-// remove deletes all resources of a task. Unless force is set, it trusts a missing createdFile.
+// remove deletes all resources of a task. If createdFile is missing, it does nothing unless force
+// is set.
 func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error {
 	if _, err := os.Stat(filepath.Join(t.Dirs.State, createdFile)); os.IsNotExist(err) && !force {
 		return nil
@@ -38,7 +40,8 @@ func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error 
 	ctx, cancel := detach(ctx)
 	defer cancel()
 	if err := d.deleteContainer(ctx, c.id); err != nil {
-		// A runtime may refuse to kill a container that failed to start. This unblocks the retry.
+		// A runtime may refuse to kill a container that failed to start. Kill its processes
+		// directly so that a retry can succeed.
 		killer := c.group.Killer()
 		_ = killer.Kill()
 		return toProblem("delete the container", err)
@@ -82,7 +85,7 @@ func (d *Driver) deleteContainer(ctx context.Context, id string) error {
 // deletion that overlaps a collection, which would leave the files until the next change.
 func collectGarbage(ctx context.Context, manager leases.Manager) {
 	if lease, err := manager.Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Hour)); err == nil {
-		_ = manager.Delete(ctx, lease, leases.SynchronousDelete) // otherwise it expires
+		_ = manager.Delete(ctx, lease, leases.SynchronousDelete) // if this fails, the lease expires
 	}
 }
 

@@ -58,14 +58,14 @@ func (d *Driver) resizeSandbox(ctx context.Context, c *task, limits cgroup.Limit
 		return err
 	}
 	_, err = client.TaskService().Update(ctx, &tasks.UpdateTaskRequest{ContainerID: c.id, Resources: encoded})
-	if status.Code(err) == codes.Unimplemented { // gVisor, which the cgroup alone limits
+	if status.Code(err) == codes.Unimplemented { // gVisor is limited only by the cgroup
 		return nil
 	}
 	return err
 }
 
-// sizeSandbox repeats the limits from which a sandboxed runtime sizes its guest. runc gets none
-// and leaves the cgroup as the driver configured it.
+// sizeSandbox copies the limits into the OCI resources, which a sandboxed runtime uses to size its
+// guest. It is not called for runc, so runc leaves the cgroup as the driver configured it.
 func sizeSandbox(r *specs.LinuxResources, l cgroup.Limits) {
 	r.CPU = &specs.LinuxCPU{Cpus: l.CPUs, Mems: l.Mems}
 	if l.CPUHard {

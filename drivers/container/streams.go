@@ -34,7 +34,8 @@ func openStreams(ctx context.Context, dir string, req *drivers.ExecRequest) (*st
 	if req.TTY {
 		set.Stderr = ""
 	}
-	// The shim blocks on a FIFO without a reader, so they stay open until the process is deleted.
+	// The shim blocks on a FIFO without a reader, so the FIFOs stay open until the process is
+	// deleted.
 	fifos, err := cio.NewDirectIO(context.WithoutCancel(ctx), set)
 	if err != nil {
 		return nil, err
@@ -68,7 +69,8 @@ func (s *streams) copyOutput(w io.Writer, r io.Reader) {
 	}
 }
 
-// copyInput forwards stdin and then signals its end. It can outlive Exec, blocked in the caller's reader.
+// copyInput forwards stdin and then signals EOF. It can outlive Exec if it is blocked in the
+// caller's reader.
 func (s *streams) copyInput(req *drivers.ExecRequest, closeInShim func()) {
 	if req.Stdin == nil {
 		return

@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// loggerCheckInterval is how often Wait replaces a log copier that was killed.
+	// loggerCheckInterval is how often Wait checks the log copier and restarts it if it was
+	// killed.
 	loggerCheckInterval = 2 * time.Second
 	// reconnectDelay is the pause before Wait asks containerd again after an error.
 	reconnectDelay = 500 * time.Millisecond

@@ -107,7 +107,8 @@ func (h *harness) execer() (drivers.Execer, *drivers.Task) {
 	return p, task
 }
 
-// awaitCommand repeats a command in a task until it succeeds or, if ok is false, fails.
+// awaitCommand repeats a command in a task until it succeeds (if ok is true) or fails (if ok is
+// false).
 func (h *harness) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
 	h.t.Helper()
 	h.eventually("the expected result of "+strings.Join(command, " "), func() bool {

@@ -148,7 +148,8 @@ func newHarness(t *testing.T, f Factory) *harness {
 // crash replaces the driver instance, as an agent restart does.
 func (h *harness) crash() { h.d = h.f.New(h.t) }
 
-// code returns the exit code that a test uses: preferred, if the driver has exit codes.
+// code returns the exit code that a test should use: preferred, or 0 if the driver has no exit
+// codes.
 func (h *harness) code(preferred int) int {
 	if h.f.NoExitCodes {
 		return 0

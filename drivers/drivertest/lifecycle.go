@@ -143,8 +143,8 @@ func testStopKills(t *testing.T, h *harness) {
 	}
 }
 
-// awaitSignalsIgnored waits until a task has started to ignore signals: for its output if it
-// prints any, and otherwise for a short time.
+// awaitSignalsIgnored gives a task time to start ignoring signals. It returns when the task has
+// printed something, or after a short delay.
 func (h *harness) awaitSignalsIgnored(task *drivers.Task) {
 	h.t.Helper()
 	for range 60 {

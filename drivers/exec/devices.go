@@ -12,11 +12,11 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 )
 
-// grantedDrivers are the names in /proc/devices of the devices that need a grant.
+// grantedDrivers lists the kernel drivers, as named in /proc/devices, whose devices need a grant.
 var grantedDrivers = []string{"nvidia", "nvidia-frontend", "nvidia-caps", "drm", "accel", "kfd", "habanalabs", "devdrv-cdev", "vfio", "vfio-dev", "infiniband_verbs"}
 
-// confineDevices denies the task all GPUs, accelerators and VFs except its own. This matters for
-// tasks that can create device files.
+// confineDevices denies the task access to all GPUs, accelerators and VFs that were not granted to
+// it. This matters for tasks that can create device files.
 func (d *Driver) confineDevices(group *cgroup.Group, t *drivers.Task) error {
 	var majors []uint32
 	registered, _ := os.ReadFile("/proc/devices")

@@ -36,15 +36,17 @@ import (
 const (
 	name    = "exec"
 	version = "1"
-	// handleVersion is the version of Handle.State. The state directory has shim.StateVersion.
+	// handleVersion is the format version of Handle.State. The state directory is versioned
+	// separately, by shim.StateVersion.
 	handleVersion = 1
-	// shimGroup is the unlimited cgroup of all shims, a sibling of the tasks' cgroups.
+	// shimGroup is the cgroup of all shims. It has no limits and is a sibling of the tasks'
+	// cgroups.
 	shimGroup = "shims"
 )
 
 // Config is the driver's part of the agent configuration.
 type Config struct {
-	// CgroupParent is the parent cgroup of the tasks; empty means cgroup.DefaultParent.
+	// CgroupParent is the parent cgroup of the tasks. If empty, package cgroup chooses it.
 	CgroupParent string
 	// Log receives background errors; nil discards them.
 	Log *slog.Logger

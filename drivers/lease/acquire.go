@@ -13,18 +13,19 @@ import (
 	"github.com/berthd/berth/internal/persist"
 )
 
-// Take acquires the lease on a directory, waiting as long as another holder may have it. from, if
-// not empty, is a holder that has handed the lease over and is not waited for. progress, if not
-// nil, receives messages during the wait and one that describes how it ended.
+// Take acquires the lease on a directory. If another holder has the lease, Take waits until it is
+// released or expires. from, if not empty, is the ID of a holder that has handed the lease over,
+// so Take does not wait for it. progress, if not nil, receives status messages during and after
+// the wait.
 func Take(ctx context.Context, dir string, holder Holder, from string, progress func(string)) (*Lease, error) {
 	if progress == nil {
 		progress = func(string) {}
 	}
 	var last *entry
-	var since time.Duration // when last was first seen; it was on the storage by then
+	var since time.Duration // when last was first seen; it was written no later than that
 	waited, alive := false, false
 	for {
-		now := clock() // read first: an unchanged file was then unchanged until at least this time
+		now := clock() // read before the file, so an unchanged file was still unchanged at this time
 		e, err := newest(dir)
 		if err != nil {
 			return nil, err
@@ -80,9 +81,9 @@ func (e *entry) takeoverMessage() string {
 	return "the lease of " + e.holderName() + " has expired"
 }
 
-// Remove deletes a directory tree, and any parents below root that become empty. It does nothing
-// unless the ID of the lease's last holder starts with prefix, because the directory then belongs
-// to another holder.
+// Remove deletes a directory tree, and any parents below root that become empty. If the ID of the
+// lease's last holder does not start with prefix, the directory belongs to another holder and
+// Remove does nothing.
 func Remove(root, dir, prefix string) error {
 	return RemoveWith(root, dir, prefix, func() error { return persist.Delete(slog.Default(), dir, persist.Requested("lease.Remove")) })
 }

@@ -10,11 +10,12 @@
 //   - A contender watches the newest file. If the file is unchanged for the term, measured by the
 //     contender's clock, the contender creates the next generation.
 //   - The holder stops using the directory two thirds of the term after the start of its last
-//     timely write, measured by its own clock. To continue, it must create the next generation
-//     itself.
+//     write that finished in time, measured by its own clock. To continue, it must create the
+//     next generation itself.
 //
-// Clocks need only run at about the same rate: the last third of the term allows for drift and for
-// stopping. Keep implements the holder's side, and guard.go runs a program under it.
+// Clocks need only run at about the same rate: the last third of the term allows for clock drift
+// and for the holder to stop. Keep implements the holder's side, and guard.go runs a program under
+// a lease.
 package lease
 
 import (
@@ -70,7 +71,7 @@ type Lease struct {
 	dir       string
 	holder    Holder
 	gen       uint64
-	renewedAt time.Duration // start of the last timely write, as a value of clock
+	renewedAt time.Duration // start of the last write that finished in time, as a value of clock
 }
 
 // validity is how long the directory may be used after the start of a write.

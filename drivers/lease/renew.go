@@ -7,8 +7,9 @@ import (
 )
 
 // Keep renews the lease until ctx is cancelled. It returns *Taken if another holder takes the
-// lease; the directory must then no longer be used. onChange receives an error when use must
-// pause, and nil when it may resume. It has a third of the term to stop all use.
+// lease; the directory must then no longer be used. onChange receives an error when the caller
+// must stop using the directory, and nil when the caller may resume. The caller has a third of the
+// term to stop.
 func (l *Lease) Keep(ctx context.Context, onChange func(reason error)) error {
 	period, limit := l.holder.interval(), l.holder.validity()
 	renewed := make(chan error, 1)

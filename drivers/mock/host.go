@@ -21,7 +21,8 @@ type Host struct {
 	prepared map[string]bool
 }
 
-// NewHost returns an empty host without migration. For that, use Network.NewHost.
+// NewHost returns an empty host that does not support migration. Network.NewHost returns one that
+// does.
 func NewHost() *Host { return (*Network)(nil).NewHost() }
 
 // Reboot terminates all tasks and discards their state.
@@ -80,7 +81,7 @@ func (h *Host) Starts(id string) int {
 	return 0
 }
 
-// End makes a task exit on its own. It returns false if the task is not running.
+// End simulates a task's exit with the given status. It returns false if the task is not running.
 func (h *Host) End(id string, exit drivers.Exit) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

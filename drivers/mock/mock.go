@@ -1,6 +1,6 @@
-// Package mock is a driver whose tasks are in-memory timers. It serves to test the layers above
+// Package mock is a driver whose tasks are in-memory timers. It is used to test the layers above
 // the drivers, and to try a cluster without running workloads. It conforms to package drivers like
-// a real driver; tasks outlive a Driver in their Host.
+// a real driver. Tasks are stored in a Host, so they outlive a Driver.
 //
 // It depends only on package time, so it works in testing/synctest bubbles. It also has the VM
 // capabilities, with an echoing console, a single-colour display and empty snapshots.

@@ -21,8 +21,9 @@ import (
 
 // console copies a VM's output to the task's logs and shares its serial console.
 //
-// All output, including that for viewers, is read from QEMU's log file, so scrollback and live
-// output never overlap. The socket carries input. Its output only signals that the file has grown.
+// All output, including the output for viewers, is read from QEMU's log file, so scrollback and
+// live output never overlap. The console socket carries input. Output on the socket is discarded,
+// and serves only as a signal that the file has grown.
 //
 // The socket is connected only while there are viewers. When its buffer is full, QEMU retries
 // the write and logs the byte again, which would duplicate output whenever the agent is slow.
@@ -123,8 +124,8 @@ func (c *console) hasViewers() bool {
 	return len(c.viewers) > 0
 }
 
-// drain discards the socket's output until it fails or the viewers have left. It lingers so that
-// the guest can read the last viewer's input.
+// drain discards the socket's output until the connection fails or all viewers have left. It keeps
+// the connection open a while longer so that the guest can read the last viewer's input.
 func (c *console) drain(conn net.Conn) {
 	const linger = 30 * time.Second
 	buf := make([]byte, 4<<10)

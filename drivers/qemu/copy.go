@@ -164,7 +164,8 @@ func (d *liveDisk) file(format string) string {
 	return d.name + ".qcow2"
 }
 
-// imageFormat returns the format that QEMU writes for a copy. An OVA is converted from it.
+// imageFormat returns the format that QEMU writes for a copy. For an OVA, QEMU writes qcow2, which
+// is converted afterwards.
 func imageFormat(format string) (string, error) {
 	switch format {
 	case "", drivers.FormatQcow2, drivers.FormatOVA:

@@ -224,8 +224,8 @@ func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
 	}
 }
 
-// cancelInterruptedCopy cancels a copy left by a crashed agent. The monitor is not shared yet, so
-// no running copy can have a caller.
+// cancelInterruptedCopy cancels a copy left by a crashed agent. It runs before the monitor is
+// shared, so any copy job that it finds has been abandoned.
 func (t *task) cancelInterruptedCopy(ctx context.Context, mon *qmp.Monitor) {
 	ctx, cancel := context.WithTimeout(ctx, qmpTimeout)
 	defer cancel()

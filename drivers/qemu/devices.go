@@ -95,12 +95,12 @@ func planBinding(addresses []string) ([]binding, error) {
 func checkGroupFree(group string) error {
 	f, err := os.OpenFile("/dev/vfio/"+group, os.O_RDWR, 0)
 	if errors.Is(err, syscall.EBUSY) {
-		return fmt.Errorf("its IOMMU group %s is in use by another process", group)
+		return fmt.Errorf("IOMMU group %s is in use by another process", group)
 	}
 	if err == nil {
 		f.Close()
 	}
-	return nil // the file exists only while vfio-pci has the functions
+	return nil // the file exists only while the functions are bound to vfio-pci
 }
 
 // bind binds the functions to vfio-pci and makes Config.User the owner of their groups. QEMU must

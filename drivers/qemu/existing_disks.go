@@ -20,8 +20,8 @@ func existingFormat(dir string, d *berthv1.QemuDisk) string {
 	return ""
 }
 
-// reopen adds an existing disk the way it was created, without fetching its image. Of the settings
-// that apply at creation, only a larger size takes effect.
+// reopen adds an existing disk in its original format, without fetching its image. Changes to
+// creation-time settings are ignored, except for a larger size.
 func (p *preparer) reopen(ctx context.Context, disk preparedDisk, size int64) error {
 	// MakeDisk validates and grows an existing disk.
 	if err := p.store.MakeDisk(ctx, nil, image.DiskSpec{Path: disk.Path, Format: disk.Format, SizeBytes: max(size, 1)}); err != nil {

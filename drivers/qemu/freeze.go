@@ -37,9 +37,9 @@ func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 	})
 }
 
-// whileFrozen calls do while the guest's file systems are frozen, holding the guest agent
-// throughout. It first records the need to thaw, so that the supervisor thaws them if the
-// connection or this process fails.
+// whileFrozen calls do while the guest's file systems are frozen, and holds the guest agent
+// connection throughout. It creates frozenFile first, so that the supervisor thaws the file
+// systems if the connection or this process fails.
 func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 	if _, err := t.checkRunning(); err != nil {
 		return err

@@ -86,8 +86,8 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 			pid, err = a.Start(ctx, command)
 			return commandError(err)
 		})
-		// Release the agent between polls, so that other callers such as a consistent copy can use
-		// it. Back off, because each poll adds a line to the guest's journal.
+		// Release the guest agent between polls, so that other callers such as a consistent copy
+		// can use it. Back off, because each poll adds a line to the guest's journal.
 		backoff := delay.Doubling(qga.Poll, time.Second)
 		for err == nil && result == nil {
 			sleep(ctx, backoff.NextBackOff())
@@ -96,7 +96,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 				return err
 			})
 			if errors.Is(err, qga.ErrNoAgent) && ctx.Err() == nil {
-				err = nil // the guest is busy; a restarted agent would instead report an unknown pid
+				err = nil // the guest is busy; a restarted guest agent would report an unknown pid
 			}
 		}
 		return err
@@ -143,7 +143,7 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	if r == nil {
 		return nil, nil
 	}
-	const limit = 8 << 20 // close to the agent's own limit after base64 encoding
+	const limit = 8 << 20 // close to the guest agent's limit after base64 encoding
 	started, done := make(chan struct{}), make(chan struct{})
 	var input bytes.Buffer
 	var err error
@@ -179,7 +179,7 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	return input.Bytes(), nil
 }
 
-// commandError converts the agent's error for a command that it cannot start.
+// commandError converts the guest agent's error for a command that it cannot start.
 func commandError(err error) error {
 	var agentErr *qga.Error
 	if errors.As(err, &agentErr) && agentErr.Command == "guest-exec" {

@@ -181,8 +181,8 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 }
 
 // attributesOf returns the attributes for constraints, such as "driver.qemu.accel" (see
-// berthv1.Task.ImpliedConstraints). Lists are comma-separated. Names without an architecture refer
-// to the node's own.
+// berthv1.Task.ImpliedConstraints). Lists are comma-separated. A name without an architecture
+// suffix refers to the node's native architecture.
 func attributesOf(h *machine.Host) map[string]string {
 	attrs := map[string]string{
 		"accel": "tcg", "tpm": fmt.Sprint(h.TPM),

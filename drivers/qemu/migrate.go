@@ -51,7 +51,8 @@ type description struct {
 	Origin identity `json:"origin"`
 	// Machine is the VM's current hardware, including hotplug changes.
 	Machine *machine.Machine `json:"machine"`
-	// Host is the fingerprint of the host CPU features that the guest sees; empty if it sees none.
+	// Host is the fingerprint of the host's CPU features; empty unless the VM uses the host CPU
+	// model.
 	Host  string `json:"host,omitempty"`
 	Ready bool   `json:"ready,omitempty"`
 	// Paused keeps the VM paused on the destination. Why is the reason.

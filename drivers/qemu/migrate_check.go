@@ -53,8 +53,8 @@ func errSuspended() *problem.Error {
 	return problem.New(problem.Conflict, "", "the VM is suspended to a file on this node").WithRemedy("resume it first")
 }
 
-// publishMigrationBlocker notifies observers of any lasting reason why the VM cannot migrate. The
-// caller holds the operation lock.
+// publishMigrationBlocker notifies observers of any non-transient reason why the VM cannot
+// migrate. The caller holds the operation lock.
 func (t *task) publishMigrationBlocker() {
 	var blocker *problem.Error
 	if _, err := t.checkMigratable(); problem.Is(err, problem.Conflict) || problem.Is(err, problem.Unsupported) {

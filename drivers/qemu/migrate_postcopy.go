@@ -13,8 +13,8 @@ import (
 
 // Post-copy (docs/adr/0019): a VM that dirties memory faster than it can be copied resumes on the
 // destination once its disks are there, and the remaining memory follows. The source QEMU keeps
-// running to serve it (finishPostCopySend). If it does not arrive in time, the destination's
-// supervisor fails the task.
+// running to serve that memory (finishPostCopySend). If the memory does not arrive in time, the
+// destination's supervisor fails the task.
 
 // finishPostCopySend waits until the destination has all memory, or post-copy fails or times out.
 func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error {

@@ -42,7 +42,7 @@ const (
 
 // Config is the driver's part of the agent configuration.
 type Config struct {
-	// CgroupParent is the parent cgroup of the VMs; empty means cgroup.DefaultParent.
+	// CgroupParent is the parent cgroup of the VMs. If empty, package cgroup chooses it.
 	CgroupParent string
 	// Images configures the image store. Its Dir is required.
 	Images image.Config
@@ -183,7 +183,7 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	return nil
 }
 
-// destroy kills a VM and reverts Start. The files in keep remain.
+// destroy kills a VM and undoes Start. It preserves the state files listed in keep.
 func (d *Driver) destroy(ctx context.Context, t *drivers.Task, keep ...string) error {
 	d.mu.Lock()
 	vm := d.tasks[t.ID]

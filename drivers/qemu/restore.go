@@ -39,7 +39,7 @@ func preparedDisks(spec *drivers.Task) (names []string, disks []preparedDisk, er
 	return names, p.Disks[:len(names)], nil
 }
 
-// restoreTargets returns the VM's disk for each disk to restore.
+// restoreTargets returns the prepared disk that each entry of disks will replace.
 func restoreTargets(spec *drivers.Task, disks []drivers.DiskLayers) (targets []preparedDisk, err error) {
 	names, all, err := preparedDisks(spec)
 	if err != nil {

@@ -24,7 +24,8 @@ func storageNameOf(t *drivers.Task) string {
 	return (&berthv1.Task{Driver: name, Config: t.Config}).SharedStorage()
 }
 
-// homeDir returns the directory of the VM's persistent files, on shared storage if it has any.
+// homeDir returns the directory of the VM's persistent files. It is on shared storage if the VM
+// uses shared storage, and local otherwise.
 func homeDir(t *drivers.Task) string {
 	if shared := storageNameOf(t); shared != "" {
 		return filepath.Join(t.Dirs.Storage[shared], t.Dirs.Place)
@@ -114,7 +115,8 @@ func cancellableProgress(notify func(string)) (wrapped func(string), mute func()
 	}
 }
 
-// withLease calls do, which writes to the VM's disks, under their lease. The lease stays acquired.
+// withLease acquires the lease on the VM's disks and calls do, which writes to them. It does not
+// release the lease.
 func withLease(ctx context.Context, t *drivers.Task, notify func(string), do func(context.Context) error) error {
 	l, err := takeLease(ctx, t, "", notify)
 	switch {

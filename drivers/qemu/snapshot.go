@@ -195,7 +195,7 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 		if ctx.Err() != nil {
 			return err
 		}
-		// The VM's memory is now undefined, but its disks are those of the snapshot.
+		// The VM's memory is now undefined, but the snapshot's disks are still usable.
 		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
 		return errors.Join(err, t.restartFromSnapshot(ctx, index, e))
 	}

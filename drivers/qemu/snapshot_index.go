@@ -62,7 +62,8 @@ func (t *task) pruneSnapshots(ctx context.Context, mon *qmp.Monitor) error {
 	return t.saveSnapshotIndex(index)
 }
 
-// recoverInterrupted resolves a hotplug and rolls back a snapshot that an agent crash interrupted.
+// recoverInterrupted cleans up after an agent crash: it resolves an interrupted hotplug and rolls
+// back an interrupted snapshot.
 func (t *task) recoverInterrupted(ctx context.Context, mon *qmp.Monitor) {
 	if err := t.recoverHotplug(ctx, mon); err != nil && ctx.Err() == nil {
 		t.d.log.Error("cannot resolve an interrupted hotplug", "task", t.id, "error", err)

@@ -87,7 +87,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err != nil {
 		return nil, err
 	}
-	// QEMU inherits the lock. Until this copy is closed, QEMU appears to be alive.
+	// QEMU inherits the lock. The VM appears to be alive until this descriptor is closed too.
 	defer lock.Close()
 	host, err := d.cgroups()
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// powerButtonInterval is the time between ACPI power button presses. A booting guest misses
-	// them.
+	// powerButtonInterval is the time between ACPI power button presses. The press is repeated
+	// because a guest that is still booting misses it.
 	powerButtonInterval = 2 * time.Second
 	// agentShutdownDelay is the time before the guest agent is also asked to shut down.
 	agentShutdownDelay = 10 * time.Second
@@ -43,7 +43,7 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (exited bool
 	defer cancel()
 	t.resumeForShutdown(shutdownCtx)
 	agentTimer := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
-		// Keep pressing the power button, whether or not an agent responds.
+		// The loop below keeps pressing the power button, whether or not the guest agent responds.
 		_ = t.withAgent(shutdownCtx, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
 	})
 	defer agentTimer.Stop()

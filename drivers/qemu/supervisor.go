@@ -146,7 +146,7 @@ func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 
 // watchEvents checks the VM after each event.
 func (s *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *drivers.Exit {
-	// Also poll, for changes that QEMU reports no event for.
+	// Also poll, because QEMU does not send an event for every change.
 	const period = 10 * time.Second
 	for {
 		exit, err := s.checkStatus(ctx)
@@ -193,8 +193,8 @@ func (s *supervisor) checkStatus(ctx context.Context) (*drivers.Exit, error) {
 	return s.reconcile(ctx, status)
 }
 
-// recordCrash records the exit status of a QEMU that is gone. It returns nil if the VM is
-// suspended rather than terminated.
+// recordCrash records the exit status after QEMU has died. It returns nil if the VM is suspended
+// rather than terminated.
 func (t *task) recordCrash(p *process) *drivers.Exit {
 	if exit := t.dir.exit(); exit != nil {
 		return exit

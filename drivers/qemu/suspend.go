@@ -11,8 +11,8 @@ import (
 )
 
 // suspend saves memory and device state to a file and terminates QEMU. QEMU holds the valid state
-// until the file is complete, so an agent crash leaves one or the other (commitRunning,
-// stateDir.find). The caller holds the operation lock.
+// until the file is complete, so after an agent crash either QEMU or the file has it
+// (commitRunning, stateDir.find). The caller holds the operation lock.
 func (t *task) suspend(ctx context.Context) error {
 	r, err := t.dir.record()
 	if err != nil {
@@ -110,7 +110,7 @@ func (t *task) abortSuspend(mon *qmp.Monitor) {
 // resumeSuspended starts a QEMU from the suspend file. No vCPU runs until commitRunning has
 // updated the record. The caller holds the operation lock.
 func (t *task) resumeSuspended(ctx context.Context, r *record) error {
-	if err := t.releaseQEMU(ctx); err != nil { // left by an agent that crashed during the suspend
+	if err := t.releaseQEMU(ctx); err != nil { // an agent that crashed during the suspend may have left a QEMU
 		return err
 	}
 	if r.Machine == nil {

@@ -57,7 +57,7 @@ func (t *tail) copyAvailable(onData func([]byte)) error {
 	for {
 		n, err := t.file.ReadAt(t.buf, t.offset)
 		if n > 0 {
-			_, _ = t.logs.Write(t.buf[:n]) // it never fails
+			_, _ = t.logs.Write(t.buf[:n]) // never fails
 			t.offset += int64(n)
 			var b [8]byte
 			binary.LittleEndian.PutUint64(b[:], uint64(t.offset))

@@ -16,7 +16,7 @@ import (
 )
 
 // placeThreads pins each vCPU thread to its core, and all other threads to the emulator's CPUs. It
-// runs before the guest starts.
+// runs before the guest starts and after each update.
 func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Machine) error {
 	vcpus, err := mon.VCPUs(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func namespacedTID(pid, thread int) int {
 	return thread
 }
 
-// pin sets a thread's CPU affinity. An empty list allows all CPUs of its cgroup.
+// pin sets a thread's CPU affinity. An empty list leaves the affinity unchanged.
 func pin(thread int, cpus string) error {
 	if cpus == "" {
 		return nil

@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// startTPM starts swtpm in the VM's cgroup. It exits when QEMU disconnects.
+// startTPM starts swtpm in the VM's cgroup. swtpm exits when QEMU disconnects.
 func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, group *cgroup.Group) error {
 	if !c.GetTpm() {
 		return nil

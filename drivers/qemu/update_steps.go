@@ -21,9 +21,9 @@ const (
 	balloonTimeout = time.Minute
 )
 
-// applySteps performs the steps and records each completed one. A step that the guest or QEMU
-// rejects does not stop the others, but is an error if it concerns resources granted by the
-// servers.
+// applySteps performs the steps and records each completed one. If the guest or QEMU rejects a
+// step, the step stays pending and the others continue. If the rejected step involves a granted
+// resource (Part.Granted), applySteps returns the error instead.
 func (u *updater) applySteps(ctx context.Context) error {
 	present, err := peripherals(ctx, u.mon)
 	if err != nil {
@@ -111,7 +111,7 @@ func (u *updater) requestUnplug(ctx context.Context, present []string) error {
 		}
 		var qmpErr *qmp.Error
 		if err := runCommands(ctx, u.mon, s.Commands); err != nil && !errors.As(err, &qmpErr) {
-			return err // QEMU rejects a request that is already pending
+			return err // ignore QMP errors: QEMU rejects a request that is already pending
 		}
 	}
 	return nil

@@ -39,7 +39,7 @@ func (m *mounter) mountSysfs() error {
 	return m.bind(oldRoot+"/sys/fs/cgroup", "/sys/fs/cgroup", true)
 }
 
-// cloneShared clones the sources of shared mounts while they are still peers of the host's,
+// cloneShared clones the sources of shared mounts while they are still peers of the host's mounts,
 // before newRoot turns every mount into a slave.
 func (m *mounter) cloneShared(v *View) *Failure {
 	m.shared = map[int]int{}
@@ -90,7 +90,7 @@ func (m *mounter) shadowPoint(path string, dir bool) error {
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
-	if target, err := os.Readlink(path); err == nil { // dangling, like resolv.conf into /run
+	if target, err := os.Readlink(path); err == nil { // a dangling symlink, such as resolv.conf pointing into /run
 		if !strings.HasPrefix(target, "/") {
 			target = parentOf(path) + "/" + target
 		}

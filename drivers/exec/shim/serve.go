@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Requests. A connection carries one: the opcode byte, a 4-byte little-endian length, and the
-// content. Responses have the same format.
+// Opcodes of the socket protocol. Each connection carries one request: the opcode byte, a 4-byte
+// little-endian length, and the content. Responses have the same format.
 const (
 	// OpWatch has no response. The connection closes when the shim exits.
 	OpWatch = 'W'

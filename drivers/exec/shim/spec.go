@@ -24,7 +24,7 @@ type Supervisor struct {
 	ShimProcs, TaskProcs []string
 	// Killer kills all of the task's processes.
 	Killer cgroup.Killer
-	// OOMFile has a line "oom_kill N".
+	// OOMFile is the cgroup file that counts OOM kills in a line "oom_kill N".
 	OOMFile string
 	// PIDPrivate makes the shim PID 1 of a new PID namespace.
 	PIDPrivate             bool
@@ -83,8 +83,9 @@ type Device struct {
 type Bind struct {
 	Source, Path string
 	Writable     bool
-	// Field is the config field that errors refer to. Optional ignores a missing source.
-	Field    string
+	// Field is the config field that errors refer to.
+	Field string
+	// Optional skips the mount if its source is missing or mounting fails.
 	Optional bool
 	// Shadow allows a missing mount point in a read-only directory; see mounter.shadowPoint.
 	Shadow bool
@@ -280,7 +281,7 @@ type Failure struct {
 	Kind, Field, Reason string
 }
 
-// The kinds are those of package problem.
+// Failure kinds. The values match the kinds of package problem.
 const (
 	kindInvalid     = "invalid"
 	kindUnavailable = "unavailable"
@@ -310,8 +311,7 @@ func (f *Failure) code(c *codec) {
 	c.str(&f.Reason)
 }
 
-// failure converts an error to a Failure. A resource shortage on the host is transient, whereas an
-// invalid config is permanent.
+// failure converts an error to a Failure.
 func failure(kind, field, operation string, err error) *Failure {
 	return &Failure{Kind: kind, Field: field, Reason: operation + ": " + err.Error()}
 }

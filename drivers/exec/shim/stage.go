@@ -8,7 +8,7 @@ import (
 )
 
 // Descriptors that a stage (see the package comment) inherits in addition to the standard ones and
-// FDSpec. Only EnterName uses those after fdReport.
+// FDSpec. The descriptors after fdReport are passed only to an EnterName stage.
 const (
 	fdReport     = 4 // pipe: the host pid, then an optional Failure
 	fdRequest    = 5 // pipe with the Request
@@ -193,7 +193,8 @@ func joinCgroups(spec *Spec) *Failure {
 	return nil
 }
 
-// reportPID sends this process's host pid. /proc is the host's until the view is set up.
+// reportPID sends this process's host pid. It must be called before makeView replaces the host's
+// /proc.
 func reportPID(fd int) {
 	self, _ := os.Readlink("/proc/self")
 	if _, err := unix.Write(fd, []byte(self+"\n")); err != nil {

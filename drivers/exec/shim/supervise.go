@@ -171,7 +171,7 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 
 // writeRecord atomically writes the task's record.
 func (s *supervisor) writeRecord(started time.Time) error {
-	self, _ := os.Readlink("/proc/self") // /proc is the host's, so this is the host pid
+	self, _ := os.Readlink("/proc/self") // the shim sees the host's /proc, so this is the host pid
 	text := RecordPrefix + itoa(StateVersion()) + "\nboot " + s.spec.BootID + "\nshim " + self +
 		"\npid " + itoa(s.hostPID) + "\nstarted " + strconv.FormatInt(started.UnixNano(), 10) + "\n"
 	if err := os.WriteFile(RecordFile+".new", []byte(text), 0o600); err != nil {
@@ -329,7 +329,8 @@ func closeOnExec() {
 	if unix.CloseRange(3, 1<<31-1, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		return
 	}
-	// Before Linux 5.11, mark each one. The runtime's own are already marked.
+	// Before Linux 5.11, mark each descriptor separately. The Go runtime has already marked its
+	// own.
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
 		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {

@@ -235,7 +235,7 @@ func (m *mounter) mountBinds(v *View) *Failure {
 	return nil
 }
 
-// protect masks paths and makes others read-only.
+// protect masks maskedPaths, and makes protectedPaths and View.ReadOnlyPaths read-only.
 func (m *mounter) protect(v *View) *Failure {
 	for _, path := range protectedPaths {
 		if _, err := os.Stat(path); err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 )
 
-// Limits returns the limits of the task's cgroup. cpuHard turns shared CPU into a quota.
+// Limits returns the limits of the task's cgroup. If cpuHard is set, a shared CPU request is also
+// enforced as a quota.
 func Limits(t *drivers.Task, cpuHard bool) cgroup.Limits {
 	r := t.Resources
 	l := cgroup.Limits{

@@ -41,7 +41,7 @@ type vcpu struct {
 	run    []byte
 }
 
-// measure runs the loop, once.
+// measure runs the test loop once and returns the measurement.
 func measure() sample {
 	// A vCPU belongs to the thread that first runs it.
 	runtime.LockOSThread()

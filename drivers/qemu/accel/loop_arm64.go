@@ -10,14 +10,14 @@ const (
 	vcpuInit        = 0x4020aeae
 	preferredTarget = 0x8020aeaf
 	setOneReg       = 0x4010aeac
-	// programCounter is the register's number.
+	// programCounter is the KVM register ID of the PC.
 	programCounter = 0x6030000000100040
 	// loopExit is KVM_EXIT_MMIO: the program exits by writing to an unmapped address.
 	loopExit  = 6
 	guestBase = 1 << 30
 )
 
-// prepare loads the loop and points the vCPU, with its MMU off, at its start.
+// prepare loads the loop and sets the vCPU to start there with the MMU off.
 func (v *vcpu) prepare() error {
 	program := []uint32{
 		0x52800000 | loopRounds&0xffff<<5, // movz w0, rounds

@@ -13,7 +13,8 @@ import (
 	"testing"
 )
 
-// debianPackages make up a typical cloud image: systemd, cloud-init, the guest agent and sshd.
+// debianPackages lists the packages of a typical cloud image: systemd, cloud-init, the guest agent
+// and sshd.
 const debianPackages = "systemd-sysv,udev,dbus,linux-image-cloud-%s,initramfs-tools,cloud-init,qemu-guest-agent,openssh-server,iproute2,netplan.io,e2fsprogs,sudo"
 
 // debianLayout is part of the cache key. Change it when the image changes.

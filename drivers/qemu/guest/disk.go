@@ -37,8 +37,8 @@ func (g *Guest) Disk(ctx context.Context, path string, commands ...string) error
 	return nil
 }
 
-// tools returns unpacked packages: the guest's boot loaders, and host programs that write a FAT
-// file system without mounting it.
+// tools returns the directory of the unpacked boot loaders and FAT tools. The FAT tools run on the
+// host and write a file system without mounting it.
 func (g *Guest) tools(ctx context.Context) (string, error) {
 	dir := filepath.Join(filepath.Dir(g.dir), g.Arch+"-tools")
 	return dir, buildOnce(dir, func(part string) error {
@@ -53,7 +53,7 @@ func (g *Guest) tools(ctx context.Context) (string, error) {
 	})
 }
 
-// hasBIOS reports whether the guest's disks boot with a BIOS. The loader's installer exists only
+// hasBIOS reports whether the guest's disks boot with a BIOS. The syslinux installer exists only
 // for amd64.
 func (g *Guest) hasBIOS() bool { return g.Arch == "amd64" && runtime.GOARCH == "amd64" }
 
@@ -123,8 +123,8 @@ func (g *Guest) writePartitions(tools, path string) error {
 	return os.Truncate(path, partitionBegin+partitionSize)
 }
 
-// ISO writes a CD that boots the guest like Disk. It contains such a disk, which a BIOS emulates
-// as a hard disk and whose partition UEFI reads.
+// ISO writes a CD image that boots the guest. The ISO embeds a Disk image. BIOS boots it through
+// hard disk emulation, and UEFI reads its partition.
 func (g *Guest) ISO(ctx context.Context, path string, commands ...string) error {
 	disk := path + ".disk"
 	defer os.Remove(disk)

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/internal/debs"
 )
 
-// WithFiles returns the guest with additional executable files, given as host paths by guest path.
-// Their directories must exist in the guest.
+// WithFiles returns the guest with additional executable files. files maps paths in the guest to
+// source paths on the host. The parent directories must exist in the guest.
 func (g *Guest) WithFiles(t testing.TB, files map[string]string) *Guest {
 	t.Helper()
 	contents := map[string][]byte{}

@@ -6,8 +6,8 @@ import (
 )
 
 // Sector writes a 1 MiB raw disk with only a boot sector, which prints text to the serial port
-// and, if off is set, powers a q35 VM off. It suits tests of the boot path, because it starts
-// instantly and needs no packages.
+// and, if off is set, powers a q35 VM off. It is useful for testing the boot path, because it
+// starts instantly and needs no packages.
 func Sector(path, text string, off bool) error {
 	end := []byte{0xf4, 0xeb, 0xfd} // again: hlt; jmp again
 	if off {

@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// systemdPackages make a Debian system that can host VMs. The kernel is the tiny guest's.
+// systemdPackages lists the Debian packages needed to host VMs. The image boots the minimal test
+// guest's kernel.
 const systemdPackages = "systemd-sysv,mount,qemu-system-x86,qemu-utils,swtpm,apparmor"
 
 // SystemdRoot returns a raw ext4 image of a Debian system with systemd, QEMU, swtpm and

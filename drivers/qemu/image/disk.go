@@ -176,7 +176,7 @@ func (s *Store) Link(ctx context.Context, base *Base, path string) error {
 	if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EMLINK) {
 		err = copyFile(ctx, base.Path, temp)
 	}
-	// Renaming one link of a file over another would leave both.
+	// Remove the target first: rename does nothing if both names are links to the same file.
 	if err == nil {
 		if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 			err = nil

@@ -31,7 +31,7 @@ func newDownload(f *os.File, limit int64, ensureSpace func(int64) error, report 
 	return &download{file: f, limit: limit, ensureSpace: ensureSpace, report: report, sha256: sha256.New(), sha512: sha512.New()}
 }
 
-// expect announces the total size, and checks it against the limit and the free space.
+// expect records the expected total size, and checks it against the limit and the free space.
 func (d *download) expect(total int64) error {
 	if total > d.limit {
 		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", formatSize(total), formatSize(d.limit))

@@ -13,7 +13,7 @@ type flight struct {
 	done    chan struct{}
 	waiting int // guarded by Store.mu
 
-	// Set when done. release drops the flight's own pin of the base.
+	// Set before done is closed. release drops the pin that the flight holds on the base.
 	base    *Base
 	release func()
 	err     error
@@ -22,7 +22,7 @@ type flight struct {
 	listeners map[*Progress]Progress
 }
 
-// fetchShared fetches w, or joins a fetch in progress. The last caller to give up cancels the fetch
+// fetchShared fetches rs, or joins a fetch in progress. The last caller to leave cancels the fetch
 // and waits for its cleanup.
 func (s *Store) fetchShared(ctx context.Context, rs *resolvedSource, progress Progress) (*Base, func(), error) {
 	key := rs.ref + rs.version + rs.Format

@@ -22,7 +22,8 @@ const (
 	stallTimeout = time.Minute
 )
 
-// newClient returns a client with timeouts for everything but the body, which has its own.
+// newClient returns a client with timeouts for every phase except reading the body, which attempt
+// limits with stallTimeout.
 func newClient(policy *egress.Policy) *http.Client {
 	return &http.Client{
 		Transport: policy.Guard(&http.Transport{
@@ -117,7 +118,7 @@ func (o *httpOrigin) fetch(ctx context.Context, d *download) error {
 	return retry(ctx, d, func() error { return o.attempt(ctx, d) })
 }
 
-// attempt downloads the part that d lacks.
+// attempt downloads the rest of the image, resuming at d.size.
 func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -172,7 +173,7 @@ func (w *stallReader) Read(p []byte) (int, error) {
 }
 
 // retry repeats attempt with backoff while its error is transient. Receiving data resets the
-// count.
+// attempt count.
 func retry(ctx context.Context, d *download, attempt func() error) error {
 	backoff := delay.Doubling(time.Second, stallTimeout)
 	for remaining, lastSize := maxAttempts, d.size; ; {

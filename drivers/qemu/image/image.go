@@ -5,8 +5,9 @@
 // rejected. A valid image is stored once, read-only, under its digest, and is called a base. All
 // writes are atomic.
 //
-// Disks, CD-ROMs and kernels reference their base through a hard link, so a base is in use exactly
-// if it has more than one link. Tidy therefore needs no other record, even after an agent restart.
+// Disks, CD-ROMs and kernels reference their base through a hard link, so a base is in use if and
+// only if it has more than one link. Tidy therefore needs no other record, even after an agent
+// restart.
 //
 // The qemu driver calls this package in Prepare and Remove.
 package image

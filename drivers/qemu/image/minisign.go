@@ -57,7 +57,7 @@ func (s *Store) checkSignature(ctx context.Context, rs *resolvedSource, d *downl
 	return verify(ctx, s.keys, text, io.NewSectionReader(d.file, 0, d.size))
 }
 
-// fetchSignature downloads the signature that w.Signature refers to.
+// fetchSignature downloads the signature that rs.Signature refers to.
 func (s *Store) fetchSignature(ctx context.Context, rs *resolvedSource, path string) (string, error) {
 	o, err := s.origin(Source{Ref: rs.Signature, Dir: rs.Dir})
 	if err != nil {

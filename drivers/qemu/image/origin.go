@@ -20,8 +20,8 @@ import (
 
 // origin is a source of image data.
 type origin interface {
-	// version identifies the current content: its "sha256:...", another token that changes with
-	// it, or "" if unknown.
+	// version identifies the current content. It returns the "sha256:..." digest, another token
+	// that changes with the content, or "" if the version is unknown.
 	version(ctx context.Context) (string, error)
 	// fetch writes the whole image to d.
 	fetch(ctx context.Context, d *download) error

@@ -25,7 +25,7 @@ type evictable struct {
 func (s *Store) Tidy(context.Context) (int64, error) { return s.evict(s.cfg.MaxBytes, 0) }
 
 // evict removes unused bases, least recently used first, until they use at most keep bytes or, if
-// need is set, until need bytes are free.
+// need is positive, until need bytes have been freed.
 func (s *Store) evict(keep, need int64) (freed int64, err error) {
 	unused, err := s.listUnused()
 	if err != nil {

@@ -206,7 +206,7 @@ func (s *Store) readBase(path string) (*Base, error) {
 	return base, nil
 }
 
-// pin protects the present or future base at path from eviction.
+// pin protects the base at path from eviction. The base need not exist yet.
 func (s *Store) pin(path string) (release func()) {
 	s.mu.Lock()
 	s.pins[path]++

@@ -8,7 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Build builds a VM's definition. An impossible config is an Invalid error that names the field.
+// Build builds a VM's definition. If the config cannot be satisfied, it returns an Invalid error
+// that names the field.
 func Build(in Input) (*Machine, error) {
 	if err := check(&in); err != nil {
 		return nil, err
@@ -73,7 +74,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 	return nil
 }
 
-// switches are the options without a value.
+// switches lists the QEMU options that take no value.
 var switches = []string{"no-user-config", "nodefaults", "no-shutdown", "S"}
 
 // base emits the options that every VM has.

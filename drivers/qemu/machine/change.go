@@ -29,7 +29,8 @@ type Step struct {
 	Do Doing
 	// Part is the part after the step, or before it for Unplug.
 	Part Part
-	// Commands perform the step. After runs once the guest has released an unplugged device.
+	// Commands perform the step. After lists the commands to run once the guest has released an
+	// unplugged device.
 	Commands, After []Command
 }
 
@@ -106,7 +107,7 @@ func (m *Machine) Take(s *Step) {
 	}
 }
 
-// place selects a port for a part, preferring one in its NUMA node.
+// place selects a port for a part, preferring a port in the part's guest NUMA node.
 func (m *Machine) place(p *Part, want *Machine) error {
 	switch {
 	case p.Grown():
@@ -170,8 +171,8 @@ func (p *Part) isDrive() bool { return p.ID == seedID || strings.HasPrefix(p.ID,
 // hasMedium reports whether the part is a drive that holds a medium.
 func hasMedium(p *Part) bool { return p.Bus == "" && len(p.Args) == 2 && p.Args[0].id() == p.ID }
 
-// changeMedium returns the commands that change a drive's medium. If the guest has locked the tray,
-// it is asked to unlock it.
+// changeMedium returns the commands that change a drive's medium. If the guest has locked the
+// tray, QEMU asks the guest to unlock it.
 func changeMedium(n, w *Part) []Command {
 	out := []Command{
 		command("blockdev-open-tray", "id", w.ID),

@@ -14,7 +14,7 @@ type Choice struct {
 	Arch string
 	// Accel is "kvm" or "tcg".
 	Accel string
-	// Kind is "q35", "pc", "microvm" or "virt"; Type the versioned type.
+	// Kind is "q35", "pc", "microvm" or "virt". Type is the versioned machine type.
 	Kind, Type string
 	// Firmware is "bios", "uefi", "secure-boot" or "none".
 	Firmware string
@@ -141,7 +141,7 @@ var boards = []board{
 	},
 }
 
-// boardOf looks up a board. The first one of an architecture is its default.
+// boardOf looks up a board. An empty kind selects the first board of the architecture.
 func boardOf(kind, arch string) (board, error) {
 	for _, b := range boards {
 		if b.arch == arch && (kind == "" || b.kind == kind) {

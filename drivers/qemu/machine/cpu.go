@@ -27,7 +27,8 @@ type cpus struct {
 	model string
 }
 
-// planCPUs mirrors the grant: a vCPU for each granted CPU and a node for each cell.
+// planCPUs derives the CPU topology from the grant: one vCPU per granted CPU and one guest NUMA
+// node per host NUMA cell.
 func planCPUs(in *Input, b *board) (*cpus, error) {
 	c := &cpus{nodes: nodesOf(in, b), threads: 1}
 	exclusive, err := c.pinExclusive(in)
@@ -53,7 +54,8 @@ func planCPUs(in *Input, b *board) (*cpus, error) {
 	return c, c.divide(in.Config.GetCpu())
 }
 
-// nodesOf returns a node for each cell in the grant, or one node that spans all cells.
+// nodesOf returns a guest NUMA node for each cell in the grant, or a single one that spans all
+// cells.
 func nodesOf(in *Input, b *board) []node {
 	var perCell []node
 	var spanning node
@@ -71,7 +73,7 @@ func nodesOf(in *Input, b *board) []node {
 	return []node{spanning}
 }
 
-// nodeOf returns the index of a cell's node, or -1.
+// nodeOf returns the index of the guest NUMA node that a cell backs, or -1.
 func (c *cpus) nodeOf(cell uint32) int {
 	return slices.IndexFunc(c.nodes, func(n node) bool { return slices.Contains(n.cells, cell) })
 }
@@ -104,8 +106,8 @@ func (c *cpus) pinExclusive(in *Input) (bool, error) {
 	return c.count > 0, nil
 }
 
-// coresOf groups a cell's granted CPUs by physical core. A CPU of an unknown core counts as its
-// own core.
+// coresOf groups a cell's granted CPUs by physical core. A CPU whose core is unknown is treated as
+// a separate core.
 func coresOf(cells []*berthv1.Cell, id uint32, granted topology.CPUSet) (cores [][]int) {
 	rest := granted.Clone()
 	for _, cell := range cells {
@@ -129,8 +131,8 @@ func coresOf(cells []*berthv1.Cell, id uint32, granted topology.CPUSet) (cores [
 	return cores
 }
 
-// spread distributes unpinned vCPUs over the nodes. Each runs on the shared CPUs of its cell,
-// close to its memory.
+// spread distributes unpinned vCPUs over the guest NUMA nodes. Each vCPU runs on the shared CPUs
+// of the host cell that holds its memory.
 func (c *cpus) spread(in *Input) error {
 	shared, err := topology.ParseCPUSet(in.SharedCPUs)
 	if err != nil {
@@ -182,7 +184,7 @@ func (c *cpus) setMax(config *berthv1.QemuCpu, b *board) error {
 }
 
 // divide computes sockets and cores. By default, sockets are as large as possible without spanning
-// nodes.
+// guest NUMA nodes.
 func (c *cpus) divide(config *berthv1.QemuCpu) error {
 	if t := int(config.GetThreads()); t != 0 {
 		c.threads = t

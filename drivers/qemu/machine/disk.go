@@ -51,8 +51,8 @@ func (b *builder) disks() error {
 	return nil
 }
 
-// scsiBus is the bus of controller scsi0, which is a part, so that it can be hotplugged with its
-// first disk.
+// scsiBus is the bus of controller scsi0. The controller is a Part, so that it can be hotplugged
+// with its first disk.
 const scsiBus = "scsi0.0"
 
 // controller emits a controller if the disk is the first that needs it. sata and scsi count the
@@ -216,9 +216,10 @@ func (b *builder) cdroms() error {
 // seedID is the device ID of the cloud-init seed.
 const seedID = "seed"
 
-// seedOnCD reports whether the seed is attached as a CD-ROM. That is the case if the guest's own
-// disk is on SATA, because it may lack virtio drivers. Other guests may lack SATA drivers
-// (Debian's cloud kernel), and cloud-init finds the seed by its label on any disk.
+// seedOnCD reports whether the seed is attached as a CD-ROM. That is the case if the first disk is
+// on SATA, because such a guest may lack virtio drivers. Other guests get a virtio disk, because
+// they may lack SATA drivers (Debian's cloud kernel does). cloud-init finds the seed by its label
+// on any disk.
 func (b *builder) seedOnCD() bool {
 	return b.in.SeedISO != "" && len(b.in.Disks) > 0 && b.in.Disks[0].Config.GetBus() == "sata"
 }

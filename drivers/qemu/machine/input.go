@@ -79,7 +79,7 @@ type Firmware struct {
 
 // Disk is an existing disk.
 type Disk struct {
-	// Config is the disk's block. For an implicit "root" disk it holds only the name.
+	// Config is the disk's config block. For an implicit "root" disk it holds only the name.
 	Config *berthv1.QemuDisk
 	// Path and Format describe the image.
 	Path, Format string
@@ -121,7 +121,7 @@ type Device struct {
 	ID string
 	// Kind is "gpu", "vf" and so on.
 	Kind string
-	// Address is its PCI address: "0000:41:00.0".
+	// Address is the device's PCI address, such as "0000:41:00.0".
 	Address string
 	// Cell is the device's NUMA cell, or -1 if unknown.
 	Cell int

@@ -11,8 +11,8 @@ import (
 // memorySlots is the number of DIMMs that can be hotplugged.
 const memorySlots = 16
 
-// planMemory divides the guest's memory among the nodes. It returns the hugepage size in KiB, or 0
-// for normal pages.
+// planMemory divides the guest's memory among the guest NUMA nodes. It returns the hugepage size
+// in KiB, or 0 for normal pages.
 func planMemory(in *Input, nodes []node) (pageKiB uint64, err error) {
 	for _, h := range in.Resources.GetHugepages() {
 		if h.GetCount() == 0 {
@@ -110,7 +110,7 @@ func (b *builder) memory(c *cpus, pageKiB uint64) error {
 	return nil
 }
 
-// backend returns the memory backend of a node, bound to its host cells.
+// backend returns the memory backend of a guest NUMA node, bound to its host cells.
 func (b *builder) backend(n node, pageKiB uint64) props {
 	shared := b.in.Config.GetMemory().GetShared()
 	kind := "memory-backend-ram"
@@ -163,8 +163,8 @@ func (b *builder) numa(c *cpus) {
 	}
 }
 
-// numaSocket assigns a socket to its node, or its individual cores if the configured socket spans
-// several nodes.
+// numaSocket assigns a socket to a guest NUMA node. If the configured socket spans several nodes,
+// it assigns each core separately.
 func (b *builder) numaSocket(socket int, cores []int) {
 	if slices.Max(cores) == slices.Min(cores) {
 		b.flag("numa", "cpu", fmt.Sprintf("node-id=%d", cores[0]), fmt.Sprintf("socket-id=%d", socket))
@@ -175,8 +175,8 @@ func (b *builder) numaSocket(socket int, cores []int) {
 	}
 }
 
-// coreNodes returns the node of each core of each socket. The initial cores come first; spare
-// cores are distributed round-robin.
+// coreNodes returns the guest NUMA node of each core of each socket. The initial cores come first;
+// spare cores are distributed round-robin.
 func (c *cpus) coreNodes() [][]int {
 	var flat []int
 	for i, n := range c.nodes {
@@ -196,8 +196,8 @@ type distance struct {
 	value    uint32
 }
 
-// distances returns the distances between the nodes' cells, or none if the host's data is
-// unusable.
+// distances returns the distances between the guest NUMA nodes, taken from their host cells. It
+// returns nil if the host's data is unusable.
 func distances(cells []*berthv1.Cell, nodes []node) (out []distance) {
 	indexOf := func(n node) int {
 		return slices.IndexFunc(cells, func(c *berthv1.Cell) bool { return c.GetId() == n.cells[0] })

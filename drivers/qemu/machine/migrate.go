@@ -73,8 +73,8 @@ func (m *Machine) useLocalBackend(p *Part) error {
 	return nil
 }
 
-// Queues returns an interface's number of queue pairs. Its tap must be multi-queue exactly if the
-// result is greater than one.
+// Queues returns an interface's number of queue pairs. Its tap must be multi-queue if and only if
+// the result is greater than one.
 func (m *Machine) Queues(nic string) int {
 	var v struct{ Queues int }
 	if p := m.Part(NicID(nic)); p != nil {
@@ -103,8 +103,8 @@ func guestVisible(o []string) bool {
 	return bytes > 0 || slices.Contains([]string{"-cpu", "-smp", "-m", "-numa", "-device"}, o[0])
 }
 
-// memoryOf returns the node and size of the memory that an option creates; the size is 0 for other
-// options.
+// memoryOf returns the guest NUMA node and size of the memory that an option creates. The size is
+// 0 for other options.
 func memoryOf(o []string) (node int, bytes uint64) {
 	var v struct {
 		ID   string

@@ -7,13 +7,14 @@ import (
 )
 
 const (
-	// sparePorts is the number of ports for hotplug, in addition to one per node with its own host
-	// bridge.
+	// sparePorts is the number of ports for hotplug. Each guest NUMA node with its own host bridge
+	// gets one more.
 	sparePorts = 8
-	// maxBridgedNodes is the node count above which only nodes with devices get a host bridge.
+	// maxBridgedNodes is the number of guest NUMA nodes above which only those with devices get a
+	// host bridge.
 	maxBridgedNodes = 8
-	// The PCI bus numbers from firstBridgeBus to lastBus are divided among the nodes' host
-	// bridges.
+	// The PCI bus numbers from firstBridgeBus to lastBus are divided among the host bridges of the
+	// guest NUMA nodes.
 	firstBridgeBus, lastBus = 128, 255
 	// portsPerSlot is the number of functions in a slot, each of which can be a port.
 	portsPerSlot = 8
@@ -27,7 +28,7 @@ type bus struct {
 	next int
 	// chassis counts the VM's ports.
 	chassis int
-	// bridges holds each node's host bridge, or nil.
+	// bridges holds the host bridge of each guest NUMA node, or nil.
 	bridges []*bridge
 	// main holds the ports without NUMA affinity.
 	main bridge
@@ -71,8 +72,8 @@ func (b *builder) integratedDevice(p props) error {
 	return nil
 }
 
-// pluggableDevice emits a hot-unpluggable device with a stable address. A node of -1 means no NUMA
-// affinity.
+// pluggableDevice emits a hot-unpluggable device with a stable address. node is the device's guest
+// NUMA node, or -1 for no affinity.
 func (b *builder) pluggableDevice(p props, node int) error {
 	if !b.board.ports {
 		return b.integratedDevice(p)
@@ -90,8 +91,9 @@ func (b *builder) pluggableDevice(p props, node int) error {
 	return nil
 }
 
-// hostBridges creates a host bridge per node, so that the guest sees the devices' NUMA affinity.
-// With more than maxBridgedNodes nodes, only those with devices get one.
+// hostBridges creates a host bridge per guest NUMA node, so that the guest sees the devices' NUMA
+// affinity. If there are more than maxBridgedNodes NUMA nodes, only those with devices get a
+// bridge.
 func (b *builder) hostBridges(c *cpus, used func(node int) bool) error {
 	b.bus.main = bridge{id: b.board.root, node: -1}
 	b.bus.bridges = make([]*bridge, len(c.nodes))

@@ -86,8 +86,8 @@ func (b *builder) display() error {
 	return nil
 }
 
-// panicAndWatchdog emits the pvpanic and watchdog devices. Except for a reset, the VM pauses on
-// either event and the caller applies the action.
+// panicAndWatchdog emits the pvpanic and watchdog devices. QEMU itself handles the action "none"
+// and a watchdog reset. For any other action, the VM pauses and the caller applies the action.
 func (b *builder) panicAndWatchdog() error {
 	panicAction, watchdogAction := "pause", "pause"
 	if b.in.Config.GetOnPanic() == "none" {

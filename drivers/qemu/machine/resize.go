@@ -36,7 +36,7 @@ func (m *Machine) grow(want *Machine) ([]Part, error) {
 	return append(cpus, memory...), err
 }
 
-// cpusToAdd selects spare vCPUs, preferring nodes that have too few.
+// cpusToAdd selects spare vCPUs, preferring guest NUMA nodes that have too few.
 func (m *Machine) cpusToAdd(want *Machine) (parts []Part, err error) {
 	missing := len(want.VCPUs) - len(m.VCPUs)
 	if missing <= 0 {
@@ -62,7 +62,7 @@ func (m *Machine) cpusToAdd(want *Machine) (parts []Part, err error) {
 	return parts, nil
 }
 
-// dimmsToAdd returns the DIMMs that each node lacks.
+// dimmsToAdd returns the DIMMs that each guest NUMA node lacks.
 func (m *Machine) dimmsToAdd(want *Machine) (parts []Part, err error) {
 	missing := int64(want.MemoryMiB) - int64(m.MemoryMiB)
 	if missing <= 0 {
@@ -95,7 +95,7 @@ func (m *Machine) dimmsToAdd(want *Machine) (parts []Part, err error) {
 	return parts, nil
 }
 
-// object returns a memory backend for the node.
+// object returns a memory backend for the guest NUMA node.
 func (n *MemoryNode) object(id string, bytes uint64) json.RawMessage {
 	return fmt.Appendf(slices.Clone(n.Backend[:len(n.Backend)-1]), `,"id":%q,"size":%d}`, id, bytes)
 }
@@ -133,7 +133,7 @@ func (m *Machine) recordHotplugged(p *Part) {
 }
 
 // Settle updates the parts' boot indexes for the next start, and pins each vCPU to one of want's
-// granted cores, preferring its own node. Surplus vCPUs share all the cores.
+// granted cores, preferring a core in the same guest NUMA node. Surplus vCPUs share all the cores.
 func (m *Machine) Settle(want *Machine) {
 	for i := range m.Parts {
 		m.Parts[i].Boot = 0

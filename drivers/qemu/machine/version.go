@@ -6,7 +6,8 @@ import (
 )
 
 // AdaptTo rewrites the options whose spelling depends on the version of the host's QEMU. Build
-// calls it. Callers repeat it for a stored Machine, because QEMU may have been upgraded since.
+// calls it. Call it again for a stored Machine, because QEMU may have been upgraded in the
+// meantime.
 func (m *Machine) AdaptTo(host *Host) {
 	var major, minor int
 	for _, g := range host.Guests {

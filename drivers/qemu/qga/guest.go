@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Freeze flushes and freezes the guest's file systems, and returns their number. The agent rejects
-// most commands until Thaw.
+// Freeze flushes and freezes the guest's file systems, and returns how many it froze. The agent
+// rejects most commands until Thaw.
 func (a *Agent) Freeze(ctx context.Context) (n int, err error) {
 	err = a.Run(ctx, "guest-fsfreeze-freeze", nil, &n)
 	return n, err

@@ -1,8 +1,8 @@
 // Package qga is a client for qemu-guest-agent, which it reaches through a QEMU socket.
 //
-// Only a response shows that an agent is running, so every operation has a deadline. QEMU accepts
-// one client at a time. A new connection skips an earlier client's unread responses by
-// synchronizing with guest-sync-delimited.
+// The only way to detect a running agent is to get a response, so every operation has a deadline.
+// QEMU accepts one client at a time. A new connection skips an earlier client's unread responses
+// by synchronizing with guest-sync-delimited.
 package qga
 
 import (

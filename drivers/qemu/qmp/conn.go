@@ -30,7 +30,7 @@ type conn struct {
 	done    chan struct{} // closed when the connection breaks
 
 	mu      sync.Mutex
-	err     error // why it is broken
+	err     error // the error that broke the connection
 	next    uint64
 	waiting map[string]chan message
 }

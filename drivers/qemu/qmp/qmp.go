@@ -20,7 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/sock"
 )
 
-// Timeout limits the handshake, and commands whose context has no deadline. QEMU responds in
+// Timeout limits the handshake and any command whose context has no deadline. QEMU responds in
 // microseconds unless the host is overloaded.
 const Timeout = 30 * time.Second
 

@@ -27,7 +27,8 @@ func Dial(ctx context.Context, dir, name string) (*net.UnixConn, error) {
 	return c.(*net.UnixConn), nil
 }
 
-// cause strips the address from the error, because it means nothing to a user.
+// cause strips the /proc/self/fd address from a dial error, because the address means nothing to a
+// user.
 func cause(err error) error {
 	if op, ok := err.(*net.OpError); ok { //nolint:errorlint // Dial returns exactly this type
 		return op.Err

@@ -32,7 +32,7 @@ const (
 // Daemon is a connection to containerd that reconnects automatically.
 type Daemon struct {
 	socket string
-	dir    string // of a private containerd; empty for the system's
+	dir    string // data directory of a private containerd; empty for the system daemon
 
 	mu      sync.Mutex
 	client  *containerd.Client
@@ -43,8 +43,8 @@ type Daemon struct {
 // System returns a Daemon for a containerd that is managed elsewhere.
 func System(socket string) *Daemon { return &Daemon{socket: socket} }
 
-// Private returns a Daemon that runs containerd with its data in dir. The process exits with
-// the caller. Its containers keep running, and the next Daemon in dir finds them.
+// Private returns a Daemon that runs containerd with its data in dir. containerd exits when the
+// calling process does. Its containers keep running, and the next Daemon in dir finds them.
 func Private(dir string) *Daemon { return &Daemon{socket: privateSocket(dir), dir: dir} }
 
 // Socket returns the path of containerd's socket.

@@ -35,7 +35,8 @@ type process struct {
 	done        chan struct{}
 }
 
-// privateSocket returns a path in dir, unless containerd's limit of 104 bytes rules that out.
+// privateSocket returns a socket path in dir, or one in /run if the path would exceed containerd's
+// limit of 104 bytes.
 func privateSocket(dir string) string {
 	if path := filepath.Join(dir, "containerd.sock"); len(path+".ttrpc") <= 104 {
 		return path
@@ -49,7 +50,7 @@ func startProcess(dir, socket string) (*process, error) {
 		return nil, err
 	}
 	config := filepath.Join(dir, "config.toml")
-	if old, _ := os.ReadFile(config); string(old) != privateConfig { // the disk may be full
+	if old, _ := os.ReadFile(config); string(old) != privateConfig { // avoid writing: the disk may be full
 		if err := os.WriteFile(config, []byte(privateConfig), 0o600); err != nil {
 			return nil, err
 		}
@@ -63,7 +64,8 @@ func startProcess(dir, socket string) (*process, error) {
 		"--root", filepath.Join(dir, "root"), "--state", filepath.Join(dir, "state"))
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // notably without systemd's NOTIFY_SOCKET
-	// In a session of its own, containerd survives Ctrl-C until the containers are stopped.
+	// A separate session protects containerd from Ctrl-C, so that the agent can still stop the
+	// containers.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	p := &process{cmd: cmd, dir: dir, socket: socket, done: make(chan struct{})}
 	started := make(chan error)

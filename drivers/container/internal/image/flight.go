@@ -81,7 +81,8 @@ func (fs *flights) join(ctx context.Context, name string, pull pullFunc) *flight
 	return f
 }
 
-// leave removes a caller. The last one cancels the pull and waits for its cleanup.
+// leave removes a caller from a flight. The last caller cancels the pull and waits for its
+// cleanup.
 func (fs *flights) leave(name string, f *flight) {
 	fs.mu.Lock()
 	f.callers--

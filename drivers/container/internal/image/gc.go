@@ -31,7 +31,8 @@ func lastUsed(record images.Image) time.Time {
 	return at
 }
 
-// touch records a use. If that fails, the image is at worst deleted early and pulled again.
+// touch updates an image's last-used time. If that fails, the image is at worst deleted early and
+// pulled again.
 func touch(ctx context.Context, client *containerd.Client, record images.Image, now time.Time) {
 	if at := lastUsed(record); !at.IsZero() && now.Sub(at) > touchInterval {
 		record.Labels = usedLabels(now)
@@ -73,8 +74,9 @@ func (s *Store) collect(ctx context.Context, now time.Time, diskFull bool) (dele
 	return deleted, nil
 }
 
-// sweep makes containerd collect snapshots again, by discarding an empty one. On a full disk the
-// snapshotter cannot record a deletion until the blobs are gone, and containerd does not retry.
+// sweep triggers containerd's snapshot garbage collection by creating and discarding an empty
+// snapshot. On a full disk the snapshotter cannot record a deletion until the blobs are gone, and
+// containerd does not retry.
 func (s *Store) sweep(ctx context.Context, client *containerd.Client) {
 	if lease, err := client.LeasesService().Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Hour)); err == nil {
 		_, _ = client.SnapshotService(s.cfg.Snapshotter).View(leases.WithLease(ctx, lease.ID), lease.ID, "")
@@ -82,7 +84,8 @@ func (s *Store) sweep(ctx context.Context, client *containerd.Client) {
 	}
 }
 
-// listUnused returns the images without a container, least recently used first, and touches the rest.
+// listUnused returns the images that no container uses, least recently used first. It updates the
+// last-used time of the other images.
 func listUnused(ctx context.Context, client *containerd.Client, now time.Time) ([]images.Image, error) {
 	containers, err := client.ContainerService().List(ctx)
 	if err != nil {

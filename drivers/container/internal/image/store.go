@@ -151,7 +151,8 @@ func (s *Store) loadCached(ctx context.Context, client *containerd.Client, name 
 	return img, err
 }
 
-// install fetches, unpacks and registers an image. A lease protects the parts until then.
+// install fetches, unpacks and registers an image. A lease protects its blobs and snapshots from
+// garbage collection until it is registered.
 func (s *Store) install(ctx context.Context, client *containerd.Client, src source, report func(string)) (_ *Image, err error) {
 	lease, err := client.LeasesService().Create(ctx, leases.WithRandomID(), leases.WithExpiration(24*time.Hour))
 	if err != nil {
@@ -161,7 +162,7 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		if err == nil {
-			_ = client.LeasesService().Delete(ctx, lease) // otherwise it expires
+			_ = client.LeasesService().Delete(ctx, lease) // if this fails, the lease expires
 			return
 		}
 		// The next attempt must not resume a corrupt download.

@@ -11,7 +11,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// addDevices creates the granted device nodes for any user and allows them in the device cgroup.
+// addDevices adds the granted device nodes, accessible to all users, and allows them in the device
+// cgroup.
 func (b *Builder) addDevices() {
 	linux := b.Spec.Linux
 	for _, d := range b.task.DeviceNodes {
@@ -28,7 +29,7 @@ func (b *Builder) addDevices() {
 func (b *Builder) addHooks() error {
 	hooks := &specs.Hooks{}
 	stages := map[string]*[]specs.Hook{
-		"prestart":        &hooks.CreateRuntime, // its replacement in the specification
+		"prestart":        &hooks.CreateRuntime, // the OCI spec replaces prestart with createRuntime
 		"createRuntime":   &hooks.CreateRuntime,
 		"createContainer": &hooks.CreateContainer,
 		"startContainer":  &hooks.StartContainer,

@@ -94,7 +94,7 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 			return append(binds, drivers.Mount{Source: path, Destination: initPath, ReadOnly: true}), nil
 		}
 	}
-	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("apt-get install tini")
+	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("run: apt-get install tini")
 }
 
 func (b *Builder) bind(m drivers.Mount) error {

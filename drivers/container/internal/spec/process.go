@@ -50,8 +50,8 @@ func (b *Builder) SetProcess(img ocispec.ImageConfig) error {
 	return nil
 }
 
-// containerPaths replaces the host paths that ${BERTH_TASK_DIR} and its siblings expand to with
-// their mount points.
+// containerPaths replaces the host paths of the task's directories, such as the expansion of
+// ${BERTH_TASK_DIR}, with their mount points in the container.
 func (b *Builder) containerPaths(text string) string {
 	for _, m := range b.taskDirs() {
 		text = strings.ReplaceAll(text, m.Source, m.Destination)

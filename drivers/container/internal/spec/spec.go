@@ -21,7 +21,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Policy lists the access to the host that jobs may request.
+// Policy specifies which host access jobs may request.
 type Policy struct {
 	// Privileged allows privileged containers, any capability and any seccomp profile.
 	Privileged bool

@@ -44,8 +44,8 @@ func (o *Offer) server(port string) map[string]any {
 	return map[string]any{"type": "inet", "host": o.Host, "port": port}
 }
 
-// Fingerprint identifies a VM's hardware. A VM that has changed since it was described no longer
-// matches the QEMU that was started for it.
+// Fingerprint returns a hash of a VM's hardware. The source uses it to detect that the VM has
+// changed since the destination's QEMU was started.
 func Fingerprint(m *machine.Machine) string {
 	b, err := json.Marshal(m)
 	if err != nil {

@@ -31,8 +31,8 @@ type Tap struct {
 	rateMbit     uint32
 }
 
-// TapName returns a stable name for a task's interface. With the suffix of ifbName it has the 15
-// characters that the kernel allows.
+// TapName returns a stable name for a task's interface. The name has 14 characters, so that
+// ifbName can add a suffix within the kernel's limit of 15.
 func TapName(taskID, nic string) string { return TapPrefix(taskID) + shortSum(nic, 4) }
 
 // TapPrefix returns the common name prefix of a task's taps.

@@ -37,5 +37,5 @@ func SetVFMAC(vf, text string) error {
 			return netlink.LinkSetVfHardwareAddr(link, index, mac)
 		}
 	}
-	return errors.New("its PF has no network interface")
+	return errors.New("the physical function has no network interface")
 }

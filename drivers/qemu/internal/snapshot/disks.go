@@ -16,9 +16,9 @@ import (
 
 // Disk is a qcow2 disk that holds snapshots.
 type Disk struct {
-	// Node is the block node for disk-only snapshots. FormatNode is the image's node, for
-	// snapshots with memory: loading one through Node makes QEMU recreate that node and crash at
-	// its next drain.
+	// Node is the block node for disk-only snapshots. FormatNode is the image's node, used for
+	// snapshots with memory. Loading such a snapshot through Node would make QEMU recreate Node
+	// and crash the next time it drains I/O.
 	Node, FormatNode string
 	Path             string
 }

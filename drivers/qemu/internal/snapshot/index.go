@@ -15,8 +15,8 @@ var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 // ValidName reports whether name is a valid snapshot name.
 func ValidName(name string) bool { return namePattern.MatchString(name) }
 
-// Index lists a VM's snapshots and any pending restore. It is stored next to the disks and has
-// their lifetime.
+// Index lists a VM's snapshots and any pending restore. It is stored next to the disks and is
+// deleted with them.
 type Index struct {
 	// List is in order of creation.
 	List []*Entry `json:"list,omitempty"`
