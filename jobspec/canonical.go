@@ -9,21 +9,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// optionalBlocks lists the blocks that get no defaults, because their absence has a meaning.
+// optionalBlocks lists the blocks that are not created by default, because their absence has a
+// meaning. Each comment describes the behavior without the block.
 var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Task.restart":  true, // inherit from the group
 	"berth.v1.Group.network": true, // no ports
-	"berth.v1.Network.dns":   true, // the node's settings
+	"berth.v1.Network.dns":   true, // use the node's DNS settings
 
 	"berth.v1.Job.update":       true, // replace a quarter at a time, without a deployment
 	"berth.v1.Group.update":     true, // inherit from the job
 	"berth.v1.Job.schedule":     true, // run on submission
 	"berth.v1.Job.parameters":   true, // run on submission
 	"berth.v1.Group.stateful":   true, // instances are interchangeable
-	"berth.v1.Group.scaling":    true, // no bounds
-	"berth.v1.Group.disruption": true, // preemption may take all, a drain a quarter at a time
-	"berth.v1.Task.lifecycle":   true, // a main task
-	"berth.v1.Task.identity":    true, // no token
+	"berth.v1.Group.scaling":    true, // no scaling bounds
+	"berth.v1.Group.disruption": true, // preemption may stop all instances, and a drain a quarter at a time
+	"berth.v1.Task.lifecycle":   true, // the task is a main task
+	"berth.v1.Task.identity":    true, // no identity token
 }
 
 // Canonicalize returns a copy of a valid job with defaults applied and aliases resolved. This form
@@ -41,7 +42,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())
 	for i, g := range job.GetGroups() {
 		if runsOnEveryNode(job.GetType()) {
-			// One instance runs on every node and is never rescheduled.
+			// These jobs run one instance per node, and instances never move to another node.
 			g.Count, g.Reschedule = nil, nil
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())

@@ -10,8 +10,8 @@ import (
 )
 
 // decoder converts a tree to a message according to the schema, and reports each mismatch with its
-// position. It checks only structure and types. Values are left to checker, which also sees jobs
-// from the API.
+// position. It checks only structure and types. checker validates the values, because it also
+// handles jobs submitted through the API.
 type decoder struct {
 	found *findings
 	// hcl requires HCL names and block syntax, and rejects fields that servers set. Otherwise
@@ -32,8 +32,8 @@ func (d *decoder) fail(pos tree.Pos, path, hint, format string, args ...any) {
 	d.found.add(pos, path, hint, format, args...)
 }
 
-// message fills msg from an object or block body. where names it in errors, for example `task
-// "server"`.
+// message fills msg from an object or block body. where describes the block in errors, for example
+// `task "server"`.
 func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where string) {
 	if node.Kind == tree.Invalid {
 		d.failed[path] = true
@@ -56,7 +56,7 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 			continue
 		}
 		if node.Body && f == m.Label && msg.Has(f.Desc) {
-			d.fail(member.Pos, fieldPath, "", "%s is the label of %s; write it before the brace", f.Name, where)
+			d.fail(member.Pos, fieldPath, "", "%s is the label of %s; put it before the opening brace", f.Name, where)
 			continue
 		}
 		if seen[f] && !(f.Kind == schema.Block && f.List) {
@@ -68,7 +68,7 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 		}
 		seen[f] = true
 		if f.Kind == schema.Free {
-			// Its schema depends on sibling fields, so it is decoded last.
+			// The schema of a free-form field depends on its sibling fields, so decode it last.
 			free = append(free, func() { d.freeForm(msg, f, member, fieldPath) })
 			continue
 		}
@@ -114,7 +114,7 @@ func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.
 	switch f.Kind {
 	case schema.Scalar:
 		if member.Block {
-			d.fail(member.Pos, path, fmt.Sprintf("write %s = ...", f.Name), "%s is an attribute, not a block", f.Name)
+			d.fail(member.Pos, path, fmt.Sprintf("use %s = ...", f.Name), "%s is an attribute, not a block", f.Name)
 			return
 		}
 		if f.List {
@@ -126,7 +126,7 @@ func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.
 		d.stringMap(msg, f, value, path)
 	case schema.Block:
 		if inBody && !member.Block {
-			hint := fmt.Sprintf("write %s { ... } without the =", f.Name)
+			hint := fmt.Sprintf("use %s { ... } without the =", f.Name)
 			d.fail(member.Pos, path, hint, "%s is a block, not an attribute", f.Name)
 			return
 		}
@@ -199,7 +199,7 @@ func (d *decoder) scalars(msg protoreflect.Message, f *schema.Field, member *tre
 	if member.Value.Kind != tree.List {
 		hint := ""
 		if member.Value.Kind == tree.String {
-			hint = fmt.Sprintf("write [%q]", member.Value.Text)
+			hint = fmt.Sprintf("use [%q]", member.Value.Text)
 		}
 		d.fail(member.Value.Pos, path, hint, "%s must be a list, not %s", member.Name, member.Value.Kind)
 		return

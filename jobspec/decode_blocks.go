@@ -47,7 +47,7 @@ func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tr
 	case m.Label == nil:
 		d.element(msg, f, nil, member.Value, member.Pos, path)
 	case len(member.Labels) == 0:
-		d.fail(member.Pos, path, fmt.Sprintf(`write %s "..." { ... }`, f.Name), "%s needs its %s as a label", f.Name, m.Label.Name)
+		d.fail(member.Pos, path, fmt.Sprintf(`use %s "..." { ... }`, f.Name), "%s needs its %s as a label", f.Name, m.Label.Name)
 	case len(member.Labels) > 1:
 		d.fail(member.Labels[1].Pos, path, "", "%s takes one label", f.Name)
 	default:

@@ -14,8 +14,8 @@ import (
 )
 
 // Diff returns the differences between two jobs in schema order. Either job may be nil. It ignores
-// fields that servers set, and omits default values inside blocks that were added or removed.
-// Compare canonical jobs, or defaults appear as differences.
+// fields that servers set, and omits default values inside blocks that were added or removed. Both
+// jobs should be canonical; otherwise defaults appear as differences.
 func Diff(before, after *berthv1.Job) []*berthv1.FieldDiff {
 	if before == nil {
 		before = &berthv1.Job{}

@@ -11,7 +11,7 @@ import (
 type configRules struct {
 	// check validates a task at path.
 	check func(c *checker, job *berthv1.Job, t *berthv1.Task, path string)
-	// defaults sets the task's defaults that differ from the schema's.
+	// defaults applies the driver's defaults where they differ from the schema defaults.
 	defaults func(g *berthv1.Group, t *berthv1.Task)
 	// warnings describes the task's settings that the driver ignores.
 	warnings func(t *berthv1.Task) []string
@@ -20,9 +20,9 @@ type configRules struct {
 	// obstacle returns why a change of live fields cannot be applied to a running task, or "".
 	// ports reports whether the group has ports.
 	obstacle func(before, after decodedTask, ports bool) string
-	// live replaces the comparison by schema in Live.
+	// live, if set, replaces the schema-based comparison in Live.
 	live func(before, after proto.Message) (changes []string, obstacle string)
-	// ownKillSignal leaves an unset kill_signal to the driver.
+	// ownKillSignal is set if the driver chooses the signal when kill_signal is unset.
 	ownKillSignal bool
 	// volumeRemedy is the remedy for a driver that cannot mount volumes.
 	volumeRemedy string
@@ -40,6 +40,6 @@ type decodedTask struct {
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, warnings: commandWarnings, ownKillSignal: true},
 	"exec":      {check: (*checker).exec, warnings: commandWarnings},
-	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, volumeRemedy: "mount the storage in the installed system", noTaskDirs: true},
+	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, volumeRemedy: "mount the storage in the installed operating system", noTaskDirs: true},
 	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, volumeRemedy: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

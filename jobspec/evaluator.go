@@ -22,7 +22,8 @@ func NewEvaluator(dir string) *Evaluator {
 	return &Evaluator{meter: r.meter, functions: r.ctx}
 }
 
-// Eval returns the value of expr. It modifies expr, which can afterwards only be passed to Eval again.
+// Eval returns the value of expr. It rewrites expr in place, so the caller must not use expr
+// afterwards, except in another call to Eval.
 func (e *Evaluator) Eval(expr hclsyntax.Expression, variables map[string]cty.Value) (cty.Value, error) {
 	r := &hclReader{found: &findings{}, meter: e.meter, bound: sortedKeys(variables)}
 	ctx := e.functions.NewChild()

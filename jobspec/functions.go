@@ -13,8 +13,9 @@ import (
 	"github.com/zclconf/go-cty/cty/function/stdlib"
 )
 
-// library holds the pure functions that expressions can call. The optional cost estimates the size
-// of the result beyond that of the arguments, and is charged before the call.
+// library holds the pure functions that expressions can call. The optional cost function estimates
+// how much larger the result is than the arguments. The meter is charged that amount before the
+// call.
 var library = map[string]struct {
 	fn   function.Function
 	cost func(args []cty.Value) int

@@ -27,8 +27,8 @@ func textSize(v cty.Value) int {
 	return 8
 }
 
-// formatCost assumes that every verb prints every argument once with padding, for each list
-// element.
+// formatCost estimates the output size of format and formatlist. It assumes the worst case: for
+// each list element, every verb prints every argument with the widest padding.
 func formatCost(args []cty.Value) int {
 	format := args[0].AsString()
 	size, rounds, width, digits := len(format), 1, 0, 0

@@ -98,7 +98,7 @@ func addDiags(found *findings, diags hcl.Diagnostics) {
 		// The first sentence is the error and the rest is the hint.
 		text, hint, _ := strings.Cut(strings.Join(strings.Fields(text), " "), ". ")
 		if strings.HasPrefix(text, "Template sequences are not allowed") {
-			hint = `block labels must be constant; to compute a job's name, write job { name = "vm-${var.n}" ... }`
+			hint = `block labels must be constant; to compute a job's name, use job { name = "vm-${var.n}" ... }`
 		}
 		found.add(pos, "", lowerFirst(hint), "%s", lowerFirst(text))
 	}

@@ -16,7 +16,7 @@ func (r *hclReader) locals(blocks []*hclsyntax.Block) {
 			r.found.add(posOf(label), "", "", "locals takes no label")
 		}
 		for _, inner := range b.Body.Blocks {
-			r.found.add(posOf(inner.TypeRange), "", "write name = value", "locals cannot contain blocks")
+			r.found.add(posOf(inner.TypeRange), "", "use name = value", "locals cannot contain blocks")
 		}
 		for _, a := range sortedAttributes(b.Body) {
 			if all[a.Name] != nil {

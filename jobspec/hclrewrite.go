@@ -9,8 +9,9 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// runtimeRoots are the names that the agent resolves. In a string, ${node.rack} is preserved until
-// the task starts, and so are names that start with BERTH_.
+// runtimeRoots are the top-level names that the agent resolves. In a string, a reference such as
+// ${node.rack} is preserved until the task starts. The same applies to names that start with
+// BERTH_.
 var runtimeRoots = []string{"node", "meta", "attr", "env"}
 
 func isRuntime(root string) bool {
@@ -196,11 +197,11 @@ func (r *rewriter) checkName(t hcl.Traversal, bound []string) {
 		} else if r.scope.locals[root] {
 			hint = fmt.Sprintf("did you mean local.%s?", root)
 		} else if hint == "" {
-			hint = fmt.Sprintf("put strings in quotes; for a shell variable, write $${%s}", root)
+			hint = fmt.Sprintf("put strings in quotes; for a shell variable, use $${%s}", root)
 		}
 		fail(t.SourceRange(), hint, "unknown name %q", root)
 	case len(t) < 2:
-		fail(t.SourceRange(), fmt.Sprintf("write %s.NAME", root), "%s is not a value", root)
+		fail(t.SourceRange(), fmt.Sprintf("use %s.NAME", root), "%s is not a value", root)
 	default:
 		attr, ok := t[1].(hcl.TraverseAttr)
 		if !ok || declared[attr.Name] {

@@ -48,8 +48,9 @@ func VariableNames(src []byte, filename string) ([]string, error) {
 	return names, nil
 }
 
-// keepsText reports whether command-line text stays a string although it parses as the
-// expression value. Without a declared type, 1.10 and 2026-01-15 must not turn into numbers.
+// keepsText reports whether command-line text should stay a string even though it parses as an
+// expression, whose result is value. Without a declared type, 1.10 and 2026-01-15 must not become
+// numbers.
 func (v *variable) keepsText(text string, value cty.Value) bool {
 	switch {
 	case v.typ != cty.DynamicPseudoType, value.Type() == cty.String:
@@ -68,7 +69,7 @@ func (r *hclReader) variables(blocks []*hclsyntax.Block) {
 	r.ctx.Functions = r.functions()
 	for _, b := range blocks {
 		if len(b.Labels) != 1 {
-			r.found.add(posOf(b.TypeRange), "", `write variable "name" { ... }`, "variable needs its name as its only label")
+			r.found.add(posOf(b.TypeRange), "", `use variable "name" { ... }`, "variable needs its name as its only label")
 			continue
 		}
 		name := b.Labels[0]
@@ -252,7 +253,7 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 			break
 		}
 		for _, b := range body.Blocks {
-			found.add(posOf(b.TypeRange), "", "write name = value", "a variable file cannot contain blocks")
+			found.add(posOf(b.TypeRange), "", "use name = value", "a variable file cannot contain blocks")
 		}
 		for _, a := range sortedAttributes(body) {
 			sub := &hclReader{found: found, opts: r.opts, meter: r.meter}

@@ -12,9 +12,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Live reports how a running task can be updated to the config and limits of a newer version. It
-// returns the config changes that apply in place, and the reason why the update is impossible, or
-// "". ports reports whether the group has ports. Other fields are not compared.
+// Live reports whether a running task can be updated to the config and limits of a newer version.
+// changes lists the config changes that apply in place. obstacle is the reason why an in-place
+// update is impossible, or "". ports is set if the group has ports. Other fields are not compared.
 func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle string) {
 	old, next := configOf(before), configOf(after)
 	if live := driverRules[after.GetDriver()].live; live != nil && old != nil && next != nil {
@@ -23,10 +23,10 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 	if !Lives(after) || old == nil || next == nil {
 		d := &differ{}
 		if d.freeForm(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
-			return nil, "its config changed"
+			return nil, "the task's config changed"
 		}
 		if !sameDevices(before, after) {
-			return nil, "its devices changed"
+			return nil, "the task's devices changed"
 		}
 		return nil, ""
 	}

@@ -28,8 +28,8 @@ func expandVM(config proto.Message) {
 	}
 }
 
-// obstacle returns why the running VM cannot be changed to next although every changed field is
-// live, or "".
+// obstacle returns why the running VM cannot be updated to next, or "" if it can. The caller has
+// already checked that only live fields changed.
 func (m *vmChecker) obstacle(next *vmChecker, ports bool) string {
 	if m.task.SharedStorage() != next.task.SharedStorage() {
 		return "a running VM cannot move to other shared storage, which needs another lease"
@@ -74,7 +74,7 @@ func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 				return fmt.Sprintf("%s cannot be hot-plugged on machine type %s", device, kind)
 			}
 			if model := pair[0][device]; model == "sata" || model == "e1000" {
-				return fmt.Sprintf("%s cannot be hot-plugged, because it is %s", device, model)
+				return fmt.Sprintf("%s cannot be hot-plugged, because it uses %s", device, model)
 			}
 		}
 	}

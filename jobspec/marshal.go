@@ -22,7 +22,7 @@ func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 	switch syntax {
 	case HCL, Auto:
 		job = proto.CloneOf(job)
-		rewriteScriptVariables(job, "${env.") // HCL has no other way to leave them to the agent
+		rewriteScriptVariables(job, "${env.") // the only way in HCL to have the agent resolve these variables
 		w := &hclWriter{}
 		w.member(&tree.Member{
 			Name: "job", Block: true, Labels: []tree.Label{{Text: job.GetName()}}, Value: encode(job.ProtoReflect(), true),
@@ -68,7 +68,7 @@ func (w *hclWriter) member(m *tree.Member) {
 // hasIdentifierKeys reports whether all keys of n are valid attribute names.
 func hasIdentifierKeys(n *tree.Node) bool {
 	for _, m := range n.Members {
-		// The library accepts a leading byte order mark, which would be lost.
+		// ValidIdentifier accepts a leading byte order mark, which parsing would drop.
 		if !hclsyntax.ValidIdentifier(m.Name) || strings.HasPrefix(m.Name, "\ufeff") {
 			return false
 		}

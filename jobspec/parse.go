@@ -47,9 +47,9 @@ type Options struct {
 	// Filename appears in errors and is used to detect the syntax.
 	Filename string
 	Format   Syntax
-	// Variables holds individual values (-var), each of which must be declared. They override
-	// VarFiles, where later files override earlier ones, and those override EnvVariables.
-	// Undeclared names in EnvVariables are ignored.
+	// Variables holds individual values (-var), each of which must be declared. Variables
+	// overrides VarFiles, and VarFiles overrides EnvVariables. Within VarFiles, later files
+	// override earlier ones. Undeclared names in EnvVariables are ignored.
 	Variables    map[string]string
 	VarFiles     []File
 	EnvVariables map[string]string
@@ -121,8 +121,8 @@ func read(syntax Syntax, src []byte, opts *Options, found *findings) *tree.Membe
 	return unwrap(root, found)
 }
 
-// unwrap finds the job in a JSON or YAML document, which is one of JOB, {"job": JOB} and {"job":
-// {"name": JOB}}.
+// unwrap finds the job in a JSON or YAML document, which has one of the forms JOB, {"job": JOB}
+// and {"job": {"name": JOB}}.
 func unwrap(root *tree.Node, found *findings) *tree.Member {
 	job := &tree.Member{Name: "job", Pos: root.Pos, Value: root}
 	if root.Kind == tree.Object && len(root.Members) == 1 && root.Members[0].Name == "job" {
@@ -153,7 +153,7 @@ func (d *decoder) job(job *berthv1.Job, m *tree.Member) {
 	case len(m.Labels) > 1:
 		d.fail(m.Labels[1].Pos, "name", "", "job takes one label")
 	case m.Block && m.Value.Get("name") == nil: // a name attribute can use variables, unlike a label
-		d.fail(m.Pos, "name", `write job "name" { ... }`, "job needs its name as a label")
+		d.fail(m.Pos, "name", `use job "name" { ... }`, "job needs its name as a label")
 	}
 	if inside := m.Value.Get("name"); len(m.Labels) == 1 && inside != nil && !m.Value.Body && inside.Value.Text != job.Name {
 		d.fail(inside.Pos, "name", "remove one of them", "the job has the key %q but the name %q", job.Name, inside.Value.Text)

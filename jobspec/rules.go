@@ -139,7 +139,7 @@ func (c *checker) task(job *berthv1.Job, t *berthv1.Task, path string) {
 		c.add(path+".kill_signal", didYouMean(s, signals), "kill_signal %q is not a known signal", clip(s))
 	}
 	if u := t.GetUser(); strings.Count(u, ":") > 1 || strings.ContainsAny(u, " \t\n/\x00") || len(u) > 128 {
-		c.add(path+".user", `write "user" or "user:group"`, "invalid user %q", clip(u))
+		c.add(path+".user", `use "user" or "user:group"`, "invalid user %q", clip(u))
 	}
 }
 

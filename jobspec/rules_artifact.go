@@ -30,7 +30,7 @@ func (c *checker) artifact(a *berthv1.Artifact, path string) {
 	kind, sum, ok := strings.Cut(a.GetChecksum(), ":")
 	hex := strings.Trim(strings.ToLower(sum), "0123456789abcdef") == ""
 	if !ok || checksumLengths[kind] != len(sum) || !hex {
-		c.add(path+".checksum", `write "sha256:" and 64 hexadecimal digits (also md5, sha1, sha512, or "file:" and the URL of a list of checksums)`,
+		c.add(path+".checksum", `use "md5:", "sha1:", "sha256:" or "sha512:" followed by the hexadecimal digest, or "file:" followed by the URL of a checksum list`,
 			"invalid checksum %q", clip(a.GetChecksum()))
 	}
 }
@@ -49,7 +49,7 @@ func (c *checker) artifactOptions(a *berthv1.Artifact, path string) {
 		c.add(path+".checksum", "set options.ref to a full commit ID", "a git repository cannot have a checksum")
 	}
 	if git && a.GetMode() == "file" {
-		c.add(path+".mode", `remove mode, or write "dir"`, "a git repository is not a file")
+		c.add(path+".mode", `remove mode, or set mode = "dir"`, "a git repository is not a file")
 	}
 	for _, key := range sortedKeys(a.GetOptions()) {
 		switch at := path + ".options[" + key + "]"; {
@@ -57,7 +57,7 @@ func (c *checker) artifactOptions(a *berthv1.Artifact, path string) {
 		case key == "checksum":
 			c.add(at, "move it to the artifact's checksum field", "checksum is not an option")
 		default:
-			c.add(at, "git sources support ref and depth, and other sources archive", "unknown artifact option %q", clip(key))
+			c.add(at, "git sources support the options ref and depth; other sources support the option archive", "unknown artifact option %q", clip(key))
 		}
 	}
 }

@@ -80,7 +80,7 @@ func (c *checker) attribute(attribute, path string) {
 	case attribute == "":
 		c.add(path+".attribute", `for example, attribute = "node.rack"`, "a constraint needs an attribute")
 	case strings.Contains(attribute, "${"):
-		c.add(path+".attribute", fmt.Sprintf("write attribute = %q", strings.Trim(attribute, "${}")), "an attribute name cannot contain ${}")
+		c.add(path+".attribute", fmt.Sprintf("set attribute = %q", strings.Trim(attribute, "${}")), "an attribute name cannot contain ${}")
 	}
 }
 
@@ -95,7 +95,7 @@ func (c *checker) comparison(attribute, op, value, path string) {
 		return
 	case "version":
 		if _, err := version.NewConstraint(value); err != nil && value != "" {
-			c.add(path+".value", `write it like ">= 6.1, < 7"`, "invalid version constraint %q", clip(value))
+			c.add(path+".value", `use a value such as ">= 6.1, < 7"`, "invalid version constraint %q", clip(value))
 		}
 	case "matches":
 		if len(value) > 1000 {
@@ -107,7 +107,7 @@ func (c *checker) comparison(attribute, op, value, path string) {
 	if value == "" && op != "" && op != "=" && op != "!=" {
 		c.add(path+".value", "", "%s needs a value", op)
 	} else if value == "" && attribute != "" {
-		c.add(path+".value", `to test whether it exists, use operator = "is_set"`, "the constraint on %s needs a value", clip(attribute))
+		c.add(path+".value", `to test whether the attribute exists, use operator = "is_set"`, "the constraint on %s needs a value", clip(attribute))
 	}
 }
 
@@ -123,7 +123,7 @@ func (c *checker) affinities(list []*berthv1.Affinity, path string) {
 				c.add(at+".value", "remove value", "an affinity with %s takes no value", x.GetOperator())
 			}
 			if x.GetWeight() < 0 {
-				c.add(at+".weight", "to invert it, switch between distinct_property and same_property", "an affinity with %s cannot have a negative weight", x.GetOperator())
+				c.add(at+".weight", "to invert the affinity, switch between distinct_property and same_property", "an affinity with %s cannot have a negative weight", x.GetOperator())
 			}
 		default:
 			c.comparison(x.GetAttribute(), x.GetOperator(), x.GetValue(), at)

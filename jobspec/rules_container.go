@@ -23,7 +23,7 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 		}
 	}
 	if strings.Contains(config.GetAuthVariable(), "${") { // servers authorize the node by this name
-		c.add(path+".config.auth_variable", "write the variable's path", "auth_variable cannot be interpolated on the node")
+		c.add(path+".config.auth_variable", "use the variable's literal path", "auth_variable cannot be interpolated on the node")
 	}
 	c.capabilities(config.GetCapAdd(), path+".config.cap_add")
 	c.capabilities(config.GetCapDrop(), path+".config.cap_drop")
@@ -33,7 +33,7 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 			report("image", image, "an image archive needs an absolute path on the node")
 		}
 	} else if _, err := reference.ParseDockerRef(image); err != nil {
-		report("image", image, err.Error()+"; write [REGISTRY/]NAME[:TAG][@DIGEST]")
+		report("image", image, err.Error()+"; use [REGISTRY/]NAME[:TAG][@DIGEST]")
 	}
 	config.Check(slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
 		return slices.Contains(g.GetTasks(), t) && g.NetworkMode() == "host"

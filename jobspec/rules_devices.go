@@ -20,12 +20,12 @@ func (c *checker) deviceAttachment(d *berthv1.DeviceAsk, path string) {
 		}
 	}
 	if mac, err := net.ParseMAC(d.GetMac()); d.GetMac() != "" && (err != nil || len(mac) != 6 || mac[0]&1 != 0 || slices.Max(mac) == 0) {
-		c.add(path+".mac", `write it like "02:00:00:12:34:56"`, "invalid unicast MAC address %q", clip(d.GetMac()))
+		c.add(path+".mac", `use a value such as "02:00:00:12:34:56"`, "invalid unicast MAC address %q", clip(d.GetMac()))
 	}
 	if prefix, err := netip.ParsePrefix(d.GetAddress()); d.GetAddress() != "" && err != nil {
-		c.add(path+".address", `write it like "10.20.0.15/16"`, "invalid CIDR address %q", clip(d.GetAddress()))
+		c.add(path+".address", `use a value such as "10.20.0.15/16"`, "invalid CIDR address %q", clip(d.GetAddress()))
 	} else if ip := prefix.Addr(); ip.IsMulticast() || ip.IsUnspecified() {
-		c.add(path+".address", `write it like "10.20.0.15/16"`, "%s is not a unicast address", ip)
+		c.add(path+".address", `use a value such as "10.20.0.15/16"`, "%s is not a unicast address", ip)
 	}
 	if share := d.GetShareMilli(); d.GetVfio() && (d.GetKind() == "mig" || share > 0 && share < 1000) {
 		c.add(path+".vfio", "request a whole device", "a share or MIG instance cannot be bound to VFIO")

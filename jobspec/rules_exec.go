@@ -19,7 +19,7 @@ func (c *checker) exec(_ *berthv1.Job, t *berthv1.Task, at string) {
 	}
 	absolute := func(field, p string) {
 		if p != "" && !path.IsAbs(p) && !strings.HasPrefix(p, "${") {
-			c.add(at+".config."+field, "start it with /; the task directory is /local", "%q is not an absolute path", clip(p))
+			c.add(at+".config."+field, "use a path that starts with /; the task directory is /local", "%q is not an absolute path", clip(p))
 		}
 	}
 	c.capabilities(config.GetCapAdd(), at+".config.cap_add")

@@ -74,14 +74,14 @@ func (c *checker) metal(job *berthv1.Job, t *berthv1.Task, at string) {
 // unsupportedSettings rejects the settings that need an agent, or that would move instances off
 // their machines.
 func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task) {
-	const useCloudInit = "set it up in the installed system, with cloud_init"
+	const useCloudInit = "configure this in the installed operating system with cloud_init"
 	canary := func(u *berthv1.UpdateStrategy) bool { return strings.Trim(u.GetCanary(), "0%") != "" }
 	for _, s := range []struct {
 		set          bool
 		what, remedy string
 	}{
 		{job.GetType() != berthv1.Job_service, "job type " + job.GetType().String(), `use type = "service"`},
-		{len(g.GetTasks()) > 1, "other tasks in the group", "use a join block, and run them as another job"},
+		{len(g.GetTasks()) > 1, "other tasks in the group", "add a join block and run the other tasks as a separate job"},
 		{g.GetGang() || job.GetGang(), "gang", "use a reservation to hold the machines"},
 		{canary(g.GetUpdate()) || g.GetUpdate() == nil && canary(job.GetUpdate()), "canaries", "use max_parallel"},
 		{g.GetEphemeral(), "ephemeral", "erase the disks with berth machine clean"},
@@ -108,7 +108,7 @@ func (m metalTask) bootSource(config *berthv1.MetalConfig) {
 		}
 	}
 	if strings.ContainsFunc(boot.GetCmdline(), unicode.IsControl) {
-		m.reject("netboot.cmdline", "write it on one line", "the command line contains a control character")
+		m.reject("netboot.cmdline", "use a single line", "the command line contains a control character")
 	}
 	imageOnly := config.GetRootDisk() != nil || len(config.GetKeepDisks())+len(config.GetWipeDisks()) > 0 ||
 		config.GetCloudInit() != nil || config.GetNetwork() != nil || config.GetJoin() != nil

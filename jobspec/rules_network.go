@@ -57,7 +57,7 @@ func (c *checker) guestNetwork(g *berthv1.Group, t *berthv1.Task, networkPath, c
 	case len(g.GetTasks()) > 1:
 		c.add(networkPath+".mode", "move the other tasks to another group", "VM %q cannot share its bridge address with other tasks", t.GetName())
 	case t.GroupNICs() != 1 || t.ForwardsPorts():
-		c.add(configPath, `write nic "eth0" { mode = "bridge" }`, `a VM in network mode "bridge" needs exactly one nic on that bridge, and none in mode "user"`)
+		c.add(configPath, `use nic "eth0" { mode = "bridge" }`, `a VM in network mode "bridge" needs exactly one nic on that bridge, and none in mode "user"`)
 	case n.GetIngressMbit() > 0 || n.GetEgressMbit() > 0:
 		c.add(networkPath, "set rate_mbit in the nic", "ingress_mbit and egress_mbit do not apply to a VM")
 	case len(n.GetExtraHosts()) > 0 || len(n.GetDns().GetOptions()) > 0:
@@ -85,22 +85,22 @@ func (c *checker) nameResolution(n *berthv1.Network, path string) {
 	for _, name := range slices.Sorted(maps.Keys(n.GetExtraHosts())) {
 		text := n.GetExtraHosts()[name]
 		if address, err := netip.ParseAddr(text); err != nil || address.Zone() != "" || !berthv1.IsDomainName(name) {
-			c.add(path+".extra_hosts", `write "db.internal" = "192.0.2.7"`, "invalid hosts entry %q = %q", clip(name), clip(text))
+			c.add(path+".extra_hosts", `use an entry such as "db.internal" = "192.0.2.7"`, "invalid hosts entry %q = %q", clip(name), clip(text))
 		}
 	}
 	for _, server := range n.GetDns().GetServers() {
 		if _, ok := berthv1.ParseNameServer(server); !ok {
-			c.add(path+".dns.servers", "write IP or IP:PORT", "invalid name server %q", clip(server))
+			c.add(path+".dns.servers", "use IP or IP:PORT", "invalid name server %q", clip(server))
 		}
 	}
 	for _, domain := range n.GetDns().GetSearches() {
 		if !berthv1.IsDomainName(domain) {
-			c.add(path+".dns.searches", "write one domain name per entry", "invalid search domain %q", clip(domain))
+			c.add(path+".dns.searches", "use one domain name per entry", "invalid search domain %q", clip(domain))
 		}
 	}
 	for _, option := range n.GetDns().GetOptions() {
 		if !resolverOption.MatchString(option) {
-			c.add(path+".dns.options", `write one option per entry, such as "ndots:2"`, "invalid resolver option %q", clip(option))
+			c.add(path+".dns.options", `use one option per entry, such as "ndots:2"`, "invalid resolver option %q", clip(option))
 		}
 	}
 }

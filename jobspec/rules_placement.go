@@ -93,13 +93,13 @@ func (c *checker) tolerations(list []*berthv1.Toleration, path string) {
 		at := join(path, fmt.Sprintf("tolerations[%d]", i))
 		switch {
 		case t.GetOperator() == "exists" && t.GetValue() != "":
-			c.add(at+".value", `remove value, or write operator = "="`, "a toleration with operator exists takes no value")
+			c.add(at+".value", `remove value, or set operator = "="`, "a toleration with operator exists takes no value")
 		case t.GetOperator() != "exists" && t.GetKey() == "":
 			c.add(at, `set key, or use operator = "exists" without a key to tolerate every taint`, "the toleration has no key")
 		}
 		if strings.Contains(t.GetKey(), "=") {
 			key, value, _ := strings.Cut(t.GetKey(), "=")
-			c.add(at+".key", fmt.Sprintf("write key = %q and value = %q", clip(key), clip(value)), `a taint key cannot contain "="`)
+			c.add(at+".key", fmt.Sprintf("set key = %q and value = %q", clip(key), clip(value)), `a taint key cannot contain "="`)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 	t, n := g.GetTopology(), uint64(g.GetTopology().GetCells())
 	at := path + ".topology.cells"
 	if p := t.GetPolicy(); n > 1 && (p == "single" || p == "single-numa-node" || p == "require") {
-		c.add(at, `remove cells, or write policy = "restricted"`, "policy %s uses one NUMA cell, but cells is %d", p, n)
+		c.add(at, `remove cells, or set policy = "restricted"`, "policy %s uses one NUMA cell, but cells is %d", p, n)
 	}
 	align := t.GetAlign()
 	if len(align) == 0 {

@@ -26,15 +26,15 @@ func (c *checker) launch(job *berthv1.Job) {
 	}
 	switch {
 	case s != nil && p != nil:
-		c.add("parameters", "dispatch it from a separate scheduled job", "a job cannot have both a schedule and parameters")
+		c.add("parameters", "dispatch this job from a separate scheduled job", "a job cannot have both a schedule and parameters")
 	case job.GetType() != berthv1.Job_batch && job.GetType() != berthv1.Job_sysbatch:
-		c.add(what, `write type = "batch"`, "a %s job cannot have a %s block", job.GetType(), what)
+		c.add(what, `set type = "batch"`, "a %s job cannot have a %s block", job.GetType(), what)
 	case len(job.GetName()) > maxParentName:
 		c.add("name", "", "the name of a job with a %s block is limited to %d characters, because its runs are named after it", what, maxParentName)
 	}
 	for i, expression := range s.GetCrons() {
 		if err := cron.Check(expression); err != nil {
-			c.add(fmt.Sprintf("schedule.crons[%d]", i), `write minute, hour, day, month and weekday, such as "30 3 * * 1-5", or "@daily", or "@every 90s"`,
+			c.add(fmt.Sprintf("schedule.crons[%d]", i), `use minute, hour, day, month and weekday fields, such as "30 3 * * 1-5", or a shortcut such as "@daily" or "@every 90s"`,
 				"cron expression %q: %s", clip(expression), err)
 		}
 	}
@@ -112,7 +112,7 @@ func (c *checker) canaries(job *berthv1.Job, g *berthv1.Group, path string) {
 	if u == nil {
 		u, at = job.GetUpdate(), path+".update"
 	}
-	const remedy = `write update { canary = "0" } in the group`
+	const remedy = `set update { canary = "0" } in the group`
 	switch canary := u.GetCanary(); {
 	case canary == "" || canary == "0" || canary == "0%":
 	case runsOnEveryNode(job.GetType()):
@@ -132,7 +132,7 @@ func (c *checker) share(s, what, path string) {
 	number, percent := strings.CutSuffix(s, "%")
 	n, err := strconv.ParseUint(number, 10, 32)
 	if err != nil || percent && n > 100 {
-		c.add(path, `write a number of instances, such as "1", or a percentage from "0%" to "100%"`,
+		c.add(path, `use a number of instances, such as "1", or a percentage from "0%" to "100%"`,
 			"%s %q is neither a number nor a percentage", what, clip(s))
 	}
 }
@@ -207,7 +207,7 @@ func (c *checker) template(t *berthv1.Template, path string) {
 	mode := t.GetChangeMode()
 	switch {
 	case mode == "signal" && t.GetChangeSignal() == "":
-		c.add(path+".change_signal", `write change_signal = "SIGHUP"`, `change_mode "signal" needs a change_signal`)
+		c.add(path+".change_signal", `set change_signal = "SIGHUP"`, `change_mode "signal" needs a change_signal`)
 	case mode == "script" && len(t.GetChangeScript()) == 0:
 		c.add(path+".change_script", "", `change_mode "script" needs a change_script`)
 	}
@@ -216,7 +216,7 @@ func (c *checker) template(t *berthv1.Template, path string) {
 	}
 	if p := t.GetPerms(); p != "" {
 		if n, err := strconv.ParseUint(p, 8, 32); err != nil || n > 0o7777 {
-			c.add(path+".perms", `write octal digits, such as "0644"`, "invalid perms %q", clip(p))
+			c.add(path+".perms", `use octal digits, such as "0644"`, "invalid perms %q", clip(p))
 		}
 	}
 	if l := t.GetLeftDelimiter(); l != "" && l == t.GetRightDelimiter() {

@@ -14,7 +14,7 @@ const identityTarget = "BERTH_SECRETS_DIR/identity.jwt"
 // dirVariables maps the mount points of a task's directories to their environment variables.
 var dirVariables = map[string]string{"secrets": "BERTH_SECRETS_DIR", "local": "BERTH_TASK_DIR", "alloc": "BERTH_ALLOC_DIR"}
 
-// templateTarget returns the file that a template writes, as "BERTH_TASK_DIR/name".
+// templateTarget returns the file that a template writes, in the form "BERTH_TASK_DIR/name".
 func templateTarget(t *berthv1.Template) string {
 	dir, name := t.Target()
 	return dir + "/" + name
@@ -35,7 +35,7 @@ func (c *checker) destination(t *berthv1.Template, at string) {
 	_, name := t.Target()
 	switch intended := intendedDestination(d); {
 	case path.IsAbs(d) && intended != "":
-		c.add(at, `write "`+clip(intended)+`"`, "destination %q is an absolute path", clip(d))
+		c.add(at, `use "`+clip(intended)+`"`, "destination %q is an absolute path", clip(d))
 	case name != d && path.Clean(name) == ".":
 		c.add(at, "add a file name", "destination %q is a directory", clip(d))
 	default:
@@ -66,7 +66,7 @@ func secretWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
 			warn("%s: template destination %q is not interpolated, except for a leading ${BERTH_SECRETS_DIR}, ${BERTH_TASK_DIR} or ${BERTH_ALLOC_DIR}", where, clip(d))
 		} else if intended := intendedDestination(d); intended != "" && !path.IsAbs(d) {
 			d = clip(path.Clean(d))
-			warn("%s: template destination %q is /local/%s, on disk; for /%s, write %q", where, d, d, d, clip(intended))
+			warn("%s: template destination %q resolves to /local/%s, which is on disk; for /%s, use %q", where, d, d, d, clip(intended))
 		}
 	}
 	if t.GetIdentity() != nil && driverRules[t.GetDriver()].noTaskDirs {

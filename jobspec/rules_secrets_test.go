@@ -12,8 +12,8 @@ func TestSecretRules(t *testing.T) {
 	const identity = "identity { audience = [\"a\"] }\n"
 	for _, c := range []struct{ blocks, want string }{
 		{template("${BERTH_SECRETS_DIR}/a") + template("${BERTH_ALLOC_DIR}/a") + template("a") + identity, ""},
-		{template("secrets/b"), `is /local/secrets/b, on disk; for /secrets/b, write "${BERTH_SECRETS_DIR}/b"`},
-		{template("./local/c"), `write "${BERTH_TASK_DIR}/c"`},
+		{template("secrets/b"), `resolves to /local/secrets/b, which is on disk; for /secrets/b, use "${BERTH_SECRETS_DIR}/b"`},
+		{template("./local/c"), `use "${BERTH_TASK_DIR}/c"`},
 		{template("${BERTH_JOB_NAME}.conf"), "not interpolated"},
 		{template("/secrets/a"), "is an absolute path"},
 		{template("${BERTH_SECRETS_DIR}/../a"), "is outside the task directory"},

@@ -85,7 +85,7 @@ func (c *checker) check(g *berthv1.Group, s *berthv1.Service, k *berthv1.Check, 
 	if e := k.GetExpectStatus(); e == "" {
 		return
 	} else if _, err := berthv1.ParseStatuses(e); err != nil {
-		c.add(path+".expect_status", `write statuses and ranges, such as "200", "200-299" or "200,404"`, "invalid expect_status %q", clip(e))
+		c.add(path+".expect_status", `use statuses and ranges, such as "200", "200-299" or "200,404"`, "invalid expect_status %q", clip(e))
 	}
 }
 
@@ -102,7 +102,7 @@ func checkType(k *berthv1.Check) string {
 
 func (c *checker) script(g *berthv1.Group, k *berthv1.Check, path string) {
 	if len(k.GetCommand()) == 0 {
-		c.add(path+".command", `write command = ["/bin/check"]`, "a script check has no command")
+		c.add(path+".command", `set command = ["/bin/check"]`, "a script check has no command")
 	}
 	mains := 0
 	for _, t := range g.GetTasks() {

@@ -36,7 +36,7 @@ func (m *vmChecker) storage(job *berthv1.Job) {
 	}
 	i := slices.IndexFunc(job.GetGroups(), func(g *berthv1.Group) bool { return slices.Contains(g.GetTasks(), m.task) })
 	if i >= 0 && !job.GetGroups()[i].GetStateful().GetStickyDisk() {
-		m.reject("storage", "write stateful { sticky_disk = true } in the group",
+		m.reject("storage", "set stateful { sticky_disk = true } in the group",
 			"disks on shared storage need a stateful group with sticky disks")
 	}
 }

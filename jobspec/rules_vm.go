@@ -89,11 +89,12 @@ func (m *vmChecker) bootSource() {
 
 func (m *vmChecker) checksum(s, field string) {
 	if s != "" && !isInterpolated(s) && !checksum.MatchString(s) {
-		m.reject(field, `write "sha256:" or "sha512:" and the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
+		m.reject(field, `use "sha256:" or "sha512:" followed by the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
 	}
 }
 
-// arch checks the machine type against the guest's architecture, and that against the job's.
+// arch checks that the machine type suits the guest's architecture, and that the job allows that
+// architecture.
 func (m *vmChecker) arch(job *berthv1.Job) {
 	x := m.config
 	if kinds := machineTypes[x.GetArch()]; x.GetMachine() != "" && x.GetArch() != "" && !slices.Contains(kinds, x.GetMachine()) {
@@ -106,7 +107,7 @@ func (m *vmChecker) arch(job *berthv1.Job) {
 		return
 	}
 	if !slices.Contains(job.GetArch(), x.GetArch()) {
-		m.reject("arch", `set accel = "tcg" to emulate it`, "the guest is %s, but the job runs only on %s", x.GetArch(), strings.Join(job.GetArch(), ", "))
+		m.reject("arch", `set accel = "tcg" to emulate the architecture`, "the guest is %s, but the job runs only on %s", x.GetArch(), strings.Join(job.GetArch(), ", "))
 	}
 }
 
@@ -183,7 +184,7 @@ func (m *vmChecker) nics() {
 		at := "nics[" + keys[i] + "]"
 		m.deviceName(n.GetName(), "nic", at)
 		if mac, err := net.ParseMAC(n.GetMac()); n.GetMac() != "" && !isInterpolated(n.GetMac()) && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
-			m.reject(at+".mac", `write it like "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
+			m.reject(at+".mac", `use a value such as "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
 		}
 		bridged := n.GetMode() == "bridge"
 		for _, f := range []fieldFlag{{"bridge", n.GetBridge() != ""}, {"queues", n.GetQueues() != 0}, {"rate_mbit", n.GetRateMbit() != 0}} {
@@ -199,8 +200,8 @@ func (m *vmChecker) nics() {
 	}
 }
 
-// vcpus returns a lower bound on the initial number of vCPUs. Before placement, a whole core is
-// only known to have at least one thread.
+// vcpus returns a lower bound on the initial number of vCPUs. The number of threads per core is
+// unknown before placement, so each exclusive core counts as one vCPU.
 func (m *vmChecker) vcpus() uint64 {
 	r := m.task.GetResources()
 	if r.GetCores() > 0 {

@@ -18,7 +18,7 @@ func (c *checker) volumes(g *berthv1.Group, at string) {
 		c.name(v.GetSource(), "source", at+".source")
 		source := v.Grant("any").Describe()
 		if other, ok := claimed[source]; ok && other != v.GetName() {
-			c.add(at+".source", "claim it once and mount it twice", "%q and %q both claim %s", other, v.GetName(), clip(source))
+			c.add(at+".source", "claim the volume once and mount it twice", "%q and %q both claim %s", other, v.GetName(), clip(source))
 		}
 		claimed[source], labels = v.GetName(), append(labels, v.GetName())
 	}

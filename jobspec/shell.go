@@ -34,12 +34,12 @@ func shellScript(t *berthv1.Task) *structpb.Value {
 	return nil
 }
 
-// rewriteScriptVariables replaces the "${" of each ${NAME} in the job's shell scripts that the
-// agent could resolve from the task's own environment.
+// rewriteScriptVariables rewrites the ${NAME} references in the job's shell scripts that the agent
+// could resolve from the task's environment. It replaces their "${" with opening.
 //
-// In HCL, ${NAME} can only come from the escape $${NAME} or from included text, so it is meant
-// for the shell, and Parse escapes it for the agent too. Outside a script nothing but the agent
-// could resolve it, and existing specs rely on that.
+// In HCL, ${NAME} can only come from the escape $${NAME} or from included text. It is therefore
+// meant for the shell, and Parse escapes it so that the agent leaves it alone. References outside
+// scripts are unchanged, because only the agent can resolve them and existing specs rely on that.
 func rewriteScriptVariables(job *berthv1.Job, opening string) {
 	for _, g := range job.GetGroups() {
 		for _, t := range g.GetTasks() {

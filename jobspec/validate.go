@@ -31,11 +31,11 @@ func Validate(job *berthv1.Job) []*problem.Error {
 	c.message(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect(), "", where)
 	c.job(job)
 	size := jobSize(job)
-	if len(c.problems) == 0 && size > MaxJob/64 { // defaults cannot take a smaller job over the limit
+	if len(c.problems) == 0 && size > MaxJob/64 { // a smaller job stays within the limit even with defaults
 		size = jobSize(Canonicalize(job))
 	}
 	if size > MaxJob {
-		c.add("", "move large templates to artifacts, or split the job", "the job takes %d KiB; at most %d KiB are allowed", (size+1023)>>10, MaxJob>>10)
+		c.add("", "move large templates to artifacts, or split the job", "the job is %d KiB; at most %d KiB are allowed", (size+1023)>>10, MaxJob>>10)
 	}
 	return c.problems
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // vmDefaults raises the default kill_timeout, so that a guest has time to shut down. A
-// self-fencing group keeps the schema's default: its kill_timeout delays failover, and changing it
-// replaces the allocation.
+// self-fencing group keeps the schema default, because a longer kill_timeout would delay failover,
+// and changing the value would replace existing allocations.
 func vmDefaults(g *berthv1.Group, t *berthv1.Task) {
 	fenced := g.GetStateful() != nil && g.GetOnDisconnect().GetStopAfter().AsDuration() > 0
 	if t.GetKillTimeout() == nil && !fenced {

@@ -6,7 +6,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// policyWarnings covers a group's stateful, disruption, shutdown and update settings.
+// policyWarnings checks a group's stateful, disruption, shutdown and update settings.
 func policyWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	if g.GetEphemeral() && !g.HasPersistentDisks() {
 		warn("%s: ephemeral has no effect, because no task has VM disks", where)
@@ -44,7 +44,7 @@ func vmsIn(g *berthv1.Group) (names []string) {
 	return names
 }
 
-// fileWarnings covers a task's artifacts and templates.
+// fileWarnings checks a task's artifacts and templates.
 func fileWarnings(t *berthv1.Task, where string, warn func(string, ...any)) {
 	for _, a := range t.GetArtifacts() {
 		if !isPinned(a) {

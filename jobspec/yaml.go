@@ -207,7 +207,7 @@ var plainNumber = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?
 
 func (r *yamlReader) number(t *token.Token, pos tree.Pos) (*tree.Node, error) {
 	if !plainNumber.MatchString(t.Value) {
-		return nil, &yamlError{pos, fmt.Sprintf("the number %s is ambiguous in YAML; write it in plain decimal, or quote it", t.Value)}
+		return nil, &yamlError{pos, fmt.Sprintf("the number %s is ambiguous in YAML; use plain decimal notation, or quote the value", t.Value)}
 	}
 	return &tree.Node{Kind: tree.Number, Text: t.Value, Pos: pos}, nil
 }

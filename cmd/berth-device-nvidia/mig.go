@@ -24,7 +24,8 @@ func (s *session) migEnabled(d nvml.Device) (enabled, supported bool) {
 	return status == nvml.SUCCESS && current == nvml.DEVICE_MIG_ENABLE, status == nvml.SUCCESS
 }
 
-// profileName returns a name such as "3g.40gb". The size is nominal: whole eighths of the GPU's memory.
+// profileName returns a name such as "3g.40gb". The size is rounded up to a multiple of one eighth
+// of the GPU's memory.
 func profileName(d nvml.Device, sliceCount uint32, memoryMiB uint64) string {
 	memory, _ := d.GetMemoryInfo()
 	totalMiB := float64(max(memory.Total>>20, 1))
@@ -132,7 +133,8 @@ func computeProfiles(gi nvml.GpuInstance) (all []nvml.ComputeInstanceProfileInfo
 	return all
 }
 
-// resolve looks up profiles and orders them largest first, since those have the fewest placements.
+// resolve looks up profiles and orders them largest first, because large profiles have the fewest
+// possible placements.
 func resolve(d nvml.Device, names []string) (infos []nvml.GpuInstanceProfileInfo, err error) {
 	byName := map[string]nvml.GpuInstanceProfileInfo{}
 	for _, info := range slices.Backward(gpuProfiles(d)) { // plain profiles override their variants

@@ -17,7 +17,8 @@ import (
 	"time"
 )
 
-// lanConfig takes the UDP port, this program, the machine's directory and the serial port's address.
+// lanConfig is the format string of ipmi_sim's lan.conf. Its arguments are the UDP port, the path
+// of this program, the machine's directory and the serial port's address.
 const lanConfig = `name "bmc"
 set_working_mc 0x20
 startlan 1

@@ -21,7 +21,8 @@ type disk struct {
 	size, writeRate int64
 }
 
-// machine is a server whose power is a QEMU process. It implements bmcsim.Machine.
+// machine is an emulated server that runs a QEMU process while it is powered on. It implements
+// bmcsim.Machine.
 type machine struct {
 	dir, arch      string
 	uefi           bool
@@ -33,7 +34,7 @@ type machine struct {
 	qemu   *exec.Cmd
 	exited chan struct{}
 	input  io.Writer
-	// sol receives the serial output.
+	// sol receives the serial output for serial-over-LAN.
 	sol io.Writer
 }
 
@@ -51,7 +52,7 @@ func (m *machine) path(name string) string { return filepath.Join(m.dir, name) }
 
 func (m *machine) tap() string { return fmt.Sprintf("machine%d", m.number) }
 
-// create makes the machine's files and its switch port. A disk that exists keeps its data.
+// create creates the machine's files and its switch port. An existing disk keeps its data.
 func (m *machine) create() (err error) {
 	if err := os.MkdirAll(m.dir, 0o755); err != nil {
 		return err
@@ -134,7 +135,7 @@ func (m *machine) PowerOn(device string) (err error) {
 		return err
 	}
 	m.qemu, m.exited = qemu, exited
-	go func() { // PowerOff waits for it
+	go func() { // PowerOff waits for this goroutine
 		fmt.Fprintf(m.log, "\n[metallab: power off: %v]\n", qemu.Wait())
 		m.mu.Lock()
 		defer m.mu.Unlock()

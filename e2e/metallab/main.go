@@ -6,9 +6,10 @@
 //	metallab run [FLAGS] DIR       run a machine until SIGINT or SIGTERM
 //	metallab chassis DIR ARGS...   control the machine as its BMC does: get power, set boot pxe, ...
 //
-// Only `packages` needs a network: it downloads into the user's cache and installs nothing, because
-// the openipmi package would start a service. DIR gets the disks, the serial output (console) and,
-// once the machine is ready, the BMC's address (bmc). The BMC's user is admin, with password secret.
+// Only `packages` needs a network: it downloads into the user's cache and installs nothing,
+// because the openipmi package would start a service. DIR holds the disks, the serial output
+// (console) and, once the machine is ready, the BMC's address (bmc). The BMC's user is admin, with
+// password secret.
 package main
 
 import (

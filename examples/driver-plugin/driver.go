@@ -27,7 +27,7 @@ type driver struct {
 type task struct {
 	pid     int
 	started time.Time
-	exited  chan struct{} // closed when exit is set
+	exited  chan struct{} // closed after the exit field is set
 	exit    drivers.Exit
 }
 
@@ -38,12 +38,12 @@ func (d *driver) Info() drivers.Info { return drivers.Info{Name: "script", Versi
 func (d *driver) Probe(context.Context) (*berthv1.DriverInfo, error) {
 	info := &berthv1.DriverInfo{Name: "script", Version: "1.0.0", Healthy: true, Message: "scripts run without isolation"}
 	if _, err := exec.LookPath("sh"); err != nil {
-		info.Healthy, info.Message = false, "the host has no sh"
+		info.Healthy, info.Message = false, "sh is not installed on the host"
 	}
 	return info, nil
 }
 
-// script returns the only key of the config block.
+// script returns the value of "script", which is the only valid key of the config block.
 func script(t *drivers.Task) (string, error) {
 	for key := range t.Config.GetFields() {
 		if key != "script" {
@@ -92,7 +92,7 @@ func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, err
 	}
 	started := &task{pid: cmd.Process.Pid, started: time.Now(), exited: make(chan struct{})}
 	d.tasks[t.ID] = started
-	go func() { // exits with the script; Remove waits for it
+	go func() { // exits with the script; Remove waits for this goroutine
 		started.exit = wait(cmd)
 		stdout.Close()
 		stderr.Close()

@@ -145,7 +145,7 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, out string) error {
 	}
 	resp := &pluginpb.CodeGeneratorResponse{}
 	if err := proto.Unmarshal(response, resp); err != nil {
-		return fmt.Errorf("reading its response: %w", err)
+		return fmt.Errorf("reading the plugin's response: %w", err)
 	}
 	if resp.Error != nil {
 		return fmt.Errorf("%s", resp.GetError())

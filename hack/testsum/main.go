@@ -83,7 +83,7 @@ func write(file string, c counts) error {
 	return os.WriteFile(file, data, 0o644)
 }
 
-// sum prints the totals of count files, with all skips.
+// sum prints the totals of count files and lists all skipped tests.
 func sum(files []string) (ok bool, err error) {
 	var total counts
 	for _, file := range files {

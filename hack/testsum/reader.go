@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// slowSeconds is the duration from which a passing test is listed, as a candidate for make test-full.
+// slowSeconds is the minimum duration of a passing test that is listed as slow. Such tests are
+// candidates for make test-full.
 const slowSeconds = 10
 
 // counts holds the results of one or more runs of go test. Subtests count as tests.
@@ -78,7 +79,7 @@ type event struct {
 type reader struct {
 	counts counts
 	out    io.Writer
-	// output holds what each test has printed, by package and test, until it ends.
+	// output holds the output of each running test, by package and test name.
 	output map[[2]string][]string
 }
 
@@ -162,8 +163,8 @@ func (r *reader) fail(key [2]string) {
 	r.recordFailure(key)
 }
 
-// recordFailure keeps a failed test's messages for the summary. A test that failed only through a
-// subtest has none.
+// recordFailure keeps a failed test's messages for the summary. A test that failed only because a
+// subtest failed has no messages.
 func (r *reader) recordFailure(key [2]string) {
 	const maxLines = 40 // lines of one test
 	var text []string

@@ -1,5 +1,6 @@
-// Package bmcsim is a BMC for tests and demos. It serves IPMI 2.0, with serial-over-LAN, and
-// Redfish for one machine, whose power the caller implements: with QEMU, or with a few variables.
+// Package bmcsim simulates a BMC for tests and demos. It serves IPMI 2.0, with serial-over-LAN,
+// and Redfish for one machine. The caller implements the machine, with QEMU or as an in-memory
+// fake.
 package bmcsim
 
 import (
@@ -19,9 +20,11 @@ import (
 // Machine is the hardware behind the BMC. Its methods are not called concurrently.
 type Machine interface {
 	Powered() bool
-	// PowerOn starts the machine, which is off, from a device: "pxe", "disk" or "" for its default order.
+	// PowerOn starts the machine and is called only while it is off. device is "pxe", "disk", or
+	// "" for the default boot order.
 	PowerOn(device string) error
-	// PowerOff stops the machine, which is on. If graceful, it only presses the power button.
+	// PowerOff stops the machine and is called only while it is on. If graceful is set, it only
+	// presses the power button.
 	PowerOff(graceful bool) error
 }
 
@@ -32,7 +35,7 @@ type Config struct {
 	// IPMIAddress and RedfishAddress are HOST:PORT; the default is a free port on 127.0.0.1.
 	// The Redfish certificate is valid for 127.0.0.1 and ::1 only.
 	IPMIAddress, RedfishAddress string
-	// ConsoleInput receives what is typed on the serial console. It may be nil.
+	// ConsoleInput receives the input of the serial console. It may be nil.
 	ConsoleInput io.Writer
 }
 
@@ -75,7 +78,7 @@ func Start(cfg Config) (*BMC, error) {
 	return b, nil
 }
 
-// Close stops the BMC and leaves the machine as it is.
+// Close stops the BMC without changing the machine's power state.
 func (b *BMC) Close() {
 	b.stop()
 	b.web.Close()
@@ -93,7 +96,7 @@ func (b *BMC) CA() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: b.web.Certificate().Raw}))
 }
 
-// Write takes serial output of the machine. The last 64 KiB are kept until a session reads them.
+// Write buffers the machine's serial output. The last 64 KiB are kept until a session reads them.
 func (b *BMC) Write(p []byte) (int, error) {
 	b.consoleMu.Lock()
 	defer b.consoleMu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"github.com/bougou/go-ipmi/pkg/types"
 )
 
-// serveIPMI serves power, boot flags and the console. Sensors and events are in Redfish only.
+// serveIPMI serves power control, boot flags and the console. Sensors and events are available
+// only through Redfish.
 func (b *BMC) serveIPMI(ctx context.Context, address string) error {
 	controller := bmc.New(bmc.DeviceInfo{DeviceID: 1, IPMIVersion: 0x20}, [16]byte{1}, hardware{mock.New(), b})
 	user, err := controller.Users.Add(2, b.cfg.Username)
@@ -50,7 +51,7 @@ type chassis struct {
 func (c chassis) PowerState(context.Context) (bool, error)  { return c.b.powered(), nil }
 func (c chassis) SetPower(_ context.Context, on bool) error { return c.b.setPower(on, false) }
 
-// WarmReset is what go-ipmi calls for a soft shutdown.
+// WarmReset shuts the machine down gracefully. go-ipmi calls it for a soft shutdown.
 func (c chassis) WarmReset(context.Context) error { return c.b.setPower(false, true) }
 
 var selectors = map[string]types.BootDeviceSelector{

@@ -15,19 +15,19 @@ import (
 	"strings"
 )
 
-// Unpack extracts packages below dir, without their dependencies. A kernel metapackage such as
-// linux-image-amd64 stands for the kernel that it depends on.
+// Unpack extracts packages into dir, without their dependencies. A kernel metapackage such as
+// linux-image-amd64 resolves to the kernel package that it depends on.
 func Unpack(ctx context.Context, arch, dir string, packages ...string) error {
 	return With(ctx, arch, dir, func(a *Apt) error { return a.Unpack(ctx, packages...) })
 }
 
-// Apt is a private apt with current package lists.
+// Apt runs apt with a private state directory and up-to-date package lists.
 type Apt struct {
 	target, work string
 	options      []string
 }
 
-// With calls use with an Apt that unpacks below dir, and then removes the Apt's state.
+// With creates an Apt that unpacks into dir, passes it to use, and then removes the Apt's state.
 func With(ctx context.Context, arch, dir string, use func(*Apt) error) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

@@ -1,9 +1,10 @@
-// Package delay configures the exponential backoff of retry, reconnect and polling loops. The
-// loops themselves stay with their callers, which differ in what they retry and when they reset.
+// Package delay configures the exponential backoff of retry, reconnect and polling loops. Callers
+// write the loops themselves, because they differ in what they retry and when they reset the
+// backoff.
 //
 // Delays that are stored or replicated, such as those of restart and reschedule policies, are
-// computed from their policies instead. Packages client, plugins and cgroup keep their own one-line
-// loops, so that API clients, plugins and the exec shim gain no dependency.
+// computed from their policies instead. Packages client, plugins and cgroup keep their own
+// one-line loops, so that API clients, plugins and the exec shim gain no dependency.
 package delay
 
 import (

@@ -3,7 +3,8 @@
 // It avoids protobuf so that the cgo build stays small.
 package gpuwire
 
-// SocketFD is the helper's file descriptor for the socket. NVML may write to standard output.
+// SocketFD is the helper's file descriptor for the socket. Standard output is not used, because
+// NVML may write to it.
 const SocketFD = 3
 
 // Request asks for the state of all GPUs, after an optional change.
@@ -17,10 +18,12 @@ type Request struct {
 type Response struct {
 	// Absent is true if the host has no NVML library or no loaded driver.
 	Absent bool
-	// InitError is set if NVML is unusable. PartitionError is set if the requested change failed.
-	InitError, PartitionError string
-	Warnings                  []string
-	DriverVersion             string
+	// InitError is set if NVML is unusable.
+	InitError string
+	// PartitionError is set if the requested change failed.
+	PartitionError string
+	Warnings       []string
+	DriverVersion  string
 	// LibraryDir is the directory that NVML was loaded from.
 	LibraryDir string
 	GPUs       []GPU
@@ -31,20 +34,22 @@ type GPU struct {
 	UUID, Name, Address, ComputeCapability string
 	Minor                                  int
 	MemoryMiB                              uint64
-	// Links counts active NVLinks by the PCI address of the peer GPU. SwitchLinks go to NVSwitches.
-	Links       map[string]uint32
+	// Links counts active NVLinks by the PCI address of the peer GPU.
+	Links map[string]uint32
+	// SwitchLinks counts active NVLinks to NVSwitches.
 	SwitchLinks uint32
 
 	MIG       bool
 	Instances []Instance
 
-	// Fault describes a hardware failure. Xids occurred since the previous Response.
+	// Fault describes a hardware failure.
 	Fault string
-	Xids  []int
+	// Xids lists the Xid errors since the previous Response.
+	Xids []int
 	// UncorrectedECC counts errors since the last reset.
 	UncorrectedECC uint64
 
-	// These are nil if the GPU does not measure them.
+	// The following measurements are nil if the GPU does not support them.
 	Utilization, Temperature, PowerMilliwatts *uint32
 	MemoryUsedMiB                             *uint64
 }

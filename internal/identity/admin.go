@@ -16,9 +16,9 @@ import (
 
 const pendingSuffix = ".admin-token"
 
-// IssueAdminToken creates an admin token and returns its secret. The token's hash is left in a
-// server's directory, and that server imports it. Write access to the directory is the proof of
-// authority, so this both bootstraps a cluster and replaces a lost admin token.
+// IssueAdminToken creates an admin token and returns its secret. It writes the token's hash to a
+// server's directory, from which the server imports it. Write access to the directory is the only
+// authorization needed, so this can both bootstrap a cluster and replace a lost admin token.
 func IssueAdminToken(serverDir string, ttl time.Duration) (string, error) {
 	token, secret, err := NewToken("admin", []string{"admin"}, ttl)
 	if err != nil {
@@ -39,12 +39,12 @@ func writePending(dir string, token *berthv1.Token) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	// The file holds no secret, and the server may run as another user.
+	// The file is world-readable because the server may run as another user. It holds no secret.
 	return os.WriteFile(filepath.Join(dir, token.GetId()+pendingSuffix), data, 0o644)
 }
 
-// ImportAdminTokens calls store for each token that IssueAdminToken left in serverDir, and deletes
-// the files of those that were stored.
+// ImportAdminTokens calls store for each token that IssueAdminToken wrote to serverDir. It deletes
+// a token's file after store succeeds.
 func ImportAdminTokens(serverDir string, store func(*berthv1.Token) error) error {
 	entries, err := os.ReadDir(serverDir)
 	for _, entry := range entries {

@@ -1,4 +1,4 @@
-// Package identity defines the principal of a call and the credentials that name it: client
+// Package identity defines the principal of a call and the credentials that identify it: client
 // certificates and API tokens. It makes no authorization decisions. Servers, agents and the CLI
 // share it.
 package identity

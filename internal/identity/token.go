@@ -55,7 +55,7 @@ func TokenID(secret string) (string, error) {
 	case !strings.HasPrefix(secret, secretPrefix):
 		cause = fmt.Sprintf("an API token starts with %q", secretPrefix)
 	case len(secret) != secretLen:
-		cause = fmt.Sprintf("it has %d characters instead of %d", len(secret), secretLen)
+		cause = fmt.Sprintf("the token has %d characters instead of %d", len(secret), secretLen)
 	case withChecksum(secret[:secretLen-checksumLen]) != secret:
 		cause = "the checksum does not match"
 	default:

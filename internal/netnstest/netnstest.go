@@ -107,7 +107,7 @@ func Shell(t testing.TB, script string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Leaks lists the links, namespaces, addresses and firewall rules that allocations have left.
+// Leaks lists the links, namespaces, addresses and firewall rules that allocations left behind.
 func Leaks(t testing.TB) string {
 	t.Helper()
 	return Shell(t, `ip -o link | grep -E ': (berth|veth|bwp|bt)' || true

@@ -13,8 +13,9 @@ import (
 	"time"
 )
 
-// Cause justifies a deletion. There are two: an explicit request and an expired retention.
-// That the servers no longer mention some data is not a cause. The zero Cause permits nothing.
+// Cause justifies a deletion: either an explicit request or an expired retention period. Data is
+// never deleted only because the servers no longer refer to it. The zero Cause permits no
+// deletion.
 type Cause struct {
 	request string
 	expiry  time.Time
@@ -23,7 +24,8 @@ type Cause struct {
 // Requested returns the cause for an explicit command, such as "berth volume delete".
 func Requested(command string) Cause { return Cause{request: command} }
 
-// Expired returns the cause for a retention that ends at the given time. The zero time never expires.
+// Expired returns the cause for a retention period that expires at the given time. The zero time
+// never expires.
 func Expired(at time.Time) Cause { return Cause{expiry: at} }
 
 // Valid reports whether the cause permits a deletion now.
@@ -42,8 +44,8 @@ func (c Cause) String() string {
 const trashPrefix = ".deleting-"
 
 // Delete permanently deletes the file or directory at path and logs the cause. A missing path is
-// not an error. The data is renamed first, so a crash never leaves a part of it under its own
-// name; calling Delete again, or Resume, frees the rest.
+// not an error. The data is renamed first, so a crash never leaves partial data at path. Resume,
+// or another call to Delete, completes an interrupted deletion.
 func Delete(log *slog.Logger, path string, cause Cause) error {
 	if !cause.Valid() {
 		return fmt.Errorf("refusing to delete %s: deletion was not requested and no retention has expired", path)

@@ -11,11 +11,13 @@ import (
 	"time"
 )
 
-// IdentityFile is stored next to a task's disks. Its JSON key "id" holds the id of the task that
-// created them, from which a VM's UUID, MAC addresses and cloud-init instance id are derived.
+// IdentityFile is the name of a JSON file next to a task's disks. Its key "id" holds the ID of the
+// task that created the disks. A VM's UUID, MAC addresses and cloud-init instance ID are derived
+// from that ID.
 const IdentityFile = "origin.json"
 
-// replacedDir, next to a task's disks, holds replaced disks until the agent recycles them.
+// replacedDir is the subdirectory of a task's disk directory that holds replaced disks until the
+// agent moves them to the recycle bin.
 const replacedDir = ".replaced"
 
 // DiskDir returns the directory of a task's disks within an allocation's persistent directory.
@@ -62,8 +64,8 @@ func unlinkDisk(dir, disk string) error {
 	return nil
 }
 
-// Preserve hard-links a disk that is about to be replaced into a new directory, which it returns
-// and Preserved lists.
+// Preserve hard-links a disk that is about to be replaced into a new directory, and returns that
+// directory. Preserved lists such directories.
 func Preserve(dir, disk string) (string, error) {
 	kept := filepath.Join(dir, replacedDir, fmt.Sprintf("%d@%s", time.Now().UnixNano(), disk))
 	if err := LinkDisk(dir, kept, disk); err != nil {
@@ -72,7 +74,7 @@ func Preserve(dir, disk string) (string, error) {
 	return kept, errors.Join(syncDir(filepath.Dir(kept)), syncDir(dir))
 }
 
-// Detach is like Preserve, and also takes the disk out of dir.
+// Detach is like Preserve, but also removes the disk from dir.
 func Detach(dir, disk string) (string, error) {
 	kept, err := Preserve(dir, disk)
 	if err != nil {

@@ -29,8 +29,8 @@ const (
 	caLifetime = 10 * 365 * 24 * time.Hour
 	// clockSkew is how far certificates are backdated.
 	clockSkew = time.Hour
-	// maxChain bounds the CA certificates sent in a handshake, and so the number of rotations that
-	// a client with an old CA file survives.
+	// maxChain is the maximum number of CA certificates sent in a handshake. It limits how many
+	// rotations a client with an old CA file can tolerate.
 	maxChain = 6
 )
 
@@ -60,8 +60,8 @@ func newSealer(secret []byte) (cipher.AEAD, error) {
 
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
-// newAuthority creates a self-signed CA. If parent is not nil, it cross-signs the CA, so that
-// clients that trust only the parent accept the new certificates.
+// newAuthority creates a self-signed CA. A non-nil parent cross-signs the new CA, so that clients
+// that trust only the parent accept the new certificates.
 func newAuthority(sealer cipher.AEAD, parent *tls.Certificate) (*berthv1.Authority, error) {
 	key, err := newKey()
 	if err != nil {

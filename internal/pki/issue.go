@@ -90,7 +90,7 @@ func JoinTime(cert *x509.Certificate) time.Time {
 }
 
 // NeedsRenewal reports whether a third of a certificate's lifetime has passed, or the clock was
-// set back to before its start.
+// set back to before the certificate became valid.
 func NeedsRenewal(cert *x509.Certificate, now time.Time) bool {
 	issued := cert.NotBefore.Add(clockSkew)
 	return now.Before(cert.NotBefore) || now.Sub(issued) > cert.NotAfter.Sub(issued)/3

@@ -61,7 +61,7 @@ func (c *CA) NewJoinToken(role string, ttl time.Duration, servers []string) (Joi
 
 // ParseJoinToken parses the result of Encode. Its errors never quote the token.
 func ParseJoinToken(text string) (JoinToken, error) {
-	cause := "it is truncated or mistyped"
+	cause := "the token is truncated or mistyped"
 	if f := tokenFormat.FindStringSubmatch(text); f != nil {
 		if servers, err := base64.RawURLEncoding.Strict().DecodeString(f[4]); err == nil {
 			return JoinToken{Role: f[1], ID: f[2], secret: f[3], Servers: string(servers), pin: f[5]}, nil

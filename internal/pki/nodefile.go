@@ -59,7 +59,8 @@ func (f *NodeFile) Due(ack *berthv1.HeartbeatAck) bool {
 
 // Renew replaces the private key and the certificate over an authenticated connection.
 func (f *NodeFile) Renew(ctx context.Context, conn grpc.ClientConnInterface) error {
-	// Servers consider the node renewed once they have signed, so first check that saving works.
+	// Servers consider the certificate renewed as soon as they sign it, so first check that the
+	// file can be written.
 	if err := WriteFile(f.path+".new", f.keys.Load().cert.Leaf.Raw); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ const (
 type NodeKeys struct {
 	cert    tls.Certificate
 	roots   roots
-	version uint64 // of the authority
+	version uint64 // version of the CA
 	encoded []byte
 }
 

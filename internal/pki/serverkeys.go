@@ -20,7 +20,7 @@ const secretBytes = 32
 // ServerKeys holds the cluster secret and the latest CA. All servers of a cluster have the same
 // keys. Its methods are safe for concurrent use.
 type ServerKeys struct {
-	// FirstToken is stored by the first leader. It may be nil.
+	// FirstToken is the initial join token, which the first leader stores. It may be nil.
 	FirstToken *berthv1.JoinToken
 
 	secret []byte
@@ -108,7 +108,7 @@ func (k *ServerKeys) Proto() *berthv1.ServerKeys {
 	return &berthv1.ServerKeys{Secret: k.secret, Authority: k.CA().State()}
 }
 
-// Export returns the content of a key file, with the cluster secret in clear.
+// Export returns the content of a key file, with the cluster secret unencrypted.
 func (k *ServerKeys) Export() []byte {
 	m := k.Proto()
 	m.FirstToken = k.FirstToken

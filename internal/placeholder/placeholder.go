@@ -1,8 +1,8 @@
 // Package placeholder defines the ${...} references that agents resolve in a task's settings.
-// Agents expand them, and validation uses the same scanner to find those that cannot resolve.
+// Agents expand them, and validation uses the same scanner to find references that cannot resolve.
 //
-// A reserved name belongs to Berth: it starts with BERTH_, node., meta., attr. or env. Any other
-// name that does not resolve is left in the text, because it may be meant for a shell.
+// Names that start with "BERTH_", "node.", "meta.", "attr." or "env." are reserved for Berth. Any
+// other name that does not resolve is left in the text, because it may be meant for a shell.
 package placeholder
 
 import (
@@ -69,8 +69,9 @@ func Expand(text string, lookup Lookup) (string, error) {
 	}
 }
 
-// ExpandReserved is like Expand, but changes only reserved references and never fails: one that
-// does not resolve stays in the text. It suits metadata, which may hold arbitrary text.
+// ExpandReserved is like Expand, but expands only reserved references and never fails. An
+// unresolved reference stays in the text. ExpandReserved is meant for metadata, which may hold
+// arbitrary text.
 func ExpandReserved(text string, lookup Lookup) string {
 	if !strings.Contains(text, "${") {
 		return text
@@ -83,7 +84,7 @@ func ExpandReserved(text string, lookup Lookup) string {
 	})
 }
 
-// EscapeReserved returns the text that ExpandReserved turns back into text.
+// EscapeReserved escapes reserved references so that ExpandReserved reproduces the input.
 func EscapeReserved(text string) string {
 	return reservedReference.ReplaceAllString(text, "$$$0")
 }

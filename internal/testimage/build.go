@@ -37,7 +37,7 @@ type Spec struct {
 	Files map[string]string
 	// Text maps paths in the image to file contents.
 	Text map[string]string
-	// Arch is the architecture that the image declares. Default: the host's.
+	// Arch is the architecture that the image declares. It defaults to the host's architecture.
 	Arch   string
 	Config Config
 }

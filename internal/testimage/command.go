@@ -24,7 +24,7 @@ func Command(args []string, out io.Writer) error {
 	flags.StringVar(&s.Config.User, "user", "", "set USER")
 	flags.StringVar(&s.Config.WorkingDir, "workdir", "", "set WORKDIR")
 	flags.StringVar(&s.Config.StopSignal, "stop-signal", "", "set STOPSIGNAL")
-	flags.StringVar(&s.Arch, "arch", "", "architecture to declare (default: the host's)")
+	flags.StringVar(&s.Arch, "arch", "", "architecture to declare (default: the host's architecture)")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}

@@ -65,8 +65,8 @@ const maxExpression = 256
 
 var fieldParser = cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
 
-// reference starts the search for an expression's first match. The five years after it contain
-// every calendar day.
+// reference is the start time of the search that checks whether an expression ever matches. The
+// search covers five years, which include every calendar day.
 var reference = time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func parse(expression string) (timetable, error) {
@@ -88,7 +88,7 @@ func parse(expression string) (timetable, error) {
 	}
 	parsed, err := fieldParser.Parse(sundayAsZero(e))
 	if err != nil && strings.HasPrefix(err.Error(), "failed to parse int") {
-		return nil, fmt.Errorf("a field is not a number, name, list, range or step; a command, L, W and # are not supported")
+		return nil, fmt.Errorf("invalid field: expected a number, name, list, range or step (L, W, # and a trailing command are not supported)")
 	} else if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func parseEvery(interval string) (timetable, error) {
 	d, err := time.ParseDuration(interval)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf(`write "@every" and a duration, such as "@every 90s"`)
+		return nil, fmt.Errorf(`use "@every" with a duration, such as "@every 90s"`)
 	case d < time.Second || d%time.Second != 0:
 		return nil, fmt.Errorf("the interval must be a whole number of seconds, at least 1")
 	}

@@ -43,15 +43,15 @@ func (c wallClockSchedule) next(t time.Time, zone *time.Location) time.Time {
 type dailySchedule struct{ spec *cron.SpecSchedule }
 
 func (d dailySchedule) next(t time.Time, zone *time.Location) time.Time {
-	// Skipped times are later than the wall clock before the transition, so no future run has a
-	// wall time at or before the current one.
+	// The search can start at the current wall time: a time that a transition skips is later than
+	// the wall clock before that transition, so no future run has an earlier wall time.
 	for wall := wallClock(t, zone); ; {
 		wall = d.spec.Next(wall)
 		if wall.IsZero() {
 			return time.Time{}
 		}
 		if at := firstInstant(wall, zone); at.After(t) {
-			return at // otherwise it ran before the clock was set back
+			return at // an earlier instant already ran, before the clock was set back
 		}
 	}
 }
@@ -70,7 +70,8 @@ func offset(t time.Time, zone *time.Location) time.Duration {
 // firstInstant returns the first instant at which the zone has the given wall time, or the
 // transition that skips it.
 func firstInstant(wall time.Time, zone *time.Location) time.Time {
-	// Date's result is correct, or adjacent to the transition that makes it wrong or ambiguous.
+	// time.Date returns either the correct instant, or one next to the transition that skips or
+	// repeats the wall time.
 	near := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), zone)
 	begin, end := near.ZoneBounds()
 	offsets := []time.Duration{offset(near, zone)}

@@ -4,7 +4,7 @@ package systemd
 
 import "embed"
 
-// AgentUnits holds the units of an agent's host.
+// AgentUnits holds the unit files to install on a host that runs an agent.
 //
 //go:embed berth-agent.service berth-workloads.service
 var AgentUnits embed.FS

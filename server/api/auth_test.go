@@ -26,7 +26,7 @@ func TestTokenErrorsNameTheCause(t *testing.T) {
 		c.rest(revoked, "POST", "/v1/auth/logout", "{}").want(t, 200)
 		for secret, cause := range map[string]string{
 			"": "requires a token", "password": "malformed token: an API token starts", "tökén": "not printable",
-			foreign[:40]: "it has 40 characters", foreign[:30] + "x" + foreign[31:]: "checksum",
+			foreign[:40]: "the token has 40 characters", foreign[:30] + "x" + foreign[31:]: "checksum",
 			foreign: "another cluster", expired: `"viewer" expired at 2000-01-01T01:00:00Z`, revoked: "was revoked at",
 		} {
 			c.rest(secret, "GET", "/v1/jobs", "").contains(t, 401, cause)

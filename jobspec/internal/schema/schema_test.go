@@ -83,11 +83,11 @@ func TestQuantities(t *testing.T) {
 		{"", berthv1.Unit_UNIT_MIB, 0, "wrong type"},
 		{"1e3MiB", berthv1.Unit_UNIT_MIB, 0, "wrong type"},
 		{"2MiB", berthv1.Unit_UNIT_KIB, 2048, ""},
-		{"2048", berthv1.Unit_UNIT_KIB, 0, `needs a unit: write "2048KiB" or "2048MiB"`},
+		{"2048", berthv1.Unit_UNIT_KIB, 0, `needs a unit: use "2048KiB" or "2048MiB"`},
 		{"500m", berthv1.Unit_UNIT_MILLI, 500, ""},
 		{"1.5", berthv1.Unit_UNIT_MILLI, 1500, ""},
 		{"0.0001", berthv1.Unit_UNIT_MILLI, 0, "must be a whole number of millicores"},
-		{"2 cores", berthv1.Unit_UNIT_MILLI, 0, `has unknown unit "cores"; write "500m" for half a core`},
+		{"2 cores", berthv1.Unit_UNIT_MILLI, 0, `has unknown unit "cores"; use "500m" for half a core`},
 	} {
 		got, err := ParseQuantity(c.text, c.unit)
 		if text := errText(err); text != c.err || got.Abs != c.want {
@@ -108,10 +108,10 @@ func TestDurations(t *testing.T) {
 		{"600s", 10 * time.Minute, "10m", ""},
 		{"2d", 48 * time.Hour, "48h", ""},
 		{"1d12h", 36 * time.Hour, "36h", ""},
-		{"0", 0, "", `needs a unit: write "0s" for seconds`},
+		{"0", 0, "", `needs a unit: use "0s" for seconds`},
 		{"0s", 0, "0s", ""},
 		{"0.500s", 500 * time.Millisecond, "500ms", ""},
-		{"5", 0, "", `needs a unit: write "5s" for seconds`},
+		{"5", 0, "", `needs a unit: use "5s" for seconds`},
 		{"-5s", 0, "", "is out of range: it cannot be negative"},
 		{"1d-5s", 0, "", "wrong type"},
 		{"99999d", 0, "", "is out of range: at most ten years"},

@@ -55,8 +55,8 @@ func ParseInt(text string) (Int, error) {
 // quantity matches a number of up to 18 digits and 9 decimals, followed by a unit.
 var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?|\.\d{1,9}) ?([A-Za-z]*)$`)
 
-// byteExponent matches Kubernetes' decimal exponent form, which counts bytes. Smaller exponents
-// are not accepted, because a plain number is in MiB.
+// byteExponent matches a Kubernetes quantity with a decimal exponent, such as 129e6, which is in
+// bytes. Exponents below 6 do not match, because a plain number is in MiB.
 var byteExponent = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,9})?)[eE]([6-9]|1[0-2])$`)
 
 // sizes maps size units to bytes.
@@ -96,7 +96,7 @@ func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
 	case parts[2] == "" && unit == berthv1.Unit_UNIT_MIB:
 		scale = 1 << 20
 	case parts[2] == "":
-		return Int{}, fmt.Errorf("needs a unit: write %q or %q", text+"KiB", text+"MiB")
+		return Int{}, fmt.Errorf("needs a unit: use %q or %q", text+"KiB", text+"MiB")
 	case sizes[strings.ToUpper(parts[2][:1])+"iB"] > 0 && len(parts[2]) <= 3: // Docker's 512m or 1gb
 		return Int{}, fmt.Errorf("has unknown unit %q; did you mean %q?", parts[2], parts[1]+strings.ToUpper(parts[2][:1])+"iB")
 	default:
@@ -116,7 +116,7 @@ func parseMilli(n *big.Rat, unit string) (Int, error) {
 		n.Mul(n, big.NewRat(1000, 1))
 	case "m":
 	default:
-		return Int{}, fmt.Errorf(`has unknown unit %q; write "500m" for half a core`, unit)
+		return Int{}, fmt.Errorf(`has unknown unit %q; use "500m" for half a core`, unit)
 	}
 	if !n.IsInt() {
 		return Int{}, fmt.Errorf("must be a whole number of millicores")
@@ -163,7 +163,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		}
 	}
 	if _, err := strconv.ParseFloat(rest, 64); err == nil {
-		return 0, fmt.Errorf("needs a unit: write %q for seconds", rest+"s")
+		return 0, fmt.Errorf("needs a unit: use %q for seconds", rest+"s")
 	}
 	d, err := time.ParseDuration(rest)
 	if err != nil || strings.HasPrefix(rest, "+") || (total > 0 && d < 0) {

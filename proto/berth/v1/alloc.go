@@ -10,11 +10,12 @@ func (a *Alloc) Ended() bool {
 	return a.GetStatus() == Alloc_complete || a.GetStatus() == Alloc_failed
 }
 
-// HoldsGrant reports whether the allocation still holds its resources, which it does until it has
-// ended. A lost allocation holds them, because it may still be running if its node returns.
+// HoldsGrant reports whether the allocation still holds its resources. It holds them until all of
+// its tasks have exited. A lost allocation holds them too, because it may still be running when
+// its node returns.
 func (a *Alloc) HoldsGrant() bool { return !a.Ended() }
 
-// Terminal reports whether the allocation has ended or is lost.
+// Terminal reports whether the allocation is complete, failed or lost.
 func (a *Alloc) Terminal() bool { return a.Ended() || a.GetStatus() == Alloc_lost }
 
 // Wanted reports whether the allocation should run.
@@ -39,8 +40,8 @@ func (a *Alloc) MovedTo() string {
 // migration completes, it does not count as an instance of its group.
 func (a *Alloc) Awaits() bool { return a.GetIncoming() && a.Wanted() && !a.Terminal() && !a.Ran() }
 
-// Collectable reports whether the allocation can be deleted: it has ended, or it is lost and its
-// node was removed.
+// Collectable reports whether the allocation can be deleted: its tasks have exited, or it is lost
+// and its node was removed.
 func (a *Alloc) Collectable(nodeExists bool) bool {
 	return a.Ended() || (a.GetStatus() == Alloc_lost && !nodeExists)
 }
@@ -50,8 +51,8 @@ func (a *Alloc) Name() string {
 	return fmt.Sprintf("%s.%s[%d]", a.GetJob(), a.GetGroup(), a.GetIndex())
 }
 
-// ShallowCopy returns a copy that shares the immutable values of its fields. They can be replaced
-// but not modified.
+// ShallowCopy returns a copy that shares its field values with a. The caller may replace the
+// copy's fields, but must not modify the shared values.
 func (a *Alloc) ShallowCopy() *Alloc {
 	return &Alloc{
 		Id: a.GetId(), Namespace: a.GetNamespace(), Job: a.GetJob(), JobVersion: a.GetJobVersion(),

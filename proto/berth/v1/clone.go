@@ -50,7 +50,7 @@ func setDiskImage(config *structpb.Struct, disk, image string) {
 		block = blocks[i].GetStructValue()
 		delete(block.Fields, "checksum")
 		delete(block.Fields, "signature")
-		// The disk may have grown, so use the image's size. Stored jobs have the second spelling.
+		// The disk may have grown, so use the image's size. Stored jobs name the field size_mib.
 		delete(block.Fields, "size")
 		delete(block.Fields, "size_mib")
 		if p := text(block, "preallocation"); p != "" && p != "off" {

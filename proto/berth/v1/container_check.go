@@ -30,7 +30,7 @@ func (x *ContainerConfig) Ulimit(name string) (soft, hard uint64, err error) {
 		if text == "-1" {
 			n = math.MaxUint64
 		} else if err != nil {
-			return 0, 0, fmt.Errorf(`invalid ulimit %q; write a number, -1 or "SOFT:HARD"`, value)
+			return 0, 0, fmt.Errorf(`invalid ulimit %q; use a number, -1 or "SOFT:HARD"`, value)
 		}
 		limits = append(limits, n)
 	}

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// controls maps each ControlAlloc action to driver capabilities, any of which supports it.
+// controls maps each ControlAlloc action to the driver capabilities that support it. A driver
+// needs only one of them.
 var controls = map[string][]string{
 	"pause":     {"pause"},
 	"resume":    {"pause", "suspend"},
@@ -20,8 +21,8 @@ var controls = map[string][]string{
 // ControlActions lists the actions of ControlAlloc, sorted.
 func ControlActions() []string { return slices.Sorted(maps.Keys(controls)) }
 
-// CapabilitiesFor returns the driver capabilities, any of which supports the order. It returns
-// none if every driver does.
+// CapabilitiesFor returns the driver capabilities that support the order. A driver needs only one
+// of them. The result is empty if every driver supports the order.
 func CapabilitiesFor(o *StreamOrder) []string {
 	switch o := o.GetOrder().(type) {
 	case *StreamOrder_Attach:

@@ -10,13 +10,14 @@ import (
 const (
 	// DefaultDiskRetention is how long the recycle bin keeps disks unless stateful.recycle is set.
 	DefaultDiskRetention = 7 * 24 * time.Hour
-	// DefaultHostGrace is how long an instance with persistent disks waits for a node that is down,
-	// unless its group has an on_disconnect block. It covers a reboot.
+	// DefaultHostGrace is how long an instance with persistent disks waits for a node that is
+	// down, unless its group has an on_disconnect block. It is long enough for a reboot.
 	DefaultHostGrace = 10 * time.Minute
 )
 
-// KeepsDisks reports whether each instance of the named group hands its disks to its next
-// allocation. It is derived rather than stored, so it also holds for jobs of earlier releases.
+// KeepsDisks reports whether each instance of the named group keeps its disks across allocations.
+// The result is computed rather than stored, so it also applies to jobs stored by earlier
+// releases.
 func (x *Job) KeepsDisks(group string) bool {
 	g := x.GroupNamed(group)
 	return g.GetStateful().GetStickyDisk() || x.GetType() == Job_service && !g.GetEphemeral() && g.HasPersistentDisks()
@@ -27,7 +28,8 @@ func (x *Job) KeepsLocalDisks(group string) bool {
 	return x.KeepsDisks(group) && !x.GroupNamed(group).Leased()
 }
 
-// DiskRetention returns how long unused disks of the group are kept, and whether the spec sets that.
+// DiskRetention returns how long the group's unused disks are kept, and whether the spec sets the
+// retention explicitly.
 func (g *Group) DiskRetention() (retention time.Duration, explicit bool) {
 	if d := g.GetStateful().GetRecycle(); d != nil {
 		return d.AsDuration(), true
@@ -46,11 +48,11 @@ type PersistentDisk struct {
 	Storage string `json:"storage,omitempty"`
 }
 
-// SameName reports whether both describe the same disk of the same task.
+// SameName reports whether d and o describe the same disk of the same task.
 func (d PersistentDisk) SameName(o PersistentDisk) bool { return d.Task == o.Task && d.Name == o.Name }
 
-// Satisfies reports whether an existing disk created as d can serve as want. Adding or removing a
-// checksum, or removing the image, does not call for a new disk.
+// Satisfies reports whether an existing disk that was created as d can be reused for want. Adding
+// or removing a checksum, or removing the image, does not require a new disk.
 func (d PersistentDisk) Satisfies(want PersistentDisk) bool {
 	sameImage := d.Image == want.Image && (d.Checksum == want.Checksum || d.Checksum == "" || want.Checksum == "")
 	return d.SameName(want) && d.Storage == want.Storage && (sameImage || want.Image == "")
@@ -90,13 +92,14 @@ func (x *RetainedDisk) Instance() string {
 	return fmt.Sprintf("%s.%s[%d]", x.GetJob(), x.GetGroup(), x.GetIndex())
 }
 
-// BelongsTo reports whether the disk and the allocation are of the same instance.
+// BelongsTo reports whether the disk and the allocation belong to the same instance.
 func (x *RetainedDisk) BelongsTo(a *Alloc) bool {
 	return x.GetNamespace() == a.GetNamespace() && x.GetJob() == a.GetJob() && x.GetGroup() == a.GetGroup() && x.GetIndex() == a.GetIndex()
 }
 
-// NewestOrphan returns the orphaned disks that continue those of allocation a, or nil. It skips
-// outdated copies; a copy to an allocation in lineage does not count, because that one never ran.
+// NewestOrphan returns the newest orphaned disks of a's instance that are not older than a, or
+// nil. It skips disks that are outdated because they were copied to another allocation. lineage
+// lists allocations that never ran, so a copy to one of those does not make the disks outdated.
 func NewestOrphan(disks []*RetainedDisk, a *Alloc, lineage []string) (newest *RetainedDisk) {
 	since := a.GetCreateTime().AsTime()
 	for _, d := range disks {

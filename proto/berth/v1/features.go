@@ -16,10 +16,10 @@ const BaseFeatureLevel = 1
 // when it adds a log entry, FSM behaviour or job field that older builds would mishandle.
 func FeatureLevel() uint32 { return 2 }
 
-// Requirement is the feature level that something needs. The zero value needs none.
+// Requirement is the feature level that a message needs. The zero value is met by every level.
 type Requirement struct {
 	Level uint32
-	// Feature names what needs the level, such as the field path "job.groups.volumes".
+	// Feature names the feature that needs the level, such as the field path "job.groups.volumes".
 	Feature string
 }
 
@@ -100,7 +100,7 @@ type gatedField struct {
 	desc   protoreflect.FieldDescriptor
 	keys   []string // spellings in a driver config
 	since  uint32
-	older  []string // values that need no level
+	older  []string // values that do not need the level
 	nested bool
 }
 

@@ -18,7 +18,7 @@ const (
 	MachineAttribute = "machine.id"
 	// MachineOwnerAttribute is the MachineOwner.Key of the group whose data is on the disks.
 	MachineOwnerAttribute = "machine.owner"
-	// MachineUnavailableAttribute is why nothing can be placed on the machine.
+	// MachineUnavailableAttribute holds the reason why the machine accepts no placements.
 	MachineUnavailableAttribute = "machine.unavailable"
 )
 
@@ -65,7 +65,7 @@ func (x *MachineOperation) Destructive() bool {
 	return x.GetKind() == MachineOperation_clean || x.GetKind() == MachineOperation_deploy
 }
 
-// Key identifies the owner's group without revealing its name. It is empty for nil.
+// Key identifies the owner's group without revealing its name. It is empty if x is nil.
 func (x *MachineOwner) Key() string {
 	if x == nil {
 		return ""
@@ -79,7 +79,7 @@ func (x *MachineOwner) Instance() string {
 	return fmt.Sprintf("%s.%s[%d]", x.GetJob(), x.GetGroup(), x.GetIndex())
 }
 
-// Same reports whether both describe the same physical disk.
+// Same reports whether x and other describe the same physical disk.
 func (x *MachineDisk) Same(other *MachineDisk) bool {
 	if x == nil || other == nil {
 		return false
@@ -110,13 +110,14 @@ func (x *MachineDisk) MatchesAny(patterns []string) bool {
 	})
 }
 
-// MatchGlob is path.Match in which "/" is an ordinary character. A malformed pattern matches nothing.
+// MatchGlob is like path.Match, but treats "/" as an ordinary character. A malformed pattern
+// matches nothing.
 func MatchGlob(pattern, text string) bool {
 	ok, _ := path.Match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(text, "/", "\x00"))
 	return ok
 }
 
-// NodeDisk returns the disk as the machine's node lists it.
+// NodeDisk converts the disk to its form in a node's hardware inventory.
 func (x *MachineDisk) NodeDisk() *Disk {
 	return &Disk{Name: x.GetName(), Model: x.GetModel(), Serial: x.GetSerial(), Wwn: x.GetWwn(),
 		SizeMib: x.GetSizeBytes() >> 20, Rotational: x.GetType() == "hdd", Cell: -1}
@@ -125,7 +126,7 @@ func (x *MachineDisk) NodeDisk() *Disk {
 // MachineDiskTypeAttribute returns the node attribute that holds the type of the i-th disk.
 func MachineDiskTypeAttribute(i int) string { return fmt.Sprintf("machine.disk.%d.type", i) }
 
-// machineDisks is the inverse of NodeDisk, to the precision that root disk hints need.
+// machineDisks is the inverse of NodeDisk. It restores only the fields that root disk hints need.
 func machineDisks(n *Node) (disks []*MachineDisk) {
 	for i, d := range n.GetHardware().GetDisks() {
 		disks = append(disks, &MachineDisk{Name: d.GetName(), Model: d.GetModel(), Serial: d.GetSerial(), Wwn: d.GetWwn(),

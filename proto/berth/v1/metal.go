@@ -18,7 +18,7 @@ type metalTraits struct{ defaultTraits }
 
 func (metalTraits) newConfig() proto.Message { return &MetalConfig{} }
 
-// disks makes each instance return to its machine.
+// disks reports a persistent root disk, so that each instance returns to the same machine.
 func (metalTraits) disks(t *Task) []PersistentDisk {
 	return []PersistentDisk{{Task: t.GetName(), Name: "root"}}
 }
@@ -60,9 +60,9 @@ func (x *Task) MetalConfig() (*MetalConfig, error) {
 // Payload returns the image, or the kernel of a netboot.
 func (x *MetalConfig) Payload() string { return cmp.Or(x.GetImage(), x.GetNetboot().GetKernel()) }
 
-// SameSystem reports whether a system installed from an image and generation satisfies the config.
-// Digests are ignored: every submission resolves a name to its newest image, and that must not
-// reinstall machines.
+// SameSystem reports whether an operating system that was installed from the given image and
+// generation satisfies the config. Digests are ignored: every submission resolves a name to its
+// newest image, and that must not reinstall machines.
 func (x *MetalConfig) SameSystem(image, generation string) bool {
 	installed, _, _ := strings.Cut(image, "@")
 	wanted, _, _ := strings.Cut(x.Payload(), "@")
@@ -95,33 +95,34 @@ func (x *MetalConfig) SelectRootDisk(disks []*MachineDisk) (*MachineDisk, error)
 	}), nil
 }
 
-// MachineNeed is what a group requires of a machine apart from resources and constraints. A nil
-// MachineNeed accepts every node.
+// MachineNeed holds a group's requirements for a machine, other than resources and constraints. A
+// nil MachineNeed accepts every node.
 type MachineNeed struct {
 	owner  string
 	config *MetalConfig
 }
 
-// MachineNeedOf returns the need of a canonical group, or nil if it has no metal task.
+// MachineNeedOf returns the requirements of a canonical group, or nil if it has no metal task.
 func MachineNeedOf(job *Job, g *Group) *MachineNeed {
 	task := g.MetalTask()
 	if task == nil {
 		return nil
 	}
-	config, _ := task.MetalConfig() // an invalid config fails the deployment, with its error
+	config, _ := task.MetalConfig() // the deployment reports an invalid config
 	owner := &MachineOwner{Namespace: job.GetNamespace(), Job: job.GetName(), Group: g.GetName()}
 	return &MachineNeed{owner: owner.Key(), config: config}
 }
 
-// Key is equal for needs that accept the same nodes.
+// Key returns a string that is equal for requirements that accept the same nodes.
 func (x *MachineNeed) Key() string {
 	h := x.config.GetRootDisk()
 	return fmt.Sprintf("%s %t %q %q %d %d", x.owner, x.config.GetImage() != "", x.config.GetKeepDisks(),
 		[]string{h.GetSerial(), h.GetWwn(), h.GetModel(), h.GetType(), h.GetPick()}, h.GetMinSizeMib(), h.GetMaxSizeMib())
 }
 
-// Refuses returns why the group cannot use a node, or "". Hints do not apply to the group's own
-// machines, so that changing them never moves an instance away from its data.
+// Refuses returns why the group cannot use a node, or "". Root disk hints do not apply to machines
+// that the group already owns, so that changing the hints never moves an instance away from its
+// data.
 func (x *MachineNeed) Refuses(n *Node) string {
 	if x == nil {
 		return ""
@@ -141,7 +142,8 @@ func (x *MachineNeed) Refuses(n *Node) string {
 	return ""
 }
 
-// Avoids reports whether a node is a second choice: the group's own machines come first.
+// Avoids reports whether a node is a second choice. Machines that the group already owns are
+// preferred.
 func (x *MachineNeed) Avoids(n *Node) bool {
 	return x != nil && n.GetAttributes()[MachineOwnerAttribute] != x.owner
 }

@@ -24,9 +24,10 @@ func NetworkAttribute(mode string) string { return "network." + strings.Replace(
 
 // Optional driverTraits that concern the group's network.
 type (
-	// bridgeTraits makes "bridge" the mode of a network block that names none.
+	// bridgeTraits is implemented by drivers whose default network mode is "bridge" when the group
+	// has a network block.
 	bridgeTraits interface{ prefersBridge() }
-	// guestTraits belongs to tasks with their own network stack.
+	// guestTraits is implemented by drivers whose tasks have their own network stack.
 	guestTraits interface{ groupNICs(t *Task) int }
 )
 
@@ -70,7 +71,8 @@ func (g *Group) NetworkMode() string {
 	return NetworkHost
 }
 
-// ConfiguresNetwork reports whether the group needs more than the node's network and its settings.
+// ConfiguresNetwork reports whether the group uses a network mode other than "host", or sets a
+// hostname, DNS settings or extra hosts.
 func (g *Group) ConfiguresNetwork() bool {
 	n := g.GetNetwork()
 	return g.NetworkMode() != NetworkHost || n.GetHostname() != "" || n.GetDns() != nil || len(n.GetExtraHosts()) > 0

@@ -39,7 +39,7 @@ func (qemuTraits) images(x *Task) (refs []ImageRef) {
 const (
 	qemuBaseMiB            = 96 // a VM with a display, network and disk uses about 45
 	qemuPerVCPUMiB         = 2
-	qemuPerDiskMiB         = 8   // mostly the tables of a large qcow2
+	qemuPerDiskMiB         = 8   // mostly the metadata tables of a large qcow2 image
 	qemuPageTableRatio     = 256 // MiB of guest memory per MiB of page tables
 	qemuTPMMiB             = 16  // swtpm
 	qemuRoundMiB           = 4
@@ -56,7 +56,8 @@ func (x *QemuConfig) TranslationMiB() uint64 {
 	return fallbackTranslationMiB // included in qemuBaseMiB
 }
 
-// reservedMemoryMiB adds QEMU's overhead. With hugepages, the task's memory is for QEMU alone.
+// reservedMemoryMiB adds QEMU's overhead. If hugepages back the guest, the task's memory covers
+// only the QEMU process.
 func (qemuTraits) reservedMemoryMiB(x *Task, memory uint64) uint64 {
 	guest := memory
 	var huge uint64
@@ -151,7 +152,7 @@ func number(config *structpb.Struct, key string) uint64 {
 	return 0
 }
 
-// values returns the blocks of a config under any of the keys.
+// values returns the blocks stored under the first of the keys that the config has.
 func values(config *structpb.Struct, keys ...string) []*structpb.Value {
 	for _, key := range keys {
 		if v := config.GetFields()[key]; v != nil {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// DefaultVMShutdownTimeout is how long a guest may take to shut down by default. It exceeds the
-// 90 s that systemd in the guest allows a service.
+// DefaultVMShutdownTimeout is how long a guest may take to shut down by default. It exceeds
+// systemd's default stop timeout of 90 s for services in the guest.
 const DefaultVMShutdownTimeout = 2 * time.Minute
 
 // BootImage returns the image of a VM's root disk. It returns "" for other tasks.

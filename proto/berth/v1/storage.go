@@ -28,8 +28,8 @@ func (x *Task) SharedStorage() string {
 	return ""
 }
 
-// Leased reports whether all of the group's persistent data is on shared storage. A lease there
-// prevents an instance from running twice, even during a partition.
+// Leased reports whether all of the group's persistent data is on shared storage. A lease on that
+// storage prevents an instance from running twice, even during a network partition.
 func (g *Group) Leased() bool {
 	return len(g.GetTasks()) > 0 && !slices.ContainsFunc(g.GetTasks(), func(t *Task) bool {
 		disks := t.traits().disks(t)

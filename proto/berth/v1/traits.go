@@ -8,9 +8,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// driverTraits is what servers and the job parser know about a driver without running it.
-// Generic code uses the Task methods in this file and never compares driver names.
-// Implementations embed defaultTraits and are pure functions of the task.
+// driverTraits describes a driver to the servers and the job parser, which do not run drivers.
+// Generic code uses the Task methods in this file and never compares driver names. Implementations
+// embed defaultTraits and are pure functions of the task.
 type driverTraits interface {
 	// newConfig returns an empty config message, or nil if the config is free-form. Fields
 	// with the spec option "live" can change while the task runs.

@@ -24,7 +24,8 @@ const MaxNodeVolumes = 64
 
 var volumeName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
-// ValidVolumeName reports whether name can name a volume, and so a directory.
+// ValidVolumeName reports whether name is a valid volume name. Volume names are also used as
+// directory names.
 func ValidVolumeName(name string) bool { return volumeName.MatchString(name) }
 
 // Grant returns the claim that a job in the given namespace makes with this request.
