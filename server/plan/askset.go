@@ -15,13 +15,15 @@ type askSet struct {
 	asks       []reconcile.Ask // placed in this order
 	remaining  int             // number of instances
 	compileErr error           // why the group does not compile
-	// penalised nodes are used only if no other fits.
+	// penalised lists the nodes to use only if no other node fits.
 	penalised []string
-	// replaces is set if some asks replace running allocations, and moves if a drain is the cause.
-	replaces, moves bool
-	// resizes is set if those allocations may be resized instead.
+	// replaces is set if some asks replace running allocations.
+	replaces bool
+	// moves is set if some replacements are caused by a drain.
+	moves bool
+	// resizes is set if the replaced allocations may be resized in place instead.
 	resizes bool
-	// stopsFirst is set if they must exit before their successors are placed.
+	// stopsFirst is set if the replaced allocations must exit before their successors are placed.
 	stopsFirst bool
 	// preferred is the node to use if the instances fit there.
 	preferred string
@@ -104,7 +106,8 @@ func (s *askSet) ask(n int, silent bool) *scheduler.Ask {
 	return ask
 }
 
-// take removes and returns the ask that a placement satisfies: the first, or the one for its node.
+// take removes and returns the ask that a placement satisfies. This is the ask for the placement's
+// node if asks are per node, and otherwise the first ask.
 func (s *askSet) take(p scheduler.Placement) reconcile.Ask {
 	at := 0
 	if s.asks[0].Node != "" {

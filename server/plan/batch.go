@@ -20,7 +20,7 @@ type entry struct {
 	size      int // in bytes, without the rows
 	jobs      map[jobKey]struct{}
 	rows      *rows.PlacementWriter // nil if nothing is placed
-	completed bool                  // committed; the view will have it
+	completed bool                  // committed, although the view may not show it yet
 	gang      *stagedGang           // set if the entry is one part of a gang
 	// request is the caller that waits for the entry, or nil.
 	request *request
@@ -125,16 +125,16 @@ type proposal struct {
 	entry  *entry
 	result fsm.Result
 	err    error
-	// drops lists the staged gangs that the entry discards. The entry then has no plan.
+	// drops lists the staged gangs that the entry discards. Such an entry has no plan.
 	drops []string
 	// collects is set for a periodic garbage collection.
 	collects bool
-	// drainedNode is the node whose drain the entry completes. The entry then has no plan.
+	// drainedNode is the node whose drain the entry completes. Such an entry has no plan.
 	drainedNode string
 }
 
 // send proposes the batch's entries. Results arrive on Loop.completed. Entries are committed in
-// planning order, so a successor never precedes the loss of its predecessor.
+// planning order, so a successor is never committed before its predecessor is marked lost.
 func (l *Loop) send(ctx context.Context, b *batch) {
 	b.flush()
 	for _, e := range b.full {
@@ -217,9 +217,9 @@ func (l *Loop) finishProposal(p *proposal) {
 // failureDelay delays the handling of a failed proposal.
 const failureDelay = 100 * time.Millisecond
 
-// deliver passes a result to the loop. A failure triggers immediate replanning while its cause,
-// such as a leadership change, may persist, so failures are delayed. Those of external schedulers
-// are not, because they pace themselves.
+// deliver passes a result to the loop. Failures are delayed, because the loop replans immediately
+// and the cause, such as a leadership change, may persist. Failures of external schedulers' plans
+// are not delayed, because those schedulers pace their own retries.
 func (l *Loop) deliver(ctx context.Context, p *proposal) {
 	if (p.err != nil || len(p.result.Refused) > 0) && p.entry.request == nil {
 		select {
@@ -236,7 +236,7 @@ func (l *Loop) requeue(j *job, failed bool) {
 	if j.work != nil {
 		j.work.drop()
 	}
-	if failed { // the entry may have held the results of its evaluations
+	if failed { // the entry may have contained the job's evaluation results
 		j.evals, j.blockedEval = nil, nil
 		for e := range l.view.EvaluationsByJob(j.key.namespace, j.key.name) {
 			l.trackEvaluation(e, now)

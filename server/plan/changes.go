@@ -201,7 +201,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 	switch {
 	case l.placedHere(before, after):
 		if l.preemptible(j) {
-			l.markNodeFreed(after.NodeID()) // it could not be preempted while in flight
+			l.markNodeFreed(after.NodeID()) // the allocation could not be preempted while in flight
 			if l.quotas.borrowers[j.key.namespace] {
 				l.offerReclaim()
 			}
@@ -244,8 +244,8 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 	}
 }
 
-// placedHere reports whether the change creates an allocation that this loop placed, which the fleet
-// already has.
+// placedHere reports whether the change creates an allocation that this loop placed. The fleet
+// already includes such an allocation.
 func (l *Loop) placedHere(before, after *state.AllocRow) bool {
 	if before.Exists() {
 		return false
@@ -263,8 +263,8 @@ func invisibleToFleet(before, after *state.AllocRow) bool {
 		(before.Wanted() && !before.Terminal()) == (after.Wanted() && !after.Terminal())
 }
 
-// needsEvaluation reports whether an allocation change requires an evaluation. A start does only if
-// other allocations are waiting for it.
+// needsEvaluation reports whether an allocation change requires an evaluation. The start of an
+// allocation requires one only if other allocations are waiting for it.
 func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
 	switch {
 	case before.Desired() != after.Desired():

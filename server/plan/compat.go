@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// This file keeps the released API of code that now lives under internal. The types are defined
-// here rather than aliased, so that their identity is unchanged.
+// This file preserves the public API of code that has moved to internal packages. The types are
+// defined here rather than aliased, so that their identity is unchanged.
 
 // Input is everything that Reconcile reads.
 type Input reconcile.Input
@@ -69,5 +69,5 @@ func FindGarbage(view *state.View, now time.Time, keep Keep) Garbage {
 // Deprecated: The scheduler no longer requests huge pages for its indexes.
 func LargePages(any) {}
 
-// Revert returns the successor of newest that has the spec of the older version to.
+// Revert returns a new job version that follows newest and has the spec of the older version to.
 func Revert(newest, to *berthv1.Job) *berthv1.Job { return reconcile.Revert(newest, to) }

@@ -18,8 +18,8 @@ import (
 // The loop decides when to evaluate the jobs on a draining node, and when the drain is complete.
 // Reconcile decides which allocations move.
 
-// drains has the IDs of the nodes with an incomplete drain. The value is true if the node must be
-// checked again.
+// drains holds the IDs of the nodes with an incomplete drain. The value is true if the node must
+// be checked again.
 type drains map[string]bool
 
 // track adds or removes a node according to its drain. n is nil if the node was removed.
@@ -68,8 +68,8 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 	}
 }
 
-// awaitsDisks reports whether an instance has yet to start elsewhere with disks that are on the
-// node. The next change to such a job rechecks the drains.
+// awaitsDisks reports whether the node has disks that an instance still needs in order to start on
+// another node. The next change to that instance's job rechecks the drains.
 func (l *Loop) awaitsDisks(node string) bool {
 	awaited := lineage.NewIndex(l.view).Awaited(node)
 	for _, a := range awaited {
@@ -78,7 +78,7 @@ func (l *Loop) awaitsDisks(node string) bool {
 	return len(awaited) > 0
 }
 
-// recheck marks all drains as changed if one is waiting for the job's disks.
+// recheck marks all drains for another check if any drain is waiting for the job's disks.
 func (d drains) recheck(j *job) {
 	if !j.holdsDrain {
 		return

@@ -14,7 +14,8 @@ import (
 )
 
 // DryRun returns the outcome for each group if the job were registered now. It works on a private
-// fleet and changes nothing. It ignores held capacity, which only Loop.DryRun knows.
+// fleet and changes nothing. It ignores capacity that is held for other jobs; use Loop.DryRun to
+// include holds.
 func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.GroupOutcome, error) {
 	return simulate(view, spec, now, nil)
 }
@@ -132,9 +133,10 @@ type dryRun struct {
 	fleet     *scheduler.Fleet
 	trial     *scheduler.Trial
 	outcomes  map[string]*berthv1.GroupOutcome
-	// quota is held for another job of the namespace, and rank is this job's place in the queue.
+	// quota is the quota that is held for another job of the namespace.
 	quota quotaHold
-	rank  queuepolicy.Job
+	// rank is this job's position in the queue.
+	rank queuepolicy.Job
 }
 
 // place places asks, all or none if atomic is set. A replacement may use its predecessor's
@@ -176,7 +178,7 @@ func (d *dryRun) place(sets []*askSet, atomic bool) {
 	for _, set := range rest {
 		for _, a := range set.asks {
 			if a.Replaces {
-				d.trial.PutBack(a.Previous) // it keeps running
+				d.trial.PutBack(a.Previous) // the predecessor keeps running
 			}
 		}
 	}

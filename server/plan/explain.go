@@ -18,16 +18,16 @@ const (
 	explanationTTL  = time.Second
 )
 
-// In a long queue, every explanation is old by the time that its job is retried. These limit the
-// refreshes of all jobs, as a rate per second and a burst, so that the cost per job does not grow
-// with the queue.
+// In a long queue, every explanation is stale by the time its job is retried. refreshRate (per
+// second) and refreshBurst limit the refreshes across all jobs, so that the cost per job does not
+// grow with the length of the queue.
 const (
 	refreshRate  = 10
 	refreshBurst = 32
 )
 
-// refreshesExplanation reports whether a retry of a blocked job should explain it again. A zero
-// j.explained requests that.
+// refreshesExplanation reports whether a retry of a blocked job should recompute its explanation.
+// A zero j.explained forces a refresh.
 func (l *Loop) refreshesExplanation(j *job, now time.Time) bool {
 	return j.explained.IsZero() || now.Sub(j.explained) >= explainInterval && l.refreshes.AllowN(now, 1)
 }
@@ -38,8 +38,9 @@ const maxExplained = 64
 // maxNamed bounds the allocations that a remedy names.
 const maxNamed = 2
 
-// completeExplanations adds to the explanations of unplaced asks: which allocations hold the
-// missing resources, and which priority would preempt them. t is a fresh trial on the fleet.
+// completeExplanations adds two details to the explanations of unplaced asks: the allocations that
+// hold the missing resources, and the priority that would preempt them. t is a fresh trial on the
+// fleet.
 func completeExplanations(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet,
 	explanationOf func(*askSet) *berthv1.Explanation, atomic bool) {
 	for _, set := range sets {
@@ -58,8 +59,9 @@ func completeExplanations(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, 
 	}
 }
 
-// priorityRemedy returns a remedy that names the priority needed, its victims and the number of instances
-// placed, or "".
+// priorityRemedy returns a remedy that names the priority needed, the allocations that would be
+// preempted and the number of instances that would be placed. It returns "" if there is no such
+// remedy.
 func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, sets []*askSet, atomic bool) string {
 	remaining := 0
 	for _, set := range sets {

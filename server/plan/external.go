@@ -14,10 +14,10 @@ import (
 
 // A job that names an external scheduler is reconciled like any other, but its asks are offered to
 // that scheduler (External) instead of being placed. The loop validates, grants and commits the
-// scheduler's plans (Submit). It alone owns the fleet, so placements cannot race.
+// scheduler's plans (Submit). Only the loop modifies the fleet, so placements cannot race.
 
-// External receives the work for external schedulers. The loop's goroutine calls its methods,
-// which must not block on the loop and which own their arguments.
+// External receives the work for external schedulers. The loop's goroutine calls its methods, so
+// they must not block on the loop. The methods may retain their arguments.
 type External interface {
 	// Offer announces a job's unplaced instances, replacing any earlier offer for the job.
 	Offer(o Offer)
@@ -32,7 +32,7 @@ type External interface {
 // Offer lists a job's unplaced instances for an external scheduler.
 type Offer struct {
 	Scheduler  string
-	Evaluation *berthv1.ClaimedEvaluation // without the claim's fields
+	Evaluation *berthv1.ClaimedEvaluation // the fields that describe the claim are unset
 	// Left counts all unplaced instances, including those that Evaluation omits.
 	Left int
 }
@@ -141,7 +141,7 @@ func (l *Loop) offerToExternal(j *job, b *batch) bool {
 	}
 	l.proposeJobStatus(j, b)
 	switch n := len(w.evals); {
-	case n > 0: // the newest stays pending
+	case n > 0: // the newest evaluation stays pending
 		j.evals = append(slices.Clone(w.evals[n-1:]), j.evals...)
 		l.supersede(j, b, w.evals[n-1])
 		j.blockedEval = nil
@@ -176,7 +176,8 @@ func (l *Loop) noteFreedCapacity(c *state.Change) {
 	}
 }
 
-// Plan is what an external scheduler proposes for an evaluation that it has claimed.
+// Plan holds the placements and stops that an external scheduler proposes for a claimed
+// evaluation.
 type Plan struct {
 	Scheduler  string
 	Revision   uint64

@@ -18,7 +18,8 @@ type planExecutor struct {
 	o   *jobOffer
 	r   *request
 	out *berthv1.SubmitPlanResponse
-	// forGroup is the group that preemptions are attributed to: the first with unplaced instances.
+	// forGroup is the group that preemptions are attributed to: the first group with unplaced
+	// instances.
 	forGroup string
 }
 
@@ -137,7 +138,7 @@ func (c *planExecutor) tryAtomic(positions []int) []tentative {
 		c.l.fleet.Undo(t.set.group, t.p)
 		if missing > 0 {
 			c.setConflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements",
-				"the plan has %d instances of a gang of %d", len(fitted), missing))
+				"the plan places only %d of the gang's %d instances", len(fitted), missing))
 			continue
 		}
 		c.setConflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements", "another placement of the same atomic set has a conflict"))
@@ -213,7 +214,7 @@ func (c *planExecutor) place(set *askSet, ask reconcile.Ask, p *berthv1.PlannedI
 	case ask.Node != "":
 		one.Nodes = []string{ask.Node}
 	}
-	if set.group.Gang { // placed singly; tryAtomic checks that the gang is complete
+	if set.group.Gang { // place one member at a time; tryAtomic checks that the gang is complete
 		alone := *set.group
 		alone.Gang = false
 		one.Group = &alone

@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// stagedGang is a gang that spans several log entries. The FSM stages them until all have arrived, so
-// their result is known only with the last.
+// stagedGang is a gang that spans several log entries. The FSM stages the entries until all have
+// arrived, so the result is known only after the last entry.
 type stagedGang struct {
 	name      string
 	entries   []*entry

@@ -13,8 +13,8 @@ import (
 // purgeRetry is the retry interval for deleting a purged job.
 const purgeRetry = 200 * time.Millisecond
 
-// purge deletes a purged job and its allocations once its disks are no longer retained. An
-// allocation that is lost on a registered node delays this until the node reports or is removed.
+// purge deletes a purged job and its allocations once its disks are no longer retained. A lost
+// allocation on a registered node delays the deletion until the node reconnects or is removed.
 func (l *Loop) purge(ctx context.Context, j *job, now time.Time) {
 	spec := l.view.Job(j.key.namespace, j.key.name)
 	if until, _ := l.view.DisksUntil(spec); now.Before(until) {

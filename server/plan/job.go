@@ -24,8 +24,8 @@ type job struct {
 	trigger     berthv1.Evaluation_Trigger
 
 	due     time.Time // time of the next evaluation, or zero
-	queued  bool      // it is in Loop.ready
-	requeue bool      // it became due during an evaluation
+	queued  bool      // the job is in Loop.ready
+	requeue bool      // the job became due during an evaluation
 	rolling bool      // older allocations wait for newer ones to run
 	bounded bool      // a group has a disruption budget
 	// placementGroups are the placement groups that the job belongs to.
@@ -47,7 +47,8 @@ type job struct {
 	retry bool
 	// rival is another namespace with a job that fits on a node that was offered to this job.
 	rival string
-	// holdsQuota is set if jobs wait behind this one for its namespace's quota.
+	// holdsQuota is set if other jobs wait because the namespace's free quota is held for this
+	// job.
 	holdsQuota bool
 	claims     []*claim
 

@@ -76,7 +76,8 @@ func (l *Loop) restoreQueueOrder() {
 }
 
 // loadAllocs loads a view's allocations into the fleet, and returns the evicted ones sorted by ID.
-// There may be a million. Similar rows are stored consecutively, so each run needs one lookup.
+// There may be a million allocations. Rows with the same group and grant are stored consecutively,
+// so each run of such rows needs only one job lookup.
 func (l *Loop) loadAllocs(view *state.View) (evicted []*berthv1.Alloc) {
 	var first state.AllocRow // the first row of the current run
 	var run []scheduler.Instance

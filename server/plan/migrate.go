@@ -93,11 +93,11 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	for other := range l.view.AllocsByJob(a.GetNamespace(), a.GetJob()) {
 		if other.Awaits() && other.GetPreviousAlloc() == a.GetId() {
 			return none, problem.New(problem.Conflict, "alloc_id", "%s is already migrating to %s as allocation %s", a.Name(), other.GetNodeName(), other.GetId()).
-				WithRemedy("to cancel the migration: berth alloc stop %s", other.GetId())
+				WithRemedy("to cancel the migration, run berth alloc stop %s", other.GetId())
 		}
 	}
 	if l.paused {
-		return none, problem.New(problem.Conflict, "", "the scheduler is paused").WithRemedy("berth operator scheduler resume")
+		return none, problem.New(problem.Conflict, "", "the scheduler is paused").WithRemedy("run berth operator scheduler resume")
 	}
 	compiled, err := j.compile(spec, g)
 	if err != nil {

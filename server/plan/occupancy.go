@@ -15,13 +15,14 @@ import (
 type occupancy struct {
 	view  func() *state.View
 	nodes map[string][]scheduler.Holder
-	// holding has the sorted IDs of the grant holders of each node that was ever asked for. It is
-	// updated rather than invalidated, because a node's finished allocations can be very numerous.
+	// holding maps each node that has been queried to the sorted IDs of its grant holders. It is
+	// updated rather than invalidated, because a rebuild would scan all of the node's finished
+	// allocations.
 	holding map[string][]string
-	// stopping has the allocations that entries in flight stop. The view still shows them as
-	// wanted.
+	// stopping holds the allocations whose stop is in a log entry in flight. The view still shows
+	// them as wanted.
 	stopping map[string]bool
-	// resizing has the grants in flight, which the fleet already uses.
+	// resizing holds the new grants in flight, which the fleet already uses.
 	resizing map[string]*resize
 }
 

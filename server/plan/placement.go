@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// pendingAlloc is an allocation that the fleet already has. It stays in Loop.pending until the view has
-// it too.
+// pendingAlloc is a proposed allocation that the fleet already includes. It stays in Loop.pending
+// until it appears in the view.
 type pendingAlloc struct {
 	id         rows.ID
 	entry      *entry
@@ -52,7 +52,7 @@ func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) pendingA
 
 // rowsAbove reports whether one more row may take the entry above limit bytes.
 func (e *entry) rowsAbove(limit int, p scheduler.Placement, extra *berthv1.Alloc) bool {
-	const cohort = 512 // four names, usually short
+	const cohort = 512 // bytes for a cohort's four names, which are usually short
 	return e.size+e.rows.Size()+len(p.NodeID)+proto.Size(p.Assignment)+proto.Size(extra)+cohort > limit
 }
 

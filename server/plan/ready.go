@@ -1,8 +1,8 @@
 package plan
 
-// readyQueue holds the jobs that are ready to be processed. Jobs that have not started go before those
-// with a finished slice, so that small jobs do not wait for large ones. maxOvertakes keeps the
-// large ones from starving.
+// readyQueue holds the jobs that are ready to be processed. Fresh jobs, whose evaluation has not
+// started, go before jobs that have already run a slice, so that small jobs do not wait for large
+// ones. maxOvertakes keeps large jobs from starving.
 type readyQueue struct {
 	fresh, started []*job
 	overtakes      int // fresh jobs served since the last started one

@@ -51,9 +51,9 @@ func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
 	switch {
 	case mover.Stays != "":
 	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running:
-		mover.Stays = "one of its allocations is not running"
+		mover.Stays = "an allocation on the node is not running"
 	case a.GetJobVersion() != m.view.Job(a.GetNamespace(), a.GetJob()).GetVersion():
-		mover.Stays = "a job on it is being rolled out"
+		mover.Stays = "a job on the node is being rolled out"
 	}
 	return mover
 }
@@ -69,28 +69,28 @@ func (m *movers) groupOf(a *berthv1.Alloc) *movableGroup {
 	m.groups[key] = info
 	switch t := job.GetType(); {
 	case g == nil || job.GetStopped():
-		info.pinnedReason = "one of its allocations is stopping"
+		info.pinnedReason = "an allocation on the node is stopping"
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
-		info.pinnedReason = "a system job runs on it"
+		info.pinnedReason = "a system job runs on the node"
 	case t == berthv1.Job_batch:
-		info.pinnedReason = "a batch job runs on it, and would restart"
+		info.pinnedReason = "a batch job runs on the node and would restart"
 	case g.GetStateful() != nil:
-		info.pinnedReason = "a stateful instance runs on it"
+		info.pinnedReason = "a stateful instance runs on the node"
 	case len(g.GetVolumes()) > 0:
-		info.pinnedReason = "an allocation uses one of its volumes"
+		info.pinnedReason = "an allocation uses a volume on the node"
 	case g.GetWholeNode():
 		info.pinnedReason = "a job has the whole node"
 	case job.GetGang() || g.GetGang():
-		info.pinnedReason = "a gang runs on it"
+		info.pinnedReason = "a gang runs on the node"
 	case m.occupancy.budget(key) < 1:
-		info.pinnedReason = "a disruption budget protects one of its allocations"
+		info.pinnedReason = "a disruption budget protects an allocation on the node"
 	}
 	if g == nil {
 		return info
 	}
 	var err error
 	if info.group, err = scheduler.Compile(job, g); err != nil && info.pinnedReason == "" {
-		info.pinnedReason = "a job on it has an invalid spec"
+		info.pinnedReason = "a job on the node has an invalid spec"
 	}
 	return info
 }

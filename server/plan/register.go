@@ -13,21 +13,22 @@ import (
 	"github.com/berthd/berth/server/fsm"
 )
 
-// A new job usually fits immediately. Its registration entry then also carries its placements,
-// which saves one commit (docs/adr/0020). The loop plans the job as if the view already had it.
-// Any other job is registered alone and planned afterwards.
+// A new job usually fits immediately. In that case, its registration entry also carries its
+// placements, which saves one commit (docs/adr/0020). The loop plans the job as if it were already
+// in the view. Any other job is registered first and planned afterwards.
 
 const (
 	// registerTimeout is how long a registration waits for a busy loop before it is proposed
-	// alone.
+	// without placements.
 	registerTimeout = 5 * time.Millisecond
-	// registerMaxInFlight is the maximum number of other entries in flight. Above it, jobs arrive so
-	// fast that sharing entries is cheaper.
+	// registerMaxInFlight is the maximum number of other entries in flight for a combined
+	// registration. Above that, jobs arrive so fast that batching their placements is cheaper.
 	registerMaxInFlight = 4
-	// registerMaxInstances limits the instances, and registerSize the bytes of the job and of its grants,
-	// so that everything fits one entry.
+	// registerMaxInstances is the maximum number of instances in a combined registration.
 	registerMaxInstances = 16
-	registerSize         = maxPlan / 4
+	// registerSize is the maximum size in bytes of the job, and separately of its grants, so that
+	// both fit in one entry.
+	registerSize = maxPlan / 4
 )
 
 // errRegisterSeparately means that the job must be registered without placements.
@@ -88,16 +89,16 @@ func isSimpleJob(command *berthv1.JobRegistered) bool {
 		count <= registerMaxInstances && proto.Size(command) <= registerSize
 }
 
-// register plans a job that the view does not have, and adds its registration to the entry with
-// its placements.
+// register plans a job that is not in the view yet, and adds its registration to the entry that
+// contains its placements.
 func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time) {
 	command, spec := r.registers, r.registers.GetJob()
 	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || l.inFlight+len(b.full) > registerMaxInFlight {
 		r.answer(errRegisterSeparately)
 		return
 	}
-	// The FSM stores this time and its own revision. The provisional revision yields IDs that no
-	// earlier job with this name has used.
+	// The FSM stores this submit time, but assigns the revision itself. The provisional revision
+	// yields IDs that no earlier job with this name has used.
 	spec.SubmitTime, spec.CreateRevision = timestamppb.New(now), l.view.Revision()+1
 	j := l.job(r.namespace, r.job)
 	j.registering, j.evals, j.trigger = spec, []*berthv1.Evaluation{command.GetEvaluation()}, command.GetEvaluation().GetTrigger()

@@ -25,7 +25,7 @@ type request struct {
 	reply          chan error
 	outcome        *Outcome
 	result         fsm.Result // of a registration
-	entries        int        // in flight
+	entries        int        // number of entries in flight
 }
 
 func (l *Loop) call(ctx context.Context, r *request) error {
@@ -43,7 +43,7 @@ func (l *Loop) call(ctx context.Context, r *request) error {
 		return err
 	case <-l.done:
 		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
-			WithRemedy("the request may have been applied: register and claim again to see what is still wanted")
+			WithRemedy("the request may have been applied; an external scheduler must register and claim again to get the remaining instances")
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

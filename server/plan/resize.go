@@ -8,14 +8,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// resize is a new grant that the fleet already has. It stays in Loop.resizing until the view has
-// it too.
+// resize is a proposed grant that the fleet already uses. It stays in Loop.resizing until it
+// appears in the view.
 type resize struct {
 	entry *entry
 	to    *berthv1.Assignment
 }
 
-// resized returns an allocation of the view as the fleet knows it. s may be nil.
+// resized returns a copy of an allocation with the new grant, or a itself if s is nil.
 func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 	if s == nil || a == nil {
 		return a
@@ -69,7 +69,8 @@ func (s *askSet) replacing(asks []reconcile.Ask) *askSet {
 	return &rest
 }
 
-// resizedInView converts a change of an allocation for the fleet, allowing for a resize in flight.
+// resizedInView converts an allocation change into the form that the fleet needs, taking any
+// resize in flight into account.
 func (l *Loop) resizedInView(before, after *state.AllocRow) (from, to *berthv1.Alloc) {
 	from, to = before.Alloc(), after.Alloc()
 	id := from.GetId()

@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
-// deploymentChanged reports whether a deployment changed in a way that requires an evaluation. Changed counts
-// alone do not.
+// deploymentChanged reports whether a deployment changed in a way that requires an evaluation. A
+// change of the instance counts alone does not require one.
 func deploymentChanged(before, after *berthv1.Deployment) bool {
 	if after == nil || before == nil {
 		return false

@@ -12,7 +12,8 @@ type Stats struct {
 	Looks, Tests uint64
 	// Holds counts the searches for capacity to hold for the head of the queue.
 	Holds uint64
-	// Ready jobs wait for the loop, Blocked jobs for capacity, and Flying entries for the log.
+	// Ready counts the jobs that wait to be evaluated, Blocked counts the jobs that wait for
+	// capacity, and Flying counts the log entries in flight.
 	Ready, Blocked, Flying int64
 }
 

@@ -99,7 +99,7 @@ func (l *Loop) stopPredecessors(j *job, b *batch, set *askSet) bool {
 		return false
 	}
 	ask := set.ask(set.remaining, true)
-	ask.Leaving = nil // already taken out of the fleet
+	ask.Leaving = nil // the predecessors are already removed from the fleet
 	var placements []scheduler.Placement
 	asks := []*scheduler.Ask{ask}
 	l.withAccess(l.access(j, asks, false), func() { placements, _ = placeOn(l.fleet, asks, set.group.Gang) })

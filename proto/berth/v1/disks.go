@@ -11,7 +11,7 @@ const (
 	// DefaultDiskRetention is how long the recycle bin keeps disks unless stateful.recycle is set.
 	DefaultDiskRetention = 7 * 24 * time.Hour
 	// DefaultHostGrace is how long an instance with persistent disks waits for a node that is
-	// down, unless its group has an on_disconnect block. It is long enough for a reboot.
+	// down, unless its group sets on_disconnect.lost_after. It is long enough for a reboot.
 	DefaultHostGrace = 10 * time.Minute
 )
 

@@ -25,8 +25,8 @@ func childrenToKeep(parent *berthv1.Job) int {
 // expiredChildren is the set of names of a job's expired children.
 type expiredChildren map[string]bool
 
-// childExpired reports whether a child has expired: enough newer children have the same result, or its
-// parent is gone. Age alone never expires a child.
+// childExpired reports whether a child job has expired. A child expires when enough newer children
+// have the same result, or when its parent is deleted. Age alone never expires a child.
 func (f *finder) childExpired(child *berthv1.Job) bool {
 	if child.GetPurge() {
 		return true

@@ -19,7 +19,8 @@ type Keep struct {
 	Alloc time.Duration
 	// Evaluation applies to a finished evaluation. Default: 1 h.
 	Evaluation time.Duration
-	// Node applies to a down node without allocations that may return. Default: 24 h.
+	// Node applies to a down node that has no allocations that may still be running. Default: 24
+	// h.
 	Node time.Duration
 	// Versions is the number of job versions to keep, in addition to those in use and the newest
 	// stable one. Default: 10.
@@ -80,10 +81,12 @@ type finder struct {
 	now  time.Time
 	keep Keep
 	out  Garbage
-	// claims keep the allocations, and their nodes, that lead to an instance's disks.
+	// claims identifies the allocations, and their nodes, that are needed to locate an instance's
+	// disks.
 	claims *lineage.Index
-	// dead has the jobs being collected, and families the expired children by parent.
-	dead     map[[2]string]*berthv1.Job
+	// dead holds the jobs being collected.
+	dead map[[2]string]*berthv1.Job
+	// families caches the expired children of each parent job.
 	families map[[2]string]expiredChildren
 }
 
@@ -93,8 +96,8 @@ func (f *finder) collectable(r *state.AllocRow) bool {
 	return r.Collectable(func() bool { return f.view.Node(r.NodeID()) != nil })
 }
 
-// collectJob collects a dead job once none of its allocations can return. For other jobs, it collects
-// replaced allocations and unused versions.
+// collectJob collects a dead job once none of its allocations can still be running. For any other
+// job, it collects replaced allocations and unused versions.
 func (f *finder) collectJob(j *berthv1.Job) {
 	var terminal, replaced []string
 	allCollectable, newest := true, j.GetSubmitTime().AsTime()
@@ -104,7 +107,7 @@ func (f *finder) collectJob(j *berthv1.Job) {
 		if at.After(newest) {
 			newest = at
 		}
-		if !f.collectable(r) { // the common case, in jobs of up to a million
+		if !f.collectable(r) { // the common case, so avoid decoding: a job can have a million rows
 			allCollectable, used[r.JobVersion()] = false, true
 			continue
 		}
@@ -166,7 +169,7 @@ func (f *finder) collectNode(n *berthv1.Node) {
 		return
 	}
 	for a := range f.view.AllocsByNode(n.GetId()) {
-		// A stateful instance is waited for as long as its node is registered.
+		// A stateful instance waits for its node as long as the node is registered.
 		stateful := f.view.Job(a.GetNamespace(), a.GetJob()).GroupNamed(a.GetGroup()).GetStateful() != nil
 		if !a.Terminal() || stateful && !a.Ended() || f.claims.Claim(a).Holds(f.now) {
 			return

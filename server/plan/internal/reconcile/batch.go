@@ -15,8 +15,8 @@ func Deadline(job *berthv1.Job, a *berthv1.Alloc) time.Time {
 	return a.GetCreateTime().AsTime().Add(limit)
 }
 
-// enforceDeadline stops an allocation that has exceeded max_run_time, and returns the allocation as
-// it will be afterwards.
+// enforceDeadline stops an allocation that has exceeded max_run_time. It returns the allocation
+// with that change applied.
 func (r *reconciler) enforceDeadline(g *group, a *berthv1.Alloc) *berthv1.Alloc {
 	if r.Job.GetMaxRunTime() == nil || !a.Wanted() || a.Terminal() || r.wantsNoAllocs() {
 		return a

@@ -80,7 +80,7 @@ func (r *reconciler) reconcileCanaries(g *group) {
 	if !r.rolling() {
 		return
 	}
-	for i := len(exited) - 1; i >= 0; i-- { // the newest allocation decides for its index
+	for i := len(exited) - 1; i >= 0; i-- { // the newest allocation at each index takes precedence
 		a := exited[i]
 		if !positions.free(a.GetIndex()) || a.GetJobVersion() != r.Job.GetVersion() {
 			continue
@@ -120,8 +120,9 @@ func (r *reconciler) canaryStopReason() string {
 	return fmt.Sprintf(reasonNoCanary, r.Job.GetVersion())
 }
 
-// takeOver makes a canary the instance of its index. The old instance is stopped first, so that an
-// index never has two. An unhealthy canary waits next to the old instance until it is healthy.
+// takeOver promotes a canary to be the ordinary instance at its index. The old instance is stopped
+// first, so that an index never has two instances. An unhealthy canary keeps running next to the
+// old instance until it is healthy.
 func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
 	if !isHealthy(canary) || r.deployment.GetStatus() == berthv1.Deployment_paused {
 		r.live++

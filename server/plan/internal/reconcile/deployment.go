@@ -20,7 +20,7 @@ import (
 // canaries.go). All rollout state is in the deployment and the allocations, so a new leader
 // continues where the last one stopped.
 
-// rollout is a group's part in the deployment.
+// rollout holds the deployment state of one group.
 type rollout struct {
 	strategy *berthv1.UpdateStrategy
 	// state is the group's progress after this evaluation.
@@ -101,8 +101,8 @@ func (r *reconciler) eachRollout(do func(*group)) {
 	}
 }
 
-// baseOf returns the version of ordinary instances while the new version is unproven: the newest
-// stable version, or else the newest that they run.
+// baseOf returns the version that ordinary instances use until the new version has been promoted:
+// the newest stable version, or else the newest older version that any instance runs.
 func (r *reconciler) baseOf(g *group) *berthv1.Job {
 	if r.Stable != nil {
 		if stable := r.Stable(); stable.GroupNamed(g.spec.GetName()) != nil {
@@ -217,8 +217,8 @@ func (r *reconciler) autoPromote(g *group, ready bool) {
 	state.Promoted = true
 }
 
-// updateProgressDeadline updates the progress deadline. There is none while the rollout only waits for an
-// operator.
+// updateProgressDeadline updates the progress deadline. A rollout that is only waiting for an
+// operator has no deadline.
 func (r *reconciler) updateProgressDeadline(g *group, progress, idle bool) {
 	state := g.rollout.state
 	timeout := durationOr(g.rollout.strategy.GetProgressDeadline(), defaultProgressDeadline)
@@ -304,8 +304,8 @@ func formatCanaries(n int) string {
 	return fmt.Sprintf("%d canaries", n)
 }
 
-// reverts reports whether a failed rollout is reverted automatically. A version that is itself a
-// revert is not, which prevents loops.
+// reverts reports whether a failed rollout is reverted automatically. To prevent loops, a version
+// that is itself a revert is never reverted.
 func (r *reconciler) reverts() bool {
 	if r.Job.GetRevertedTo() != 0 || r.Stable == nil {
 		return false
@@ -353,7 +353,7 @@ func durationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 	return d.AsDuration()
 }
 
-// Revert returns the successor of newest that has the spec of the older version to.
+// Revert returns a new job version that follows newest and has the spec of the older version to.
 func Revert(newest, to *berthv1.Job) *berthv1.Job {
 	reverted := proto.CloneOf(to)
 	reverted.Version, reverted.RevertedTo = newest.GetVersion()+1, to.GetVersion()

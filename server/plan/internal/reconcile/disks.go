@@ -6,8 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// hostGrace is the on_disconnect of a group with persistent disks that does not set lost_after.
-// Stored jobs always have the block, so its presence means nothing.
+// hostGrace is the on_disconnect policy of a group that has persistent disks and does not set
+// lost_after. Canonical jobs always have an on_disconnect block, so only lost_after shows whether
+// the user set a policy.
 var hostGrace = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(berthv1.DefaultHostGrace), Replace: new(bool)}
 
 // keepsDisks reports whether the group's instances have persistent disks.
@@ -44,7 +45,7 @@ func (r *reconciler) followDisks(g *group, ask *Ask) bool {
 		ask.Penalised = head.GetNodeId()
 	case !head.Wanted() && !head.Ended():
 		return false
-	case !g.ran[ask.Index] && g.spec.GetStateful() == nil: // no data ties it to a node where it cannot start
+	case !g.ran[ask.Index] && g.spec.GetStateful() == nil: // the instance never ran, so no data ties it to this node
 	default:
 		ask.Penalised, ask.Preferred = "", head.GetNodeId()
 	}

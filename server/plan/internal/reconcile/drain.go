@@ -7,14 +7,15 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// An allocation on a draining node is replaced: its successor is placed elsewhere and it stops at
-// the same time. The instance is unavailable until the successor is up, and the group's disruption
-// budget limits how many may be. An instance that fits nowhere else keeps running.
+// An allocation on a draining node is replaced: its successor is placed on another node, and the
+// allocation stops at the same time. The instance is unavailable until the successor is up. The
+// group's disruption budget limits how many instances may be unavailable. An instance that fits on
+// no other node keeps running.
 //
 // An instance that supports live migration is migrated (migrate.go) and stays available.
 //
-// Batch jobs may finish, and system jobs stop when nothing else is left on the node (system.go).
-// At the deadline, all remaining allocations are stopped and replaced.
+// Batch jobs are allowed to finish, and system jobs stop when nothing else is left on the node
+// (system.go). At the deadline, all remaining allocations are stopped and replaced.
 
 const (
 	reasonDrained  = "its node is draining"
@@ -105,9 +106,9 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 	return maxUnavailable - max(0, count-up)
 }
 
-// available reports whether an instance is available: it runs, is not being stopped and, with an
-// update strategy, is healthy. If its health is still undecided after the deadline, running is
-// enough.
+// available reports whether an instance is available: it is running, is not being stopped and, if
+// it has an update strategy, is healthy. A running instance whose health is still undecided after
+// the deadline also counts as available.
 func (r *reconciler) available(g *group, a *berthv1.Alloc) bool {
 	if a.GetStatus() != berthv1.Alloc_running || a.Updating() || r.Told != nil && r.Told(a.GetId()) {
 		return false

@@ -13,7 +13,7 @@ import (
 //   - An operator has removed the node (`berth node remove`) or force-stopped the allocation
 //     (`berth alloc stop -force`).
 //   - on_disconnect.stop_after, the group's stop time and a margin have passed since the node was
-//     marked down. The last contact was before that, so the agent has stopped the instance.
+//     marked down. The agent lost contact before that, so it has already stopped the instance.
 //   - All its data is on shared storage and disconnectMargin has passed. The instance may still
 //     run, but the successor's agent waits for the storage lease before it starts.
 //
@@ -28,7 +28,7 @@ func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
 		return false
 	}
 	if r.nodeUp(a) {
-		return true // until its agent reports the exit
+		return true // it may run until its agent reports the exit
 	}
 	return r.waitUntil(r.fencedAt(g, a))
 }
@@ -84,7 +84,7 @@ func (r *reconciler) fencedAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
 	after := spec.GetOnDisconnect().GetStopAfter().AsDuration()
 	down := r.Node(a.GetNodeId()).GetStatusTime().AsTime()
 	if spec.Leased() {
-		return down.Add(disconnectMargin), true // a node whose agent only restarts is back by then
+		return down.Add(disconnectMargin), true // allows time for an agent that is only restarting
 	}
 	if after <= 0 {
 		return time.Time{}, false

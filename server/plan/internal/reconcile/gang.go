@@ -7,9 +7,10 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// A gang that loses a member to preemption is requeued whole. The scheduler evicts all members that
-// it knows of. The reconciler evicts the rest, such as those placed concurrently or spared by an
-// earlier release, and runs the members that had already completed again.
+// When any member of a gang is preempted, the whole gang is requeued. The scheduler evicts all
+// members that it knows of. The reconciler evicts the rest, such as members that were placed
+// concurrently or that an earlier release left running. Members that had already completed run
+// again.
 
 func (r *reconciler) isGang(g *group) bool { return r.Job.GetGang() || g.spec.GetGang() }
 
@@ -44,8 +45,8 @@ func (r *reconciler) preemptedMembers() map[string]*berthv1.Alloc {
 	return preempted
 }
 
-// requeueGangs evicts the remaining members of preempted gangs. It returns the groups that must not
-// ask for instances until those evictions are stored.
+// requeueGangs evicts the remaining members of preempted gangs. It returns the groups that must
+// not request new instances until those evictions are committed.
 func (r *reconciler) requeueGangs() (deferred map[string]bool) {
 	preempted := r.preemptedMembers()
 	if len(preempted) == 0 {

@@ -49,8 +49,9 @@ func (s *indexSet) free(index uint32) bool {
 	return int64(index) < int64(len(s.taken)) && !s.taken[index]
 }
 
-// resolveReconnected chooses between a replaced allocation whose node has reconnected and its successor.
-// unreported has the allocations that their agents have not reported yet, by successor ID.
+// resolveReconnected chooses between a replaced allocation whose node has reconnected and its
+// successor. unreported maps a successor's ID to its predecessor if the predecessor's agent has
+// not reported a status yet.
 func (r *reconciler) resolveReconnected(g *group) (live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc) {
 	replaced := map[string]*berthv1.Alloc{}
 	for _, a := range g.live {
@@ -111,8 +112,9 @@ func (r *reconciler) followSuccessors(g *group, replaced map[string]*berthv1.All
 	}
 }
 
-// keepsOld applies on_disconnect.reconcile. "best" keeps the one that runs, or the older if both
-// do.
+// keepsOld reports whether the on_disconnect.reconcile policy keeps the old allocation instead of
+// its successor. "best" keeps the allocation that is running, or the old one if both or neither
+// are.
 func keepsOld(policy string, old, successor *berthv1.Alloc) bool {
 	switch policy {
 	case "keep_old":
@@ -123,8 +125,8 @@ func keepsOld(policy string, old, successor *berthv1.Alloc) bool {
 	return false
 }
 
-// stopExcess stops allocations whose index is out of range or taken; the oldest at an index stays.
-// An unreported allocation waits next to its successor if that stays.
+// stopExcess stops allocations whose index is out of range or already taken. At each index, the
+// oldest allocation is kept. An unreported allocation is left unchanged if its successor is kept.
 func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc, indexes *indexSet) []*berthv1.Alloc {
 	kept := live[:0:0]
 	keepOrStop := func(a *berthv1.Alloc) {
@@ -159,8 +161,9 @@ func (r *reconciler) stopExcess(g *group, live []*berthv1.Alloc, unreported map[
 	return kept
 }
 
-// handleDisconnected handles allocations on unreachable nodes. Each is marked lost, immediately or after
-// lost_after. Until then it gets a replacement if the policy asks for one.
+// handleDisconnected handles allocations on unreachable nodes. Each allocation is marked lost,
+// immediately or after lost_after. Before that, it is replaced only if on_disconnect.replace
+// allows it.
 func (r *reconciler) handleDisconnected(g *group, indexes *indexSet) {
 	policy := g.onDisconnect()
 	for _, a := range g.unreachable {
@@ -188,10 +191,10 @@ func (r *reconciler) handleDisconnected(g *group, indexes *indexSet) {
 
 // handleExited handles allocations that exited on their own and have no successor.
 func (r *reconciler) handleExited(g *group, indexes *indexSet) {
-	for i := len(g.exited) - 1; i >= 0; i-- { // the newest allocation decides for its index
+	for i := len(g.exited) - 1; i >= 0; i-- { // the newest allocation at each index takes precedence
 		a := g.exited[i]
 		if !indexes.free(a.GetIndex()) || r.outdated(g, a) {
-			continue // the index is taken, or a new version starts afresh
+			continue // the index is taken, or the allocation belongs to an earlier run
 		}
 		switch verdict, at := r.reschedule(g, a); verdict {
 		case verdictComplete:
@@ -217,7 +220,7 @@ func (r *reconciler) handleExited(g *group, indexes *indexSet) {
 func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
 	budget := max(1, (count+rollingShare-1)/rollingShare)
 	if r.toCompletion() || g.spec.GetGang() {
-		budget = count // all at the same time
+		budget = count // replace all instances at the same time
 	}
 	for _, a := range live {
 		r.live++

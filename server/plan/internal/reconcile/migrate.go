@@ -13,11 +13,12 @@ import (
 
 // Live migration (docs/adr/0015) first places a successor with its own grant and marks it as
 // incoming (Alloc.Incoming). Until it has taken over, the successor is not an instance of its
-// group: it has no index, is not counted, and stops when its source does. Its agent either
-// receives the task from the source or reports a failure, which leaves the instance where it was.
+// group: it has no index, is not counted, and stops when its source stops. The successor's agent
+// either receives the task from the source or reports a failure. After a failure, the instance
+// keeps running on the source node.
 //
-// A drain tries this up to maxMigrationAttempts times before it replaces the instance. `berth alloc
-// migrate` requests it through the plan loop.
+// A drain attempts a migration up to maxMigrationAttempts times before it replaces the instance.
+// `berth alloc migrate` requests a migration through the plan loop.
 
 const (
 	// capabilityMigrate is the driver capability for live migration.
@@ -34,19 +35,20 @@ const (
 // migrations tracks the incoming allocations that have never run.
 type migrations struct {
 	list []*berthv1.Alloc
-	// Both maps are keyed by the source allocation's ID. current has its current successor.
+	// current maps a source allocation's ID to its current successor.
 	current map[string]*berthv1.Alloc
-	failed  map[string]failures
+	// failed maps a source allocation's ID to its failed migrations.
+	failed map[string]failures
 }
 
-// failures counts failed migrations and keeps the reason for the last.
+// failures holds the number of failed migrations and the reason for the last failure.
 type failures struct {
 	n      int
 	reason string
 }
 
-// classifyIncoming classifies the incoming allocations. One that has taken over counts as an ordinary
-// allocation; the others are not instances.
+// classifyIncoming classifies the incoming allocations. An allocation that has taken over from its
+// source counts as an ordinary allocation. The others do not count as instances.
 func (r *reconciler) classifyIncoming() {
 	if len(r.incoming.list) == 0 {
 		return
@@ -83,7 +85,8 @@ func (r *reconciler) classifyIncoming() {
 	}
 }
 
-// withinLostAfter reports whether an allocation's unreachable node is within lost_after.
+// withinLostAfter reports whether an allocation's node has been unreachable for less than
+// lost_after.
 func (r *reconciler) withinLostAfter(a *berthv1.Alloc) bool {
 	node, g := r.Node(a.GetNodeId()), r.groups[a.GetGroup()]
 	if node == nil || g == nil {
@@ -92,9 +95,9 @@ func (r *reconciler) withinLostAfter(a *berthv1.Alloc) bool {
 	return r.waitUntil(node.GetStatusTime().AsTime().Add(g.onDisconnect().GetLostAfter().AsDuration()), true)
 }
 
-// migratesLive reports whether an instance on a draining node migrates live, and asks for its
-// successor if needed. An instance that an operator could make migratable stays until the deadline
-// if replacing it would lose state.
+// migratesLive reports whether an instance on a draining node migrates live, and requests its
+// successor if needed. If an operator can remove the obstacle to migration and a replacement would
+// lose state, the instance keeps running until the drain deadline.
 func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
 	if r.incoming.current[a.GetId()] != nil {
 		r.result.Rolling = true

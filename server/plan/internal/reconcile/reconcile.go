@@ -37,7 +37,8 @@ type Input struct {
 	Told func(allocID string) bool
 	Now  time.Time
 
-	// NoRestarts disables restarts in place, for which older servers would not reset health.
+	// NoRestarts disables in-place restarts, because older servers would not reset an allocation's
+	// health after one.
 	NoRestarts bool
 }
 
@@ -53,7 +54,7 @@ type Result struct {
 	Revert *berthv1.Job
 	// Groups counts the changes for each group, in the order of the spec.
 	Groups []*berthv1.GroupOutcome
-	// Wake is when the result next changes through time alone. Zero means never.
+	// Wake is the time of the next deadline or delay that changes the result. Zero means never.
 	Wake time.Time
 	// Status is the job's status if none of Asks is placed.
 	Status Status
@@ -62,8 +63,8 @@ type Result struct {
 	Rolling bool
 	// Over is set if no allocation of the job can still be running.
 	Over bool
-	// Held counts the instances that are not asked for because a predecessor may still be running.
-	// Their group's outcome explains this.
+	// Held counts the instances that are omitted from Asks because a predecessor may still be
+	// running. The group's outcome in Groups contains the explanation.
 	Held int
 }
 
@@ -94,9 +95,9 @@ type Ask struct {
 	Incoming bool
 	// Canary is set if the instance runs next to the old instance with its index.
 	Canary bool
-	// Moves is set if Previous is replaced because its node is draining. Stays is the reason why
-	// its VM was not migrated live.
+	// Moves is set if Previous is replaced because its node is draining.
 	Moves bool
+	// Stays is the reason why the VM of Previous was not migrated live, or "".
 	Stays string
 	// StopsFirst is set if Previous must exit before its successor is placed. It is stopped only
 	// if the successor would then fit.
@@ -204,24 +205,25 @@ type group struct {
 	live, unreachable []*berthv1.Alloc
 	// exited are the allocations that exited on their own and have no successor.
 	exited []*berthv1.Alloc
-	// stopped has, by index, the allocations of this version that were stopped and have no
-	// successor. `berth alloc stop` expects a replacement; with -reschedule, for any version and
-	// on another node.
+	// stopped maps each index to a stopped allocation of this version that has no successor.
+	// `berth alloc stop` expects such an allocation to be replaced. An allocation that was stopped
+	// with -reschedule is included whatever its version, and is replaced on another node.
 	stopped map[uint32]*berthv1.Alloc
-	// heads maps each index to the allocation with its current disks; nil if the group keeps none.
+	// heads maps each index to the allocation that has its current disks. It is nil if the group
+	// has no persistent disks.
 	heads map[uint32]*berthv1.Alloc
-	// ran marks the indexes of heads that have ever started, and so have data.
+	// ran marks the indexes at which an allocation has ever started, and so has written data.
 	ran map[uint32]bool
 	// drained is set if an allocation is on a draining node.
 	drained bool
-	// all has every allocation of a stateful group.
+	// all holds every allocation of a stateful group.
 	all []*berthv1.Alloc
 	// missing counts the failed instances that are not replaced now.
 	missing int
 	// nodes are the feasible nodes of a system job, in order. positions indexes them by ID.
 	nodes     []string
 	positions map[string]int
-	// rollout is the group's part in the deployment, or nil.
+	// rollout is the group's deployment state, or nil.
 	rollout *rollout
 	// base is the older version that ordinary instances are placed from, or nil for the newest.
 	base *berthv1.Job

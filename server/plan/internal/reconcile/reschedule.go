@@ -29,8 +29,9 @@ const (
 	maxRecorded = 50
 )
 
-// reschedule decides about an exited allocation of the current version. For a delayed replacement
-// it returns the time, and records it on the allocation the first time.
+// reschedule decides whether and when to replace an exited allocation of the current version. For
+// a delayed replacement, it returns the due time and records that time on the allocation if it is
+// not yet set.
 func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time) {
 	if a.TimedOut() {
 		return verdictExhausted, time.Time{}

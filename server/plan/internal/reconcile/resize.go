@@ -16,8 +16,9 @@ import (
 // capabilityUpdate is the driver capability to change the limits of a running task.
 const capabilityUpdate = "update"
 
-// withoutLimits clears, in place, the fields of a group that may change while it runs;
-// jobspec.Live decides whether they can. Hugepages cannot, because tasks map them at start.
+// withoutLimits clears, in place, the fields of a group that may change while its tasks run.
+// jobspec.Live decides whether a given change is possible. Hugepages cannot change, because tasks
+// map them at startup.
 func withoutLimits(g *berthv1.Group) *berthv1.Group {
 	for _, t := range g.GetTasks() {
 		t.Config = nil

@@ -7,10 +7,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Some drivers take a new config or environment by restarting the one task, so the allocation keeps
-// its address, ports, volumes and other tasks. The planner treats that like a resize: it takes a
-// turn of the rollout and changes the allocation's job version. The allocation counts as
-// unavailable until its agent reports the new version (Alloc.Updating).
+// Some drivers apply a new config or environment by restarting only the affected task, so the
+// allocation keeps its address, ports, volumes and other tasks. The planner treats such a restart
+// like a resize: it counts against the rollout's limit and changes the allocation's job version.
+// The allocation is unavailable until its agent reports the new version (Alloc.Updating).
 
 // capabilityPrefetch is the driver capability to fetch an image while the old task runs.
 const capabilityPrefetch = "prefetch"
@@ -22,8 +22,8 @@ func restartable(job *berthv1.Job, old, next *berthv1.Task) bool {
 	return longRunning && next.NeedsRestart(old)
 }
 
-// ignoreRestarts copies the fields that a restart applies from after to before, and describes
-// the restarts. Both groups belong to the caller.
+// ignoreRestarts copies the fields that a restart can change from after to before, and returns a
+// description of each restart. Both groups must be private copies.
 func ignoreRestarts(job *berthv1.Job, before, after *berthv1.Group) (changes []string) {
 	if len(before.GetTasks()) != len(after.GetTasks()) {
 		return nil
@@ -34,7 +34,8 @@ func ignoreRestarts(job *berthv1.Job, before, after *berthv1.Group) (changes []s
 			continue
 		}
 		old.Config = next.GetConfig()
-		// Artifacts and templates can depend on the environment, and outlive a restart.
+		// Artifacts and templates can depend on the environment, and a restart does not recreate
+		// them.
 		if len(next.GetArtifacts())+len(next.GetTemplates()) == 0 {
 			old.Env = next.GetEnv()
 		}

@@ -13,7 +13,8 @@ func (r *reconciler) change(a *berthv1.Alloc, c *berthv1.AllocChange) {
 	r.result.Changes = append(r.result.Changes, c)
 }
 
-// lost returns the change that marks an allocation lost. It is stopped if its node returns.
+// lost returns the change that marks an allocation lost. The allocation is stopped if its node
+// returns.
 func lost(reason string) *berthv1.AllocChange {
 	return &berthv1.AllocChange{
 		Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason,

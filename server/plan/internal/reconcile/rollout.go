@@ -15,7 +15,7 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 	ro := g.rollout
 	parallel := max(1, scheduler.Share(ro.strategy.GetMaxParallel(), count, 1))
 	if r.isGang(g) {
-		parallel = count // all at the same time
+		parallel = count // replace all instances at the same time
 	}
 	var down, up []*berthv1.Alloc
 	missing := count

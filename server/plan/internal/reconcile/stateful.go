@@ -81,8 +81,8 @@ func (r *reconciler) ordinals(g *group, count int) []ordinal {
 	return list
 }
 
-// stopLast stops allocations. An ordered group stops the highest index first, and the next after
-// that has exited.
+// stopLast stops allocations. An ordered group stops them one at a time, from the highest index
+// down, and waits for each to exit.
 func (r *reconciler) stopLast(g *group, list []*berthv1.Alloc, reason string) {
 	if !inOrder(g.spec) {
 		for _, a := range list {
@@ -119,7 +119,7 @@ func (r *reconciler) start(g *group, list []ordinal) {
 		}
 		if !o.ready && inOrder(g.spec) {
 			r.result.Rolling = true
-			for k := range list[i+1:] { // they wait for this one
+			for k := range list[i+1:] { // later instances wait for this one
 				if list[i+1+k].current == nil {
 					r.waiting++
 				}
@@ -271,7 +271,7 @@ func (r *reconciler) replaceable(g *group, list []ordinal, settled bool) disrupt
 func (r *reconciler) recordHeld(g *group, holder *berthv1.Alloc) {
 	r.waiting++
 	if r.nodeUp(holder) {
-		return // its agent is stopping it
+		return // the predecessor's agent is already stopping it
 	}
 	g.outcome.Wanted++
 	r.result.Held++

@@ -38,8 +38,8 @@ func parentStatusReason(job *berthv1.Job) string {
 	return statusScheduled
 }
 
-// complete reports whether a job that runs to completion has finished. A sysbatch job that has not
-// fit any node yet has not.
+// complete reports whether a job that runs to completion has finished. A sysbatch job is
+// incomplete until it has run on at least one node.
 func (r *reconciler) complete() bool {
 	for _, g := range r.groups {
 		if len(g.exited) > 0 {

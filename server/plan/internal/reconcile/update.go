@@ -25,9 +25,9 @@ type updateKey struct {
 // step describes the update of a group from one version to the current one.
 type step struct {
 	update
-	// changes describes the live changes to driver configs, and obstacle what prevents them. Both
-	// are human-readable.
-	changes  []string
+	// changes lists the live changes to driver configs in human-readable form.
+	changes []string
+	// obstacle is the human-readable reason why the changes cannot be applied in place, or "".
 	obstacle string
 }
 
