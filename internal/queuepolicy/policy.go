@@ -1,5 +1,6 @@
 // Package queuepolicy orders pending jobs and decides which of them may use the capacity that is
-// held for the head of the queue. It is pure, and the servers and the simulator share it.
+// held for the job at the head of the queue. It has no side effects, and the servers and the
+// simulator share it.
 package queuepolicy
 
 import (
@@ -21,10 +22,10 @@ type Job struct {
 	MaxRunTime time.Duration
 }
 
-// Head is the job for which capacity is held.
+// Head is the job at the head of the queue, for which capacity is held.
 type Head struct {
 	Job
-	// Start is the time by which the held capacity will be complete, or zero if that is unknown.
+	// Start is the time by which all held capacity will be free, or zero if that is unknown.
 	Start time.Time
 	// Progressed is set once the hold has collected capacity from an allocation that exited.
 	Progressed bool
@@ -37,7 +38,7 @@ type Policy struct {
 }
 
 // Compare returns a negative number if a is ahead of b. Jobs within their quota come before
-// borrowers. Then the higher priority, the lower share and the earlier arrival decide.
+// borrowers. Ties are broken by higher priority, then lower share, then earlier arrival.
 func (p Policy) Compare(a, b Job) int {
 	if c := compareRank(a, b); c != 0 {
 		return c
@@ -63,22 +64,22 @@ func compareRank(a, b Job) int {
 // Outranks reports whether a is ahead of b regardless of shares and arrival.
 func (Policy) Outranks(a, b Job) bool { return compareRank(a, b) < 0 }
 
-// Displaces reports whether j replaces the head. Once a hold has progressed, only a job that
-// outranks the head does. Otherwise shares, which change with every placement, could take the
-// hold away each time before it is complete.
+// Displaces reports whether j replaces head as the job at the head of the queue. Once the hold has
+// progressed, j must outrank head. Without this rule, shares, which change with every placement,
+// could repeatedly move the hold to another job before it is complete.
 func (p Policy) Displaces(j Job, head Head) bool {
 	return p.Outranks(j, head.Job) || !head.Progressed && p.Compare(j, head.Job) < 0
 }
 
-// MayUseHold reports whether j may be placed in the capacity that is held for the head: if it
-// displaces the head, or as backfill that is certain to exit before the head can start.
+// MayUseHold reports whether j may be placed in the capacity that is held for head. That is
+// allowed if j displaces head, or if j is backfill that is certain to exit before head can start.
 func (p Policy) MayUseHold(j Job, head Head, now time.Time) bool {
 	return p.Displaces(j, head) || j.MaxRunTime > 0 && !head.Start.IsZero() && !now.Add(j.MaxRunTime).After(head.Start)
 }
 
-// DominantShare returns the largest fraction that used takes of any resource in capacity, divided
-// by weight. A weight of 0 counts as 1. resource is "cpu", "memory", "disk" or a device kind, and
-// empty if nothing is used. Among equal fractions, the first name in alphabetical order wins.
+// DominantShare returns the largest ratio of used to capacity over all resources, divided by
+// weight. A weight of 0 counts as 1. resource is "cpu", "memory", "disk" or a device kind, and
+// empty if nothing is used. Among equal ratios, the first name in alphabetical order wins.
 func DominantShare(used, capacity scheduler.Use, weight uint32) (share float64, resource string) {
 	consider := func(name string, used, capacity uint64) {
 		if used == 0 || capacity == 0 {

@@ -15,7 +15,7 @@ type Result struct {
 type Outcome struct {
 	Policy string `json:"policy"`
 	// UtilisationPercent is the share of GPU time in use until the last job arrives. It excludes
-	// the time in which the queue only drains.
+	// the final period in which the queue drains.
 	UtilisationPercent float64 `json:"utilisation_percent"`
 	Sizes              []Waits `json:"sizes"`
 }

@@ -48,7 +48,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	return result, nil
 }
 
-// renewInterval is how often the head's hold is compared with a new plan.
+// renewInterval is how often the hold of the job at the head of the queue is replanned.
 const renewInterval = 10 * time.Second
 
 type simulation struct {
@@ -68,7 +68,7 @@ type simulation struct {
 	renewed time.Duration
 }
 
-// exit is when a running job ends.
+// exit is the scheduled completion of a running job.
 type exit struct {
 	at     time.Duration
 	allocs []*berthv1.Alloc
@@ -119,13 +119,15 @@ func (s *simulation) release(e exit) {
 	}
 }
 
-// attempt is a placement that failed. It fails again until capacity is freed.
+// attempt identifies a kind of placement. After one fails, identical attempts fail too until
+// capacity is freed.
 type attempt struct {
 	size     int
 	usesHold bool
 }
 
-// schedule offers the free capacity to the head, and then to the other jobs in queue order.
+// schedule offers the free capacity to the job at the head of the queue, and then to the other
+// jobs in queue order.
 func (s *simulation) schedule() {
 	s.shares = map[string]float64{}
 	if s.head != nil && !s.isHeadDisplaced() && s.start(s.head, true) {
@@ -167,7 +169,7 @@ func (s *simulation) headState() queuepolicy.Head {
 	return queuepolicy.Head{Job: s.head.Job, Start: s.hold.Start(), Progressed: s.hold.Progressed()}
 }
 
-// isHeadDisplaced reports whether a pending job displaces the head.
+// isHeadDisplaced reports whether a pending job displaces the job at the head of the queue.
 func (s *simulation) isHeadDisplaced() bool {
 	head := s.headState()
 	return slices.ContainsFunc(s.queues, func(q []*job) bool { return s.policy.Displaces(q[0].Job, head) })

@@ -23,7 +23,8 @@ type Config struct {
 	Load float64 `json:"load"`
 	// Namespaces is the number of namespaces. Each submits half as many jobs as the previous one.
 	Namespaces int `json:"namespaces"`
-	// Limited is the fraction of jobs with a maximum run time, of up to twice their actual one.
+	// Limited is the fraction of jobs that have a maximum run time. Each limit is at most twice
+	// the job's actual run time.
 	Limited float64 `json:"limited"`
 	Seed    uint64  `json:"seed"`
 }
@@ -66,10 +67,10 @@ type size struct {
 	frequency       float64
 }
 
-// sizes are ascending.
+// sizes lists the job sizes in ascending order.
 var sizes = []size{{1, 1, 60}, {1, 2, 15}, {1, 4, 10}, {1, 8, 10}, {2, 8, 2.5}, {4, 8, 1.5}, {8, 8, 1}}
 
-// Run times are log-uniform between these.
+// Run times are log-uniformly distributed between these bounds.
 const (
 	shortestRun = 5 * time.Minute
 	longestRun  = 4 * time.Hour

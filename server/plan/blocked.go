@@ -19,7 +19,8 @@ func (l *Loop) order() (o queue.Order) {
 		o.Share = func(namespace string) float64 {
 			share, ok := shares[namespace]
 			if !ok {
-				// Offers count, or one namespace would get every node that is freed at the same time.
+				// Offered capacity counts as used. Otherwise one namespace would get all nodes
+				// that are freed at the same time.
 				var used scheduler.Use
 				used.Add(l.fleet.Quotas().Usage(namespace))
 				used.Add(l.blocked.Offered(namespace))
@@ -35,7 +36,7 @@ func (l *Loop) order() (o queue.Order) {
 	return o
 }
 
-// fairShareActive reports whether fair share is on and there are namespaces to share between.
+// fairShareActive reports whether fair share is enabled and there is more than one namespace.
 func (l *Loop) fairShareActive() bool { return l.quotas.countAll }
 
 func (l *Loop) weightedShare(namespace string, used scheduler.Use) float64 {
@@ -47,8 +48,8 @@ func (l *Loop) borrows(namespace string, asks []*scheduler.Ask) bool {
 	return l.quotas.borrowers[namespace] && len(asks) > 0 && l.fleet.Borrows(asks)
 }
 
-// rank returns the queue position of a job that wants to place asks. A job that has not waited yet
-// comes after all that have.
+// rank returns the queue position of a job that wants to place asks. A job that is not queued yet
+// ranks behind the queued jobs that are otherwise equal.
 func (l *Loop) rank(j *job, asks []*scheduler.Ask) queuepolicy.Job {
 	rank := queuepolicy.Job{Namespace: j.key.namespace, Priority: j.priority, Seq: j.seq, MaxRunTime: j.maxRunTime}
 	if rank.Borrows = l.borrows(j.key.namespace, asks); j.seq == 0 {
@@ -62,8 +63,8 @@ func (k jobKey) inQueue() queue.Key { return queue.Key{Namespace: k.namespace, N
 // jobOf returns the loop's state for a queued job.
 func (l *Loop) jobOf(j *queue.Job) *job { return l.jobs[jobKey{j.Namespace, j.Name}] }
 
-// wait adds asks that did not fit to the queue. Several sets are one gang. served counts, for each
-// set, the instances that preemption has found a place for.
+// wait adds asks that did not fit to the queue. If there are several sets, they form one gang.
+// served counts, for each set, the instances for which preemption has found capacity.
 func (l *Loop) wait(j *job, sets []*askSet, served map[*askSet]int) {
 	for _, w := range l.enqueueAsks(j, sets, served) {
 		// A later waiter may have failed only because of its rank, so its failure is not recorded
@@ -125,8 +126,8 @@ func minimalAsks(sets []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
 	return asks, need
 }
 
-// shapeID returns a key that is equal for asks with the same requirements of a node. A private key
-// is not shared with other jobs or groups.
+// shapeID returns a key that is equal for asks with the same node requirements. A private key is
+// not shared with other jobs or groups.
 func shapeID(set *askSet, private bool) string {
 	g := set.group
 	id := fmt.Sprint(g.Priority, g.Gang, set.replaces, " ", g.Shape())
@@ -161,8 +162,8 @@ func (l *Loop) feasible(c *queue.Class) bool {
 }
 
 // keepsWaiting reports whether a queued job must leave its asks in the queue during this
-// evaluation. A large batch job is evaluated whenever one of its allocations exits. If it then
-// placed the next instance, it would keep its capacity regardless of its rank.
+// evaluation. A large batch job is evaluated whenever one of its allocations exits. If it placed
+// its next instance at that point, it would keep the freed capacity regardless of its rank.
 func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 	queued := l.blocked.Get(j.key.inQueue())
 	if queued == nil || queued.Offers > 0 || j.retry || len(j.evals)+len(j.claims) > 0 || len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
@@ -179,8 +180,9 @@ func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 	return true
 }
 
-// shareQuantum is how far a job may take its namespace's share beyond a rival's in one evaluation,
-// as a fraction of the cluster. It limits the evaluations needed to fill a cluster to about 50.
+// shareQuantum is how far one evaluation may raise a namespace's share above the share of a
+// competing namespace, as a fraction of the cluster. It limits the evaluations needed to fill a
+// cluster to about 50.
 const shareQuantum = 0.02
 
 // fairCount returns how many instances a job may place before the rival namespace has its turn.
@@ -203,7 +205,8 @@ func (l *Loop) yield(j *job, set *askSet) {
 	l.yielded[j] = struct{}{}
 }
 
-// leaveQueue removes a deleted job from the queue, and releases what is held for it.
+// leaveQueue removes a deleted job from the queue, and releases the capacity and quota held for
+// it.
 func (l *Loop) leaveQueue(j *job) {
 	if j.work != nil {
 		j.work.drop()

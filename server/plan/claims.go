@@ -21,11 +21,11 @@ type claim struct {
 	hold *scheduler.Hold
 	// instances is the number of instances that the hold is for.
 	instances int
-	// fresh is set during the evaluation that made the claim.
+	// fresh is set during the evaluation that created the claim.
 	fresh bool
 }
 
-// claim reserves for a job the capacity of its planned preemptions.
+// claim reserves the capacity that a job's planned preemptions will free.
 func (l *Loop) claim(j *job, rank queuepolicy.Job, asks []*scheduler.Ask, ways []scheduler.Way) {
 	c := &claim{job: j, rank: rank, hold: l.fleet.HoldWays(asks, ways, j.work.now), instances: len(ways), fresh: true}
 	j.claims = append(j.claims, c)
@@ -73,7 +73,8 @@ func (l *Loop) releaseClaims(j *job) {
 	}
 }
 
-// ageClaims makes the claims of an abandoned evaluation available to the next.
+// ageClaims marks the claims of an abandoned evaluation as no longer fresh, so that the next
+// evaluation can use their capacity.
 func (j *job) ageClaims() {
 	for _, c := range j.claims {
 		c.fresh = false
@@ -88,8 +89,8 @@ func (l *Loop) wakeClaimants(node string, now time.Time) {
 	}
 }
 
-// resumePreemptors evaluates, before other jobs of their priority, the blocked jobs that an earlier
-// leader evicted allocations for. This restores their claims.
+// resumePreemptors restores the claims of the blocked jobs for which an earlier leader evicted
+// allocations. It evaluates these jobs before other jobs of the same priority.
 func (l *Loop) resumePreemptors(evicted []*berthv1.Alloc, now time.Time) {
 	for _, a := range evicted {
 		if j := l.jobs[preemptor(a.GetPreemptedBy())]; j != nil && j.blockedEval != nil {
@@ -112,8 +113,9 @@ type holdAccess struct {
 	rank   queuepolicy.Job
 	policy queuepolicy.Policy
 	now    time.Time
-	// backfill is set for placements that start now. A preemption starts at an unknown time, so it
-	// cannot promise to finish before the head starts.
+	// backfill is set for placements that start now. A placement that needs preemption starts at
+	// an unknown time, so it cannot be guaranteed to finish before the job at the head of the
+	// queue starts.
 	backfill bool
 }
 
@@ -136,7 +138,7 @@ func (a holdAccess) opensHead(h *head) bool {
 	return a.policy.Displaces(a.rank, h.state())
 }
 
-// access returns the access of a job that wants to place asks now.
+// access returns the holdAccess of a job that wants to place asks now.
 func (l *Loop) access(j *job, asks []*scheduler.Ask, backfill bool) holdAccess {
 	a := holdAccess{job: j, rank: l.rank(j, asks), backfill: backfill}
 	if l.head != nil {
@@ -145,7 +147,7 @@ func (l *Loop) access(j *job, asks []*scheduler.Ask, backfill bool) holdAccess {
 	return a
 }
 
-// withAccess calls fn while the held capacity that a job may use is free.
+// withAccess calls fn with the holds that a job may use temporarily released.
 func (l *Loop) withAccess(a holdAccess, fn func()) {
 	open, _ := l.partitionHolds(a)
 	suspend(open, fn)
@@ -195,7 +197,7 @@ func (l *Loop) holdsOn(node string) (holds []*scheduler.Hold) {
 	return holds
 }
 
-// suspend calls fn while the capacity of the holds is free.
+// suspend calls fn with the holds temporarily released.
 func suspend(holds []*scheduler.Hold, fn func()) {
 	if len(holds) == 0 {
 		fn()

@@ -28,10 +28,11 @@ type work struct {
 	proposed   bool // anything was proposed
 	multiEntry bool // the plan spans several entries
 	dropped    bool // abandoned; the job is evaluated again
-	// preempting counts the unplaced instances that will fit once the awaited allocations have
-	// exited.
-	preempting, awaited int
-	open                *entry
+	// preempting counts the unplaced instances that will fit once the awaited allocations exit.
+	preempting int
+	// awaited counts the stopping allocations that these instances wait for.
+	awaited int
+	open    *entry
 	// keptWaiting is set if the job's asks stayed in the queue without an attempt to place them.
 	keptWaiting bool
 	// rival is a namespace that competes for the capacity offered to the job, or "".
@@ -145,7 +146,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 	return n
 }
 
-// block blocks asks for a reason that no node change can resolve.
+// block queues asks that cannot be placed for a reason that no node change can resolve.
 func (l *Loop) block(j *job, set *askSet, e *berthv1.Explanation) {
 	j.work.markUnplaced(set, e)
 	l.wait(j, []*askSet{set}, nil)

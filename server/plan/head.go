@@ -10,21 +10,22 @@ import (
 )
 
 // A large job would starve if smaller jobs took each piece of capacity as it was freed. The loop
-// therefore holds capacity for the first job in the queue that can ever use it: the head.
+// therefore holds capacity for the first job in the queue that can ever use it. This file calls
+// that job the head job.
 //
-// Planning a hold visits every allocation, so it is done only when a job is about to overtake the
-// head (protectQueue). In a queue of equal jobs that never happens.
+// Planning a hold visits every allocation, so it is done only when another job is about to
+// overtake the head job (protectQueue). That never happens in a queue of identical jobs.
 
 const (
-	// holdRenewal is the age at which the next pass of the loop plans a hold again.
+	// holdRenewal is the age at which a hold is replanned.
 	holdRenewal = 10 * time.Second
-	// maxHoldAttempts limits the holds that one placement plans without success.
+	// maxHoldAttempts limits the failed attempts to plan a hold during one placement.
 	maxHoldAttempts = 4
 	// After a failed attempt, a class is skipped for a time that doubles between these bounds.
 	minHoldBackoff, maxHoldBackoff = time.Second, 5 * time.Minute
 )
 
-// head is the job that capacity is held for.
+// head is the job at the head of the queue, with the capacity that is held for it.
 type head struct {
 	job  *job
 	rank queuepolicy.Job
@@ -34,11 +35,11 @@ type head struct {
 	hold    *scheduler.Hold
 	nodes   map[string]bool
 	planned time.Time
-	// start is the hold's start time when backfill was last offered its capacity.
+	// start is the hold's start time as of the last time its capacity was offered for backfill.
 	start time.Time
 	// stale is set once another job has taken held capacity other than by backfill.
 	stale bool
-	// woken is set from the completion of the hold until the job's evaluation.
+	// woken is set between the completion of the hold and the job's next evaluation.
 	woken bool
 }
 
@@ -49,8 +50,8 @@ func (h *head) state() queuepolicy.Head {
 // covers reports whether capacity is held on a node. h may be nil.
 func (h *head) covers(node string) bool { return h != nil && h.nodes[node] }
 
-// overtaken returns the first waiter ahead of a rank that needs a hold and has none, or nil. A nil
-// rank is behind all jobs.
+// overtaken returns the first waiter that is ahead of rank and needs a hold but has none, or nil.
+// A nil rank is behind all jobs.
 func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 	if l.blocked.Len() == 0 {
 		return nil
@@ -125,7 +126,7 @@ func (h *head) use(hold *scheduler.Hold, now time.Time) {
 	}
 }
 
-// releaseHead releases the head's hold, if there is one.
+// releaseHead releases the head job's hold, if there is one.
 func (l *Loop) releaseHead() {
 	if h := l.head; h != nil {
 		h.hold.Release()
@@ -135,7 +136,7 @@ func (l *Loop) releaseHead() {
 	}
 }
 
-// offerHeld offers the nodes of the head's hold to the queue and to external schedulers.
+// offerHeld offers the nodes of the head job's hold to the queue and to external schedulers.
 func (l *Loop) offerHeld() {
 	for _, node := range l.head.hold.Nodes() {
 		l.markNodeFreed(node)
@@ -143,7 +144,7 @@ func (l *Loop) offerHeld() {
 	l.notifyExternal, l.testsLeft = true, true
 }
 
-// renewHead plans the head's hold again, and keeps the better of the two.
+// renewHead replans the head job's hold, and keeps the better of the old and new holds.
 func (l *Loop) renewHead(now time.Time) {
 	h := l.head
 	h.stale, h.planned = false, now
@@ -158,7 +159,8 @@ func (l *Loop) renewHead(now time.Time) {
 	}
 }
 
-// maintainHead follows the changes to the fleet since the last pass of the loop.
+// maintainHead updates the head job's hold after changes to the fleet, and wakes the job when the
+// hold is complete or broken.
 func (l *Loop) maintainHead(now time.Time) {
 	if h := l.head; h != nil && (h.stale || !now.Before(h.planned.Add(holdRenewal))) && h.hold.Valid() {
 		l.renewHead(now)
@@ -171,7 +173,7 @@ func (l *Loop) maintainHead(now time.Time) {
 		l.retry(h.job, now)
 	case !h.start.Equal(h.hold.Start()) || h.rank.Borrows != l.borrows(h.rank.Namespace, h.asks):
 		h.start, h.rank.Borrows = h.hold.Start(), l.borrows(h.rank.Namespace, h.asks)
-		l.offerHeld() // other jobs may now qualify as backfill, or outrank the head
+		l.offerHeld() // other jobs may now qualify as backfill, or outrank the head job
 	}
 }
 
@@ -201,7 +203,8 @@ func (l *Loop) updateHead(j *job, w *work) {
 	}
 }
 
-// noteOvertaking marks the head's hold as stale if a job that displaces the head used a node.
+// noteOvertaking marks the hold as stale if a job that displaces the head job has used one of the
+// held nodes.
 func (l *Loop) noteOvertaking(a holdAccess, node string) {
 	if h := l.head; h.covers(node) && h.job != a.job && !h.stale {
 		h.stale = a.policy.Displaces(a.rank, h.state())

@@ -42,8 +42,8 @@ type Tuning struct {
 	// Flying is the maximum number of log entries in flight. Default: 16.
 	Flying int
 	// Aloft is the maximum number of instances in flight for jobs that are past their first slice.
-	// It bounds how long a new job waits for the log. First slices may add another Round. It must
-	// be at least Round. Default: 2048.
+	// It bounds how long a new job waits for the log. First slices may exceed it by up to Round
+	// instances. Aloft must be at least Round. Default: 2048.
 	Aloft int
 	// Slice is the number of instances placed for one job before the next job runs. Similar jobs
 	// choose the same nodes in turn, so with small slices each entry has many instances on few
@@ -52,8 +52,8 @@ type Tuning struct {
 	// Round is the number of instances placed before the loop processes results and changes.
 	// Default: 1024.
 	Round int
-	// Debounce delays an evaluation after an allocation change, per allocation of the job and up
-	// to one second. Default: 10 us.
+	// Debounce delays an evaluation after an allocation change. The delay is Debounce times the
+	// job's number of allocations, up to one second. Default: 10 us.
 	Debounce time.Duration
 	// Collect is the garbage collection interval. A negative value disables it. Default: 1 min.
 	Collect time.Duration
@@ -101,7 +101,7 @@ type Loop struct {
 	unvisited []*job // jobs not yet evaluated in this term; visited when the loop is idle
 	timers    timers
 	system    map[*job]struct{}
-	demand    demand // for devices
+	demand    demand // device requests of all jobs
 	paused    bool
 	quotas    quotas
 	// reserveAt is when the next reservation starts or ends.
@@ -109,15 +109,16 @@ type Loop struct {
 	drains    drains
 
 	queueState
-	// occupancy lists the candidates for preemption, and explanations caches recent explanations.
-	occupancy    *occupancy
+	// occupancy lists the candidates for preemption.
+	occupancy *occupancy
+	// explanations caches recent explanations.
 	explanations map[string]cachedExplanation
 	// refreshes limits the explanations that are refreshed without a request.
 	refreshes *rate.Limiter
 
-	// pending has the placements that the view does not show yet.
+	// pending holds the placements that are not in the view yet.
 	pending map[rows.ID]pendingAlloc
-	// resizing has the new grants that the view does not show yet, by allocation ID.
+	// resizing holds the new grants that are not in the view yet, by allocation ID.
 	resizing       map[string]*resize
 	inFlight       int
 	allocsInFlight int // placements in the entries in flight
@@ -127,10 +128,11 @@ type Loop struct {
 	// collecting is set while a garbage collection runs.
 	collecting bool
 
-	// requests delivers calls from other goroutines, and deferred has those not yet served.
+	// requests delivers calls from other goroutines.
+	requests chan *request
+	// deferred holds the requests that have not been served yet.
+	deferred []*request
 	// notifyExternal is set if capacity may have been freed for external schedulers.
-	requests       chan *request
-	deferred       []*request
 	notifyExternal bool
 	done           chan struct{} // closed when Run returns
 
@@ -140,20 +142,23 @@ type Loop struct {
 // queueState is the part of a Loop that decides which blocked job gets freed capacity.
 type queueState struct {
 	blocked *queue.Queue
-	// dirtyNodes and dirtyQuotas may have space for a blocked job. testsLeft is set if the next pass
-	// of the loop should offer them without waiting. See wake.go.
+	// dirtyNodes and dirtyQuotas hold the nodes and namespaces in which a blocked job may now fit.
+	// See wake.go.
 	dirtyNodes, dirtyQuotas map[string]*change
-	testsLeft               bool
-	// yielded has the jobs that stopped placing in favour of another namespace.
+	// testsLeft is set if the loop should offer the dirty nodes and quotas again without waiting.
+	testsLeft bool
+	// yielded holds the jobs that stopped placing in favour of another namespace.
 	yielded map[*job]struct{}
 	// head is the job that capacity is held for, or nil. See head.go.
 	head *head
-	// claims has the claims by node, and claimants the jobs that have any.
-	claims    map[string][]*claim
+	// claims holds the claims by node.
+	claims map[string][]*claim
+	// claimants holds the jobs that have claims.
 	claimants map[*job]struct{}
-	// tick counts the changes that free capacity or quota, and epoch those that alter what could
-	// ever fit.
-	tick, epoch uint64
+	// tick counts the changes that free capacity or quota.
+	tick uint64
+	// epoch counts the changes that affect which jobs could fit in an empty cluster.
+	epoch uint64
 	// lastSeq and lastWake are the last values of job.seq and job.wakeOrder.
 	lastSeq, lastWake uint64
 }

@@ -21,7 +21,7 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 		l.waitForQuota(j, []*askSet{&rest}, hold)
 		return 1
 	case hold.isHead:
-		limit = 1 // check each instance against the quota that the head needs
+		limit = 1 // check each instance against the quota held for the job at the head of the queue
 	}
 	onPreferred := l.placePreferred(j, b, set)
 	if o := j.work.outcomes[name]; o != nil {
@@ -104,7 +104,7 @@ func partOfGang(unplaced []scheduler.Unplaced, gang []*askSet) *berthv1.Explanat
 	return &berthv1.Explanation{Remedies: []string{"the group fits, but waits for the rest of its gang: " + strings.Join(others, ", ")}}
 }
 
-// waitForQuota blocks asks behind the job that their namespace's free quota is held for.
+// waitForQuota queues asks behind the job for which their namespace's free quota is held.
 func (l *Loop) waitForQuota(j *job, sets []*askSet, hold quotaHold) {
 	for _, set := range sets {
 		set.overQuota = true
@@ -113,8 +113,8 @@ func (l *Loop) waitForQuota(j *job, sets []*askSet, hold quotaHold) {
 	l.wait(j, sets, nil)
 }
 
-// place places asks in the capacity that is free, or is held but open to the job. If that would
-// overtake a waiting job, it first holds capacity for that job.
+// place places asks in free capacity, or in held capacity that the job may use. If that would
+// overtake a waiting job, it first holds capacity for the waiting job.
 func (l *Loop) place(j *job, gang bool, asks ...*scheduler.Ask) (placements []scheduler.Placement, unplaced []scheduler.Unplaced) {
 	access := l.access(j, asks, true)
 	try := func() { placements, unplaced = placeOn(l.fleet, asks, gang) }
@@ -131,7 +131,7 @@ func (l *Loop) place(j *job, gang bool, asks ...*scheduler.Ask) (placements []sc
 	return placements, unplaced
 }
 
-// undo takes placements that were not proposed back out of the fleet.
+// undo removes placements that were not proposed from the fleet.
 func (l *Loop) undo(asks []*scheduler.Ask, placements []scheduler.Placement) {
 	for _, p := range placements {
 		l.fleet.Undo(asks[p.Ask].Group, p)
@@ -147,7 +147,7 @@ func placeOn(f *scheduler.Fleet, asks []*scheduler.Ask, gang bool) ([]scheduler.
 }
 
 // handleUnplaced handles asks that do not fit. It stops the predecessors of replacements if that
-// makes space, or else preempts. The asks then wait in the queue.
+// frees enough capacity, and otherwise preempts. The asks then wait in the queue.
 func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 	stopped := false
 	for _, set := range rest {

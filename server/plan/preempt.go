@@ -19,14 +19,15 @@ func preempts(spec *berthv1.Job, config *berthv1.SchedulerConfig) bool {
 	return spec != nil && !config.GetNoPreemption() && (spec.Preempt == nil || spec.GetPreempt())
 }
 
-// preemption is the placement that one instance of a set gets once some allocations have exited.
+// preemption is the planned placement of one instance of a set, which fits once its victims have
+// exited.
 type preemption struct {
 	set *askSet
 	scheduler.Way
 }
 
-// findPreemptions plans placements in a trial by preempting below a priority. A gang gets all its
-// instances placed or none; other sets get at most limit instances each.
+// findPreemptions plans placements in a trial by preempting allocations below the given priority.
+// A gang is placed completely or not at all. Other sets get at most limit instances each.
 func findPreemptions(t *scheduler.Trial, sets []*askSet, priority uint32, limit int, gang bool) (found []preemption) {
 	if gang {
 		ways, _ := t.PreemptGang(asksOf(sets, true), priority)
@@ -52,7 +53,7 @@ func asksOf(sets []*askSet, silent bool) []*scheduler.Ask {
 	return asks
 }
 
-// maxPreempting limits the instances of a job that one evaluation preempts for.
+// maxPreempting is the maximum number of instances for which one evaluation preempts.
 const maxPreempting = 512
 
 // preempt plans placements for asks that do not fit, evicts the victims and claims the capacity.

@@ -154,7 +154,8 @@ func (r *reporter) quotaObstacle(j *job, c *queue.Class) string {
 	return ""
 }
 
-// blockedByHead reports whether a class would fit if the head's hold were released.
+// blockedByHead reports whether a class would fit without the capacity that is held for the job at
+// the head of the queue.
 func (r *reporter) blockedByHead(c *queue.Class) bool {
 	l := r.l
 	behind, ok := r.behind[c]
@@ -175,7 +176,7 @@ func (r *reporter) blockedByHead(c *queue.Class) bool {
 func mainObstacle(e *berthv1.Evaluation) string {
 	for _, g := range e.GetGroups() {
 		for _, f := range g.GetExplanation().GetFailed() {
-			if f.GetCheck() != "held" { // the hold may have ended since
+			if f.GetCheck() != "held" { // the hold may have been released since the evaluation
 				return f.GetDetail()
 			}
 		}

@@ -15,9 +15,9 @@ import (
 
 // quotas is the loop's state for namespaces. The fleet counts usage and enforces the limits.
 type quotas struct {
-	// changed has the namespaces whose settings the fleet does not have yet.
+	// changed holds the namespaces whose settings have not been applied to the fleet yet.
 	changed map[string]bool
-	// borrowers has the namespaces that may borrow idle quota.
+	// borrowers holds the namespaces that may borrow idle quota.
 	borrowers map[string]bool
 	// reclaimAt is the tick of the last change that may let a job reclaim borrowed quota.
 	reclaimAt uint64
@@ -68,8 +68,8 @@ func (l *Loop) loadQuotas(now time.Time) {
 	l.updateQuotas(now, func(string) iter.Seq[*berthv1.Alloc] { return func(func(*berthv1.Alloc) bool) {} })
 }
 
-// updateQuotas applies the settings of the changed namespaces to the fleet. allocsIn yields the
-// allocations of a namespace that the fleet has.
+// updateQuotas applies the settings of the changed namespaces to the fleet. allocsIn yields a
+// namespace's allocations that are already in the fleet.
 func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berthv1.Alloc]) {
 	q := &l.quotas
 	if len(q.changed) == 0 {
@@ -124,7 +124,8 @@ func (l *Loop) allocsIn(namespace string) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-// markQuotaFreed records that more may fit in a namespace's quota, and so in what others can borrow.
+// markQuotaFreed records that quota was freed in a namespace. This also increases the quota that
+// other namespaces can borrow.
 func (l *Loop) markQuotaFreed(namespace string) {
 	if l.blocked.Len() == 0 || !l.fleet.Quotas().Limited(namespace) {
 		return
@@ -137,7 +138,7 @@ func (l *Loop) markQuotaFreed(namespace string) {
 		l.markDirty(l.dirtyQuotas, borrower)
 	}
 	if l.testsLeft = true; l.head != nil && l.quotas.borrowers[namespace] {
-		l.offerHeld() // a job that no longer needs to borrow may outrank the head
+		l.offerHeld() // a job that no longer needs to borrow may outrank the job at the head of the queue
 	}
 }
 
@@ -160,17 +161,19 @@ func (l *Loop) offerReclaim() {
 	}
 }
 
-// quotaHold keeps freed quota for the first job of a namespace, as the head's hold keeps capacity.
-// The zero value holds nothing.
+// quotaHold reserves freed quota for the first waiting job of a namespace, in the same way that
+// head reserves capacity. The zero value holds nothing.
 type quotaHold struct {
 	job  *job
 	rank queuepolicy.Job
 	need scheduler.Use
-	// isHead is set if capacity is held for the job. Its quota is then kept even while it suffices.
+	// isHead is set if capacity is also held for the job. Its quota is then reserved even while
+	// enough is free.
 	isHead bool
 }
 
-// quotaHoldIn returns the hold for the first job in a namespace whose quota can ever cover it.
+// quotaHoldIn returns the hold for the first waiting job in a namespace that can ever fit in the
+// quota.
 func (l *Loop) quotaHoldIn(namespace string) quotaHold {
 	if l.blocked.Len() == 0 || !l.fleet.Quotas().Limited(namespace) {
 		return quotaHold{}
@@ -213,8 +216,8 @@ func (l *Loop) attainable(namespace string, need scheduler.Use) bool {
 	return ledger.OverUse(namespace, &missing) == ""
 }
 
-// blocks reports whether the hold keeps a job of the same namespace from using need. It does not if
-// the job needs none of the resources that the holder lacks.
+// blocks reports whether the hold prevents a job of the same namespace from using need. The job is
+// not blocked if it needs none of the resources that the holding job lacks.
 func (h quotaHold) blocks(ledger *scheduler.Ledger, rank queuepolicy.Job, need *scheduler.Use) bool {
 	if rank.Borrows = false; h.job == nil || (queuepolicy.Policy{}).Compare(h.rank, rank) >= 0 {
 		return false
@@ -240,9 +243,9 @@ func (h quotaHold) explanation() *berthv1.Explanation {
 	}
 }
 
-// heldQuota returns the hold that keeps a job's asks from using the free quota, if there is one.
-// Replacements are exempt, because their predecessors release what they take. So are asks that can
-// never fit, so that their placement fails with the real cause.
+// heldQuota returns the hold that prevents a job's asks from using the free quota, if there is
+// one. Replacements are exempt, because their predecessors release the quota that they use. Asks
+// that can never fit are also exempt, so that their placement fails with the real cause.
 func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	h := l.quotaHoldIn(j.key.namespace)
 	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming {
@@ -262,8 +265,8 @@ func (l *Loop) quotaRefuses(namespace string, priority uint32, need *scheduler.U
 // quotaTest caches what a matcher has learned about one namespace's quota.
 type quotaTest struct {
 	hold quotaHold
-	// refused is a need that the quota did not allow for a job of refusedRank. It allows no larger
-	// need for a later job either.
+	// refused is a resource requirement that the quota rejected for a job of refusedRank. The
+	// quota also rejects any equal or larger requirement of a later job.
 	refused     *scheduler.Use
 	refusedRank queuepolicy.Job
 }

@@ -62,12 +62,12 @@ func (l *Loop) hasWork() bool {
 	return l.testsLeft || len(l.ready.fresh) > 0 && l.admitsFresh(0) || (l.ready.len() > 0 || len(l.unvisited) > 0) && l.admitsStarted()
 }
 
-// admitsStarted reports whether jobs past their first slice may continue: a whole round fits within
-// Aloft.
+// admitsStarted reports whether jobs past their first slice may continue, which requires that a
+// whole round fits within Tuning.Aloft.
 func (l *Loop) admitsStarted() bool { return l.allocsInFlight+l.cfg.Tuning.Round <= l.cfg.Tuning.Aloft }
 
 // admitsFresh reports whether jobs may run their first slice after done instances in this round.
-// First slices are small, and have an allowance of their own.
+// First slices are small, so they may exceed Tuning.Aloft by one round.
 func (l *Loop) admitsFresh(done int) bool {
 	return l.allocsInFlight+done < l.cfg.Tuning.Aloft+l.cfg.Tuning.Round
 }
@@ -84,7 +84,7 @@ func (l *Loop) next(done int) *job {
 	for allowStarted && len(l.unvisited) > 0 {
 		j := l.unvisited[0]
 		l.unvisited = l.unvisited[1:]
-		if !j.busy() && !j.queued && l.jobs[j.key] == j { // the others are evaluated anyway
+		if !j.busy() && !j.queued && l.jobs[j.key] == j { // the skipped jobs are deleted or will be evaluated anyway
 			return j
 		}
 	}
@@ -114,7 +114,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 		l.repeatIfDue(j, b)
 		return n
 	case len(w.changes)+len(w.asks) > 0:
-		l.push(j) // behind the others
+		l.push(j) // continue after the other ready jobs
 		return n
 	case w.multiEntry && (j.inFlight > 0 || b.has(j)):
 		return n // resumed when all its entries have completed
@@ -144,8 +144,8 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	return n
 }
 
-// repeatIfDue requeues a job that became due during its evaluation. If it has entries in flight,
-// resume does that later.
+// repeatIfDue requeues a job that became due during its evaluation. If the job has entries in
+// flight, resume requeues it later.
 func (l *Loop) repeatIfDue(j *job, b *batch) {
 	if j.requeue && j.inFlight == 0 && !b.has(j) {
 		j.requeue = false
@@ -153,8 +153,8 @@ func (l *Loop) repeatIfDue(j *job, b *batch) {
 	}
 }
 
-// recordResult records an evaluation's result: in the newest pending evaluation, in the blocked
-// one, or in a new one if the job changed without either.
+// recordResult records an evaluation's result in the newest pending evaluation, or else in the
+// blocked evaluation. If the job has neither, it creates a new evaluation.
 func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	w := j.work
 	l.proposeJobStatus(j, b)
@@ -188,7 +188,7 @@ func (l *Loop) recordResult(j *job, b *batch, now time.Time) {
 	}
 }
 
-// supersede closes the other evaluations that the result covers.
+// supersede marks the job's other pending or blocked evaluations as superseded by answer.
 func (l *Loop) supersede(j *job, b *batch, answer *berthv1.Evaluation) {
 	old := j.work.evals
 	if j.blockedEval != nil {

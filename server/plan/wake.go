@@ -14,7 +14,7 @@ import (
 //
 //   - Capacity was freed on a node, or the node changed. The node is offered to the first job in the
 //     queue that passes a test of that node alone.
-//   - Quota was freed or raised. It is offered to the first job of the namespace that it covers.
+//   - Quota was freed or raised. The quota is offered to the namespace's first job that now fits.
 //   - One of the job's own allocations changed (applyAllocChange), or one in its placement
 //     group (wakePlacementGroups).
 //   - An allocation that the job waits for has exited (wakeClaimants, maintainHead).
@@ -23,15 +23,16 @@ import (
 // A node or quota stays dirty until every job that passes the test has been evaluated since the
 // change, so no job is left waiting for capacity that is free.
 
-// change is a node or a quota that may have space for a blocked job.
+// change records a change to a node or quota that may let a blocked job fit.
 type change struct {
 	since uint64 // Loop.tick of the newest change
-	// offeredTo is the job that was woken for it, and evaluations that job's count at the time.
-	offeredTo   *job
+	// offeredTo is the job that was woken for the change.
+	offeredTo *job
+	// evaluations is the value of offeredTo.evaluations when the job was woken.
 	evaluations uint64
 }
 
-// markNodeFreed records that more may fit on a node than before.
+// markNodeFreed records that a node may have more capacity available than before.
 func (l *Loop) markNodeFreed(node string) { l.markDirty(l.dirtyNodes, node) }
 
 func (l *Loop) markDirty(dirty map[string]*change, key string) {
@@ -94,7 +95,7 @@ func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since
 	for _, key := range slices.Sorted(maps.Keys(dirty)) {
 		c := dirty[key]
 		if j := c.offeredTo; j != nil && j.evaluations == c.evaluations && l.jobs[j.key] == j {
-			continue // not evaluated yet
+			continue // the woken job has not been evaluated yet
 		}
 		if c.offeredTo = nil; m.tests >= maxTests {
 			l.testsLeft = true
@@ -113,7 +114,7 @@ func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since
 	}
 }
 
-// wakeInOrder puts a job ahead of those of its priority that are woken later, or are new.
+// wakeInOrder orders a job ahead of new jobs, and jobs woken later, that have the same priority.
 func (l *Loop) wakeInOrder(j *job) {
 	if j.wakeOrder == 0 {
 		l.lastWake++
@@ -121,12 +122,13 @@ func (l *Loop) wakeInOrder(j *job) {
 	}
 }
 
-// forNode returns the first waiter that may fit on a node, and has not failed since it changed.
+// forNode returns the first waiter that may fit on a node and has not failed since the node
+// changed.
 func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
 	l, order := m.l, m.l.order()
 	bounds := nodeBounds{l: l, node: node}
 	var overQuota []*queue.Class
-	defer func() { // not during a search, which iterates over the classes
+	defer func() { // deferred, because SetOverQuota modifies the list that the search iterates over
 		for _, c := range overQuota {
 			c.SetOverQuota(true) // forQuota wakes it
 		}
@@ -196,7 +198,8 @@ func (m *matcher) forQuota(namespace string, since uint64) *queue.Waiter {
 type nodeBounds struct {
 	l    *Loop
 	node string
-	// last is the bound for jobs that preempt below priority. A search visits priorities in order.
+	// last caches the bound for jobs that preempt below priority. One entry is enough, because a
+	// search visits priorities in order.
 	last     *scheduler.Use
 	priority uint32
 	plain    *scheduler.Use // the bound for jobs that do not preempt
@@ -241,8 +244,8 @@ func (l *Loop) wakeWhere(now time.Time, namespace string, match func(*job) bool)
 	}
 }
 
-// wakePlacementGroups retries the blocked jobs that share a placement group with j, because a
-// change of its instances may open an attribute value to them.
+// wakePlacementGroups retries the blocked jobs that share a placement group with j. A change to
+// j's instances may make an attribute value, such as a rack, available to those jobs.
 func (l *Loop) wakePlacementGroups(j *job, now time.Time) {
 	if len(j.placementGroups) == 0 || l.blocked.Len() == 0 {
 		return

@@ -6,7 +6,7 @@ import (
 )
 
 // list is a slice sorted by sequence number that is cheap to change at both ends. New jobs join at
-// the back, and those near the front leave and return with every evaluation.
+// the back, and jobs near the front are removed and reinserted with every evaluation.
 type list[T comparable] struct {
 	// items is a suffix of buf. The unused prefix is space for insertions.
 	buf, items []T

@@ -52,7 +52,7 @@ type Search struct {
 	Pick func(*Class) *Waiter
 }
 
-// skips reports whether no class of a lane can pass.
+// skips reports whether the search can skip a lane, because none of its classes can fit.
 func (s Search) skips(ln rankedLane) bool {
 	n := len(ln.classes.items)
 	return n == 0 || s.Available != nil && !Covers(s.Available(ln.priority), ln.floor()) ||
@@ -71,7 +71,8 @@ func (q *Queue) First(o Order, s Search) (best *Waiter) {
 		if s.skips(ln) {
 			continue
 		}
-		// All jobs of a lane differ only in Seq, so one search finds where the bound cuts it.
+		// The ranks of a lane's jobs differ only in Seq, so a binary search finds the first class
+		// behind the bound.
 		end := sort.Search(len(ln.classes.items), func(i int) bool { return behind(ln.rank(ln.classes.items[i].Oldest().Job)) })
 		found := false
 		for _, c := range ln.classes.items[:end] {
@@ -113,7 +114,7 @@ func (q *Queue) Ahead(o Order, rank queuepolicy.Job) (n int) {
 	return n
 }
 
-// Jobs returns the jobs of one namespace in order, or those of all if namespace is empty.
+// Jobs returns the jobs of one namespace in queue order, or all jobs if namespace is empty.
 func (q *Queue) Jobs(o Order, namespace string) []*Job {
 	type rankedJob struct {
 		job  *Job

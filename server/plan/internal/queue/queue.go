@@ -38,7 +38,7 @@ type Waiter struct {
 	Class *Class
 	// Asks must fit together before the job makes progress.
 	Asks []*scheduler.Ask
-	// Left is the number of instances.
+	// Left is the number of unplaced instances.
 	Left int
 	// Nodes restricts the instances to these nodes, unless it is nil.
 	Nodes map[string]bool
@@ -48,20 +48,24 @@ type Waiter struct {
 
 // Shape describes what a set of asks needs.
 type Shape struct {
-	// ID is equal for asks that fit in the same places.
+	// ID is equal for asks that have the same placement requirements.
 	ID string
 	// Group is nil if no change of capacity can help. Searches skip such asks.
 	Group *scheduler.Group
-	// Instance is the least that one instance uses, and Unit the least that must fit together.
-	Instance, Unit scheduler.Use
-	// Preempts is set if the asks may preempt, and Replaces if they replace running allocations.
-	Preempts, Replaces bool
+	// Instance is the minimum resource usage of one instance.
+	Instance scheduler.Use
+	// Unit is the minimum resource usage of the instances that must be placed together.
+	Unit scheduler.Use
+	// Preempts is set if the asks may preempt.
+	Preempts bool
+	// Replaces is set if the asks replace running allocations.
+	Replaces bool
 	// Private is set if the fit depends on the job's own allocations.
 	Private bool
 }
 
-// Class is the waiters of a lane that have the same shape. Its exported fields, apart from Shape,
-// are the caller's cache of results that hold for all of them.
+// Class groups the waiters of a lane that have the same shape. The caller uses the exported
+// fields, apart from Shape, to cache results that apply to all of these waiters.
 type Class struct {
 	Shape
 	// FailedAt is the logical time at which the oldest waiter last failed to fit.
@@ -102,16 +106,19 @@ func (c *Class) Untried(since uint64, node string) *Waiter {
 	return nil
 }
 
-// lane has the jobs of one namespace and priority.
+// lane holds the jobs of one namespace and priority.
 type lane struct {
 	priority uint32
 	jobs     list[*Job]   // by Seq
 	classes  list[*Class] // by the Seq of the oldest waiter; only those with a Group
 	byID     map[string]*Class
-	// preempting counts the classes that may preempt, and overQuota those that the quota blocks.
-	preempting, overQuota int
-	// least is a lower bound of every class's instance, or nil. It goes stale as classes leave, so it
-	// is recomputed once removed is a sizeable part of the lane.
+	// preempting counts the classes that may preempt.
+	preempting int
+	// overQuota counts the classes that the quota blocks.
+	overQuota int
+	// least is a lower bound on the resources that one instance of any class needs, or nil. The
+	// bound loosens as classes are removed, so it is recomputed once removed exceeds a quarter of
+	// the classes.
 	least   *scheduler.Use
 	removed int
 }
@@ -121,8 +128,9 @@ type Queue struct {
 	jobs    map[Key]*Job
 	lanes   map[string][]*lane // by namespace, highest priority first
 	offered map[string]scheduler.Use
-	// retired has the classes that the last Remove emptied. A job is removed for each evaluation,
-	// and usually returns with the same shape.
+	// retired holds the classes that the last Remove emptied, so that their cached results can be
+	// reused. A job is removed for each evaluation, and is usually added again with the same
+	// shape.
 	retired []*Class
 }
 
@@ -199,7 +207,8 @@ func (q *Queue) Remove(key Key) {
 	}
 }
 
-// Offer records that capacity for one instance of w awaits its job's next evaluation.
+// Offer records that capacity for one instance of w was offered to its job, which has not been
+// evaluated yet.
 func (q *Queue) Offer(w *Waiter) {
 	w.Job.Offers++
 	w.Job.offered.Add(w.Class.Instance)
@@ -232,7 +241,7 @@ func (q *Queue) lane(j *Job) *lane {
 	return lanes[i]
 }
 
-// update keeps the lane's list and counts of classes correct while change modifies one.
+// update calls change, which modifies c, and keeps the lane's class list and counters consistent.
 func (ln *lane) update(c *Class, change func()) {
 	if c.Group != nil && len(c.waiters.items) > 0 {
 		ln.classes.remove(c, classSeq)
@@ -254,8 +263,8 @@ func (ln *lane) count(c *Class, delta int) {
 	}
 }
 
-// floor returns the free capacity without which the class cannot fit a node. A replacement may need
-// none, because it can use its predecessor's.
+// floor returns the minimum free capacity that the class needs on a node. A replacement may need
+// none, because it can reuse the resources of its predecessor.
 func (c *Class) floor() scheduler.Use {
 	if c.Replaces {
 		return scheduler.Use{}
@@ -263,7 +272,8 @@ func (c *Class) floor() scheduler.Use {
 	return c.Instance
 }
 
-// floor returns a lower bound of the floors of the lane's classes, of which there must be some.
+// floor returns a lower bound on the floors of the lane's classes. The lane must have at least one
+// class.
 func (ln *lane) floor() *scheduler.Use {
 	if ln.least == nil || ln.removed > len(ln.classes.items)/4 {
 		ln.least, ln.removed = &scheduler.Use{}, 0

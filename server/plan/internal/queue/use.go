@@ -2,7 +2,7 @@ package queue
 
 import "github.com/berthd/berth/scheduler"
 
-// Minus returns a less b. No amount falls below zero.
+// Minus returns a minus b, with each amount clamped to zero.
 func Minus(a, b scheduler.Use) scheduler.Use {
 	sub := func(x, y uint64) uint64 { return x - min(x, y) }
 	rest := scheduler.Use{
