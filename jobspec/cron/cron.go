@@ -88,7 +88,7 @@ func parse(expression string) (timetable, error) {
 	}
 	parsed, err := fieldParser.Parse(sundayAsZero(e))
 	if err != nil && strings.HasPrefix(err.Error(), "failed to parse int") {
-		return nil, fmt.Errorf("invalid field: expected a number, name, list, range or step (L, W, # and a trailing command are not supported)")
+		return nil, fmt.Errorf("invalid field: expected a number, name, list, range or step (L, W, # and a command after the fields are not supported)")
 	} else if err != nil {
 		return nil, err
 	}
