@@ -263,7 +263,8 @@ func TestCrashAndReboot(t *testing.T) {
 		ns := h.setup(task)
 		for _, loss := range []string{"true", "rm -r /run/berth"} { // /run on disk, then on tmpfs
 			h.restart()
-			h.sh("nsenter --net=" + string(ns) + " ip link del eth0; umount /run/berth/netns/*; ip link del berth0")
+			// The unmount is lazy, because the DNS standby process opens the namespace when it takes over.
+			h.sh("nsenter --net=" + string(ns) + " ip link del eth0; umount -l /run/berth/netns/*; ip link del berth0")
 			h.sh("iptables -F; iptables -t nat -F; iptables -t nat -X; " + loss)
 			h.node.BootId = loss
 			h.serve(h.setup(task), ":80")
