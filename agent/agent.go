@@ -177,6 +177,11 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	connected, stopConductor := a.runConductor(sessionCtx)
 	err = a.client.Run(connected)
+	if err == nil && ctx.Err() != nil && a.cfg.MayRestart != nil && a.cfg.MayRestart() {
+		if err := a.client.AnnounceRestart(context.WithoutCancel(ctx)); err != nil {
+			a.log.Warn("cannot announce the restart; the node is marked down if it misses heartbeats", "error", err)
+		}
+	}
 	stopConductor()
 	close(a.sessionDone)
 	if err == nil {

@@ -42,6 +42,9 @@ type Config struct {
 	TLS *tls.Config
 	// Certificate renews the certificate behind TLS. May be nil.
 	Certificate session.Certificate
+	// MayRestart is called when Run is cancelled. If it returns true, the servers are asked to wait for
+	// the next agent before they mark the node down. May be nil.
+	MayRestart func() bool
 	// Logger is required.
 	Logger *slog.Logger
 	// Drivers are the available task drivers.

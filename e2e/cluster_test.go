@@ -147,8 +147,10 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	for _, name := range []string{"PATH", "BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG"} {
 		d.cmd.Env = append(d.cmd.Env, name+"="+ts.Getenv(name))
 	}
-	if ttl := ts.Getenv("BERTH_SERVER_HEARTBEAT_TTL"); ttl != "" {
-		d.cmd.Env = append(d.cmd.Env, "BERTH_SERVER_HEARTBEAT_TTL="+ttl)
+	for _, name := range []string{"BERTH_SERVER_HEARTBEAT_TTL", "BERTH_SERVER_AGENT_RESTART_TIMEOUT"} {
+		if value := ts.Getenv(name); value != "" {
+			d.cmd.Env = append(d.cmd.Env, name+"="+value)
+		}
 	}
 	d.cmd.Stdout, d.cmd.Stderr = log, log
 	if err := d.cmd.Start(); err != nil {

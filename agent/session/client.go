@@ -113,6 +113,7 @@ type Client struct {
 
 	instanceID  string // distinguishes this process from others with the same node id
 	nodeChanged chan struct{}
+	lastServer  string // address that Run dialled last
 
 	mu          sync.Mutex
 	revision    uint64    // revision of the current assignments
@@ -167,10 +168,10 @@ func (c *Client) Run(ctx context.Context) error {
 	c.lastContact = time.Now()
 	c.mu.Unlock()
 	c.cfg.Contact(time.Now())
-	var last string
 	backoff := delay.Jittered(dialMin, dialMax)
 	for ctx.Err() == nil {
-		for _, addr := range c.shuffledAddresses(last) {
+		for _, addr := range c.shuffledAddresses(c.lastServer) {
+			c.lastServer = addr
 			began := time.Now()
 			err := c.runSession(ctx, addr)
 			if problem.Is(err, problem.Exists) && c.Connected() == "" {
@@ -180,7 +181,6 @@ func (c *Client) Run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
-			last = addr
 			if time.Since(began) >= stableSession || errors.Is(err, errRedirect) {
 				backoff.Reset()
 			}

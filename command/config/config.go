@@ -34,13 +34,14 @@ type Config struct {
 
 // Server configures the server.
 type Server struct {
-	Enabled         bool          `cfg:"enabled" doc:"Run a server in this process; implied by berth server."`
-	BootstrapExpect int           `cfg:"bootstrap_expect" check:"between 0 and 9" doc:"Number of servers that bootstrap the cluster: 1, 3 or 5, the same on each. Default 0: join an existing cluster."`
-	Join            []string      `cfg:"join" check:"hostport" doc:"Gossip addresses of other servers, host or host:port. They are retried until one responds." reload:"yes"`
-	GossipKey       string        `cfg:"gossip_key" check:"base64 key" doc:"Key that encrypts gossip: 16, 24 or 32 bytes in base64."`
-	IdentityIssuer  string        `cfg:"identity_issuer" check:"base url" doc:"URL at which verifiers of workload identities reach the HTTP port; the same on every server. It becomes the iss claim and enables OpenID Connect discovery."`
-	HeartbeatTTL    time.Duration `cfg:"heartbeat_ttl" doc:"Time without a heartbeat after which a node is marked down. Default 4.5s."`
-	DeadServerGrace time.Duration `cfg:"dead_server_grace" doc:"Time after which the leader removes a dead server from the Raft configuration, if the others form a quorum. Default 1m."`
+	Enabled             bool          `cfg:"enabled" doc:"Run a server in this process; implied by berth server."`
+	BootstrapExpect     int           `cfg:"bootstrap_expect" check:"between 0 and 9" doc:"Number of servers that bootstrap the cluster: 1, 3 or 5, the same on each. Default 0: join an existing cluster."`
+	Join                []string      `cfg:"join" check:"hostport" doc:"Gossip addresses of other servers, host or host:port. They are retried until one responds." reload:"yes"`
+	GossipKey           string        `cfg:"gossip_key" check:"base64 key" doc:"Key that encrypts gossip: 16, 24 or 32 bytes in base64."`
+	IdentityIssuer      string        `cfg:"identity_issuer" check:"base url" doc:"URL at which verifiers of workload identities reach the HTTP port; the same on every server. It becomes the iss claim and enables OpenID Connect discovery."`
+	HeartbeatTTL        time.Duration `cfg:"heartbeat_ttl" doc:"Time without a heartbeat after which a node is marked down. Default 4.5s."`
+	AgentRestartTimeout time.Duration `cfg:"agent_restart_timeout" doc:"Replaces a shorter heartbeat_ttl for a node whose agent was stopped with SIGTERM or SIGINT, so that the agent can restart. Default 20s."`
+	DeadServerGrace     time.Duration `cfg:"dead_server_grace" doc:"Time after which the leader removes a dead server from the Raft configuration, if the others form a quorum. Default 1m."`
 
 	KeysFile         string        `cfg:"keys_file" check:"path" doc:"Key file from berth cluster init or join. Turns on mTLS and gossip encryption. Its directory must be writable."`
 	CertificateHosts []string      `cfg:"certificate_hosts" doc:"DNS names and IP addresses for this server's certificate, in addition to the advertised ones and localhost."`

@@ -66,6 +66,8 @@ type Timing struct {
 	// Grace is what a new leader adds to TTL for nodes that have sent it no heartbeat yet, so that
 	// agents can reconnect (6 s).
 	Grace time.Duration
+	// Restart replaces a shorter TTL for a node whose agent has announced a restart (20 s).
+	Restart time.Duration
 }
 
 func (t Timing) withDefaults() Timing {
@@ -78,6 +80,7 @@ func (t Timing) withDefaults() Timing {
 	set(&t.TTL, 4500*time.Millisecond)
 	set(&t.Redirect, 3*time.Second)
 	set(&t.Grace, 6*time.Second)
+	set(&t.Restart, 20*time.Second)
 	return t
 }
 

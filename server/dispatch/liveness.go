@@ -100,8 +100,9 @@ func (l *liveness) noneExpired(now time.Time, ttl time.Duration) bool {
 }
 
 // expired returns the nodes that have timed out and are not yet down. Nodes without a heartbeat since
-// this leader started listening get a grace period. It also drops deleted nodes.
-func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, listening time.Time, grace time.Duration) (expired []string) {
+// this leader started listening get a grace period, and restarting nodes get Timing.Restart. It also
+// drops deleted nodes.
+func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, listening time.Time, timing Timing) (expired []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	tracked := 0
@@ -112,7 +113,10 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 			tracked++
 		}
 		if h.at.Before(listening) {
-			h.at = listening.Add(grace)
+			h.at = listening.Add(timing.Grace)
+		}
+		if node.GetStatus() == berthv1.Node_initializing {
+			h.at = h.at.Add(max(0, timing.Restart-ttl))
 		}
 		if node.GetStatus() == berthv1.Node_down || node.IsMachine() && view.Machine(node.GetId()) != nil { // machines send no heartbeats
 			continue
@@ -170,13 +174,13 @@ func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 	if d.liveness.noneExpired(now, ttl) {
 		return nil
 	}
-	expired := d.liveness.expired(d.cfg.Store.View(), now, ttl, listening, d.cfg.Timing.Grace)
+	expired := d.liveness.expired(d.cfg.Store.View(), now, ttl, listening, d.cfg.Timing)
 	for batch := range slices.Chunk(expired, sweepBatch) {
 		d.log.Warn("marking nodes as down after missed heartbeats", "nodes", len(batch), "first", batch[0], "limit", ttl)
 		down := berthv1.Node_down
 		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
-				NodeIds: batch, Status: &down, Reason: fmt.Sprintf("no heartbeat for %s", ttl),
+				NodeIds: batch, Status: &down, Reason: fmt.Sprintf("no heartbeat for at least %s", ttl),
 			}}
 		})
 		if _, err := d.propose(ctx, entry); err != nil {

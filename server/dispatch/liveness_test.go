@@ -19,7 +19,7 @@ func TestFrozenLeaderGrantsGracePeriod(t *testing.T) {
 		l := newLiveness()
 		l.touch("s2", start, "n1")
 		lateAt := func(at, listening time.Time) bool {
-			return len(l.expired(w.store.View(), at, ttl, listening, grace)) > 0
+			return len(l.expired(w.store.View(), at, ttl, listening, Timing{Grace: grace})) > 0
 		}
 		if listening := listeningSince(start, now.Add(-time.Second), now, ttl); !lateAt(now, listening) {
 			t.Error("a node that was silent for 14 s has not expired")
@@ -48,14 +48,14 @@ func TestNoneExpiredUntilOldestHeartbeat(t *testing.T) {
 		}
 		l.touch("s2", start.Add(-time.Second), "n1")
 		l.touch("s2", start, "n2")
-		if late := l.expired(w.store.View(), start, ttl, start.Add(-time.Minute), 0); len(late) > 0 {
+		if late := l.expired(w.store.View(), start, ttl, start.Add(-time.Minute), Timing{}); len(late) > 0 {
 			t.Errorf("expired: %v", late)
 		}
 		l.touch("s2", start.Add(time.Second), "n2")
 		if last := start.Add(-time.Second + ttl); !l.noneExpired(last, ttl) || l.noneExpired(last.Add(1), ttl) {
 			t.Error("noneExpired is false before n1 can expire")
 		}
-		if late := l.expired(w.store.View(), start.Add(ttl), ttl, start.Add(-time.Minute), 0); len(late) != 1 || l.noneExpired(start.Add(ttl), ttl) {
+		if late := l.expired(w.store.View(), start.Add(ttl), ttl, start.Add(-time.Minute), Timing{}); len(late) != 1 || l.noneExpired(start.Add(ttl), ttl) {
 			t.Errorf("expired: %v; or noneExpired is true although n1 has expired", late)
 		}
 	})

@@ -69,6 +69,7 @@ func (d *daemon) newAgent() error {
 		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
+		MayRestart: func() bool { return !hostStopping(d.opts.Getenv) },
 	})
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func (d *daemon) newServer() error {
 		GRPCListener: listeners["grpc"], HTTPListener: listeners["http"],
 		ServerTLS: serverTLS, ClientTLS: clientTLS,
 		Keys: keys, CertificateHosts: cfg.Server.CertificateHosts, CertificateTTL: cfg.Server.CertificateTTL,
-		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL},
+		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL, Restart: cfg.Server.AgentRestartTimeout},
 		Version:  version, Logger: d.log, Auth: auth,
 	})
 	if err != nil {

@@ -1,7 +1,11 @@
 package daemon
 
 import (
+	"context"
 	"net"
+	"os/exec"
+	"strings"
+	"time"
 )
 
 // notifySystemd sends a state to the datagram socket in NOTIFY_SOCKET (Type=notify), if that is
@@ -20,4 +24,15 @@ func notifySystemd(getenv func(string) string, state string) {
 	}
 	defer conn.Close()
 	_, _ = conn.Write([]byte(state))
+}
+
+// hostStopping reports whether systemd started this process and is shutting the host down.
+func hostStopping(getenv func(string) string) bool {
+	if getenv("NOTIFY_SOCKET") == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
+	return strings.TrimSpace(string(state)) == "stopping"
 }

@@ -619,13 +619,14 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\x84\x04\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xdb\x04\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
 	"\fReportAllocs\x12\x1d.berth.v1.ReportAllocsRequest\x1a\x1e.berth.v1.ReportAllocsResponse\x12G\n" +
 	"\n" +
-	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12G\n" +
+	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12U\n" +
+	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12G\n" +
 	"\n" +
 	"LocateNode\x12\x1b.berth.v1.LocateNodeRequest\x1a\x1c.berth.v1.LocateNodeResponse\x129\n" +
 	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12@\n" +
@@ -645,21 +646,23 @@ func file_berth_v1_internal_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_berth_v1_internal_proto_goTypes = []any{
-	(*RegisterNodeRequest)(nil),  // 0: berth.v1.RegisterNodeRequest
-	(*RegisterNodeResponse)(nil), // 1: berth.v1.RegisterNodeResponse
-	(*ClaimNodeRequest)(nil),     // 2: berth.v1.ClaimNodeRequest
-	(*ClaimNodeResponse)(nil),    // 3: berth.v1.ClaimNodeResponse
-	(*NodeHolder)(nil),           // 4: berth.v1.NodeHolder
-	(*ReportAllocsRequest)(nil),  // 5: berth.v1.ReportAllocsRequest
-	(*ReportAllocsResponse)(nil), // 6: berth.v1.ReportAllocsResponse
-	(*TouchNodesRequest)(nil),    // 7: berth.v1.TouchNodesRequest
-	(*TouchNodesResponse)(nil),   // 8: berth.v1.TouchNodesResponse
-	(*LocateNodeRequest)(nil),    // 9: berth.v1.LocateNodeRequest
-	(*LocateNodeResponse)(nil),   // 10: berth.v1.LocateNodeResponse
-	(*Node)(nil),                 // 11: berth.v1.Node
-	(*StreamFrame)(nil),          // 12: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),    // 13: berth.v1.FetchImageRequest
-	(*ImageChunk)(nil),           // 14: berth.v1.ImageChunk
+	(*RegisterNodeRequest)(nil),     // 0: berth.v1.RegisterNodeRequest
+	(*RegisterNodeResponse)(nil),    // 1: berth.v1.RegisterNodeResponse
+	(*ClaimNodeRequest)(nil),        // 2: berth.v1.ClaimNodeRequest
+	(*ClaimNodeResponse)(nil),       // 3: berth.v1.ClaimNodeResponse
+	(*NodeHolder)(nil),              // 4: berth.v1.NodeHolder
+	(*ReportAllocsRequest)(nil),     // 5: berth.v1.ReportAllocsRequest
+	(*ReportAllocsResponse)(nil),    // 6: berth.v1.ReportAllocsResponse
+	(*TouchNodesRequest)(nil),       // 7: berth.v1.TouchNodesRequest
+	(*TouchNodesResponse)(nil),      // 8: berth.v1.TouchNodesResponse
+	(*LocateNodeRequest)(nil),       // 9: berth.v1.LocateNodeRequest
+	(*LocateNodeResponse)(nil),      // 10: berth.v1.LocateNodeResponse
+	(*Node)(nil),                    // 11: berth.v1.Node
+	(*AnnounceRestartRequest)(nil),  // 12: berth.v1.AnnounceRestartRequest
+	(*StreamFrame)(nil),             // 13: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),       // 14: berth.v1.FetchImageRequest
+	(*AnnounceRestartResponse)(nil), // 15: berth.v1.AnnounceRestartResponse
+	(*ImageChunk)(nil),              // 16: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	11, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -670,18 +673,20 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	2,  // 5: berth.v1.InternalService.ClaimNode:input_type -> berth.v1.ClaimNodeRequest
 	5,  // 6: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
 	7,  // 7: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
-	9,  // 8: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	12, // 9: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	13, // 10: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 11: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 12: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 13: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 14: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	10, // 15: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	12, // 16: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	14, // 17: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	11, // [11:18] is the sub-list for method output_type
-	4,  // [4:11] is the sub-list for method input_type
+	12, // 8: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
+	9,  // 9: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	13, // 10: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	14, // 11: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 12: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 13: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 14: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 15: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	15, // 16: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	10, // 17: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	13, // 18: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	16, // 19: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	12, // [12:20] is the sub-list for method output_type
+	4,  // [4:12] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
 	4,  // [4:4] is the sub-list for extension extendee
 	0,  // [0:4] is the sub-list for field type_name

@@ -21,13 +21,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	InternalService_RegisterNode_FullMethodName = "/berth.v1.InternalService/RegisterNode"
-	InternalService_ClaimNode_FullMethodName    = "/berth.v1.InternalService/ClaimNode"
-	InternalService_ReportAllocs_FullMethodName = "/berth.v1.InternalService/ReportAllocs"
-	InternalService_TouchNodes_FullMethodName   = "/berth.v1.InternalService/TouchNodes"
-	InternalService_LocateNode_FullMethodName   = "/berth.v1.InternalService/LocateNode"
-	InternalService_Relay_FullMethodName        = "/berth.v1.InternalService/Relay"
-	InternalService_SendImage_FullMethodName    = "/berth.v1.InternalService/SendImage"
+	InternalService_RegisterNode_FullMethodName   = "/berth.v1.InternalService/RegisterNode"
+	InternalService_ClaimNode_FullMethodName      = "/berth.v1.InternalService/ClaimNode"
+	InternalService_ReportAllocs_FullMethodName   = "/berth.v1.InternalService/ReportAllocs"
+	InternalService_TouchNodes_FullMethodName     = "/berth.v1.InternalService/TouchNodes"
+	InternalService_MarkRestarting_FullMethodName = "/berth.v1.InternalService/MarkRestarting"
+	InternalService_LocateNode_FullMethodName     = "/berth.v1.InternalService/LocateNode"
+	InternalService_Relay_FullMethodName          = "/berth.v1.InternalService/Relay"
+	InternalService_SendImage_FullMethodName      = "/berth.v1.InternalService/SendImage"
 )
 
 // InternalServiceClient is the client API for InternalService service.
@@ -44,6 +45,8 @@ type InternalServiceClient interface {
 	ReportAllocs(ctx context.Context, in *ReportAllocsRequest, opts ...grpc.CallOption) (*ReportAllocsResponse, error)
 	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(ctx context.Context, in *TouchNodesRequest, opts ...grpc.CallOption) (*TouchNodesResponse, error)
+	// MarkRestarting commits an agent's AnnounceRestart; leader only.
+	MarkRestarting(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -94,6 +97,16 @@ func (c *internalServiceClient) TouchNodes(ctx context.Context, in *TouchNodesRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TouchNodesResponse)
 	err := c.cc.Invoke(ctx, InternalService_TouchNodes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) MarkRestarting(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceRestartResponse)
+	err := c.cc.Invoke(ctx, InternalService_MarkRestarting_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -156,6 +169,8 @@ type InternalServiceServer interface {
 	ReportAllocs(context.Context, *ReportAllocsRequest) (*ReportAllocsResponse, error)
 	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error)
+	// MarkRestarting commits an agent's AnnounceRestart; leader only.
+	MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -183,6 +198,9 @@ func (UnimplementedInternalServiceServer) ReportAllocs(context.Context, *ReportA
 }
 func (UnimplementedInternalServiceServer) TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TouchNodes not implemented")
+}
+func (UnimplementedInternalServiceServer) MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MarkRestarting not implemented")
 }
 func (UnimplementedInternalServiceServer) LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LocateNode not implemented")
@@ -286,6 +304,24 @@ func _InternalService_TouchNodes_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InternalService_MarkRestarting_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceRestartRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).MarkRestarting(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_MarkRestarting_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).MarkRestarting(ctx, req.(*AnnounceRestartRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InternalService_LocateNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LocateNodeRequest)
 	if err := dec(in); err != nil {
@@ -344,6 +380,10 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TouchNodes",
 			Handler:    _InternalService_TouchNodes_Handler,
+		},
+		{
+			MethodName: "MarkRestarting",
+			Handler:    _InternalService_MarkRestarting_Handler,
 		},
 		{
 			MethodName: "LocateNode",

@@ -25,7 +25,7 @@ const (
 type Node_Status int32
 
 const (
-	// Registered, but the current leader has not yet received a heartbeat.
+	// Waiting for its agent to restart. It keeps its allocations and receives no new ones.
 	Node_initializing Node_Status = 0
 	Node_ready        Node_Status = 1
 	// Heartbeats have timed out. Its allocations may be replaced.

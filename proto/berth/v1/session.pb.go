@@ -25,6 +25,86 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type AnnounceRestartRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceRestartRequest) Reset() {
+	*x = AnnounceRestartRequest{}
+	mi := &file_berth_v1_session_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceRestartRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceRestartRequest) ProtoMessage() {}
+
+func (x *AnnounceRestartRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceRestartRequest.ProtoReflect.Descriptor instead.
+func (*AnnounceRestartRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AnnounceRestartRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+type AnnounceRestartResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceRestartResponse) Reset() {
+	*x = AnnounceRestartResponse{}
+	mi := &file_berth_v1_session_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceRestartResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceRestartResponse) ProtoMessage() {}
+
+func (x *AnnounceRestartResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceRestartResponse.ProtoReflect.Descriptor instead.
+func (*AnnounceRestartResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{1}
+}
+
 type AgentMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -41,7 +121,7 @@ type AgentMessage struct {
 
 func (x *AgentMessage) Reset() {
 	*x = AgentMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[0]
+	mi := &file_berth_v1_session_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -53,7 +133,7 @@ func (x *AgentMessage) String() string {
 func (*AgentMessage) ProtoMessage() {}
 
 func (x *AgentMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[0]
+	mi := &file_berth_v1_session_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -66,7 +146,7 @@ func (x *AgentMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentMessage.ProtoReflect.Descriptor instead.
 func (*AgentMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{0}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AgentMessage) GetBody() isAgentMessage_Body {
@@ -177,7 +257,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_berth_v1_session_proto_msgTypes[1]
+	mi := &file_berth_v1_session_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -189,7 +269,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[1]
+	mi := &file_berth_v1_session_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -202,7 +282,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Hello) GetNode() *Node {
@@ -257,7 +337,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -269,7 +349,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -282,7 +362,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Heartbeat) GetRevision() uint64 {
@@ -304,7 +384,7 @@ type StatusReport struct {
 
 func (x *StatusReport) Reset() {
 	*x = StatusReport{}
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -316,7 +396,7 @@ func (x *StatusReport) String() string {
 func (*StatusReport) ProtoMessage() {}
 
 func (x *StatusReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -329,7 +409,7 @@ func (x *StatusReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReport.ProtoReflect.Descriptor instead.
 func (*StatusReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StatusReport) GetSequence() uint64 {
@@ -357,7 +437,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -369,7 +449,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -382,7 +462,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Watch) GetTopics() []*Topic {
@@ -409,7 +489,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -421,7 +501,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -434,7 +514,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Topic) GetTopic() isTopic_Topic {
@@ -536,7 +616,7 @@ type IdentityName struct {
 
 func (x *IdentityName) Reset() {
 	*x = IdentityName{}
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -548,7 +628,7 @@ func (x *IdentityName) String() string {
 func (*IdentityName) ProtoMessage() {}
 
 func (x *IdentityName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -561,7 +641,7 @@ func (x *IdentityName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityName.ProtoReflect.Descriptor instead.
 func (*IdentityName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *IdentityName) GetAllocId() string {
@@ -588,7 +668,7 @@ type ServiceName struct {
 
 func (x *ServiceName) Reset() {
 	*x = ServiceName{}
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +680,7 @@ func (x *ServiceName) String() string {
 func (*ServiceName) ProtoMessage() {}
 
 func (x *ServiceName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -613,7 +693,7 @@ func (x *ServiceName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceName.ProtoReflect.Descriptor instead.
 func (*ServiceName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ServiceName) GetNamespace() string {
@@ -640,7 +720,7 @@ type VariableName struct {
 
 func (x *VariableName) Reset() {
 	*x = VariableName{}
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +732,7 @@ func (x *VariableName) String() string {
 func (*VariableName) ProtoMessage() {}
 
 func (x *VariableName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +745,7 @@ func (x *VariableName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableName.ProtoReflect.Descriptor instead.
 func (*VariableName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariableName) GetNamespace() string {
@@ -700,7 +780,7 @@ type Known struct {
 
 func (x *Known) Reset() {
 	*x = Known{}
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +792,7 @@ func (x *Known) String() string {
 func (*Known) ProtoMessage() {}
 
 func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +805,7 @@ func (x *Known) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Known.ProtoReflect.Descriptor instead.
 func (*Known) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Known) GetTopic() *Topic {
@@ -788,7 +868,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +880,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +893,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -948,7 +1028,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1040,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1053,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1018,7 +1098,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1110,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1123,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1078,7 +1158,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1170,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1183,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1129,7 +1209,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1141,7 +1221,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1154,7 +1234,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1183,7 +1263,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1195,7 +1275,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1208,7 +1288,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -1296,7 +1376,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1388,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1401,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -1807,7 +1887,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1819,7 +1899,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1832,7 +1912,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -1863,7 +1943,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1955,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +1968,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -1923,7 +2003,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2015,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2028,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -1976,7 +2056,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2068,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2081,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -2036,7 +2116,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2128,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2141,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -2146,7 +2226,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2238,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2251,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -2215,7 +2295,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2307,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2320,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -2613,7 +2693,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2705,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2718,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -2659,7 +2739,10 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
+	"\x16AnnounceRestartRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x19\n" +
+	"\x17AnnounceRestartResponse\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2835,7 +2918,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12+\n" +
-	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\x8b\x03\n" +
+	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xe3\x03\n" +
 	"\fAgentService\x12>\n" +
 	"\aSession\x12\x16.berth.v1.AgentMessage\x1a\x17.berth.v1.ServerMessage(\x010\x01\x12:\n" +
 	"\x06Stream\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
@@ -2843,7 +2926,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bTakeOver\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
 	"\fResolveImage\x12\x1d.berth.v1.ResolveImageRequest\x1a\x0f.berth.v1.Image\x12A\n" +
 	"\n" +
-	"FetchImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"FetchImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01\x12V\n" +
+	"\x0fAnnounceRestart\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_session_proto_rawDescOnce sync.Once
@@ -2857,188 +2941,192 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_berth_v1_session_proto_goTypes = []any{
-	(*AgentMessage)(nil),               // 0: berth.v1.AgentMessage
-	(*Hello)(nil),                      // 1: berth.v1.Hello
-	(*Heartbeat)(nil),                  // 2: berth.v1.Heartbeat
-	(*StatusReport)(nil),               // 3: berth.v1.StatusReport
-	(*Watch)(nil),                      // 4: berth.v1.Watch
-	(*Topic)(nil),                      // 5: berth.v1.Topic
-	(*IdentityName)(nil),               // 6: berth.v1.IdentityName
-	(*ServiceName)(nil),                // 7: berth.v1.ServiceName
-	(*VariableName)(nil),               // 8: berth.v1.VariableName
-	(*Known)(nil),                      // 9: berth.v1.Known
-	(*ServerMessage)(nil),              // 10: berth.v1.ServerMessage
-	(*Welcome)(nil),                    // 11: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 12: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 13: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 14: berth.v1.Redirect
-	(*Assignments)(nil),                // 15: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 16: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 17: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 18: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 19: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 20: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 21: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 22: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 23: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 24: berth.v1.RelayOrder
-	(*Node)(nil),                       // 25: berth.v1.Node
-	(*AllocStatusUpdate)(nil),          // 26: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 27: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 28: berth.v1.Variable
-	(*durationpb.Duration)(nil),        // 29: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 30: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 31: berth.v1.Problem
-	(*Job)(nil),                        // 32: berth.v1.Job
-	(*Alloc)(nil),                      // 33: berth.v1.Alloc
-	(*LogsRequest)(nil),                // 34: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 35: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 36: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 37: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 38: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 39: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 40: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 41: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 42: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 43: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 44: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 45: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 46: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 47: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 48: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 49: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 50: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 51: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 52: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 53: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 54: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 55: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 56: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 57: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 58: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 59: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 60: berth.v1.MachineCommand
-	(*Migration)(nil),                  // 61: berth.v1.Migration
-	(*LogFrame)(nil),                   // 62: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 63: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 64: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 65: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 66: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 67: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 68: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 69: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 70: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 71: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 72: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 73: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 74: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 75: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 76: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 77: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 78: berth.v1.GetMachineSensorsResponse
-	(*ResolveImageRequest)(nil),        // 79: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 80: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 81: berth.v1.Image
-	(*ImageChunk)(nil),                 // 82: berth.v1.ImageChunk
+	(*AnnounceRestartRequest)(nil),     // 0: berth.v1.AnnounceRestartRequest
+	(*AnnounceRestartResponse)(nil),    // 1: berth.v1.AnnounceRestartResponse
+	(*AgentMessage)(nil),               // 2: berth.v1.AgentMessage
+	(*Hello)(nil),                      // 3: berth.v1.Hello
+	(*Heartbeat)(nil),                  // 4: berth.v1.Heartbeat
+	(*StatusReport)(nil),               // 5: berth.v1.StatusReport
+	(*Watch)(nil),                      // 6: berth.v1.Watch
+	(*Topic)(nil),                      // 7: berth.v1.Topic
+	(*IdentityName)(nil),               // 8: berth.v1.IdentityName
+	(*ServiceName)(nil),                // 9: berth.v1.ServiceName
+	(*VariableName)(nil),               // 10: berth.v1.VariableName
+	(*Known)(nil),                      // 11: berth.v1.Known
+	(*ServerMessage)(nil),              // 12: berth.v1.ServerMessage
+	(*Welcome)(nil),                    // 13: berth.v1.Welcome
+	(*HeartbeatAck)(nil),               // 14: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                  // 15: berth.v1.ReportAck
+	(*Redirect)(nil),                   // 16: berth.v1.Redirect
+	(*Assignments)(nil),                // 17: berth.v1.Assignments
+	(*StreamOrder)(nil),                // 18: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),              // 19: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),           // 20: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),            // 21: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),              // 22: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                  // 23: berth.v1.MoveFrame
+	(*HandedOver)(nil),                 // 24: berth.v1.HandedOver
+	(*StreamFrame)(nil),                // 25: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                 // 26: berth.v1.RelayOrder
+	(*Node)(nil),                       // 27: berth.v1.Node
+	(*AllocStatusUpdate)(nil),          // 28: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 29: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 30: berth.v1.Variable
+	(*durationpb.Duration)(nil),        // 31: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 32: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 33: berth.v1.Problem
+	(*Job)(nil),                        // 34: berth.v1.Job
+	(*Alloc)(nil),                      // 35: berth.v1.Alloc
+	(*LogsRequest)(nil),                // 36: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 37: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 38: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 39: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 40: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 41: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 42: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 43: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 44: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 45: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 46: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 47: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 48: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 49: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 50: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 51: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 52: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 53: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 54: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 55: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 56: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 57: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 58: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 59: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 60: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 61: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 62: berth.v1.MachineCommand
+	(*Migration)(nil),                  // 63: berth.v1.Migration
+	(*LogFrame)(nil),                   // 64: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 65: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 66: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 67: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 68: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 69: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 70: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 71: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 72: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 73: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 74: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 75: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 76: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 77: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 78: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 79: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 80: berth.v1.GetMachineSensorsResponse
+	(*ResolveImageRequest)(nil),        // 81: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 82: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 83: berth.v1.Image
+	(*ImageChunk)(nil),                 // 84: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
-	2,  // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
-	3,  // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	25, // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
-	4,  // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	25, // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
-	26, // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
-	5,  // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	7,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	8,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	6,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	5,  // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	27, // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	28, // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	11, // 14: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	15, // 15: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	13, // 16: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	12, // 17: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	16, // 18: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	14, // 19: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	9,  // 20: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	29, // 21: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	30, // 22: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	31, // 23: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	32, // 24: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	33, // 25: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	34, // 26: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	35, // 27: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	36, // 28: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	37, // 29: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	38, // 30: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	39, // 31: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	40, // 32: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	17, // 33: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	41, // 34: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	42, // 35: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	43, // 36: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	44, // 37: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	45, // 38: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	46, // 39: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	47, // 40: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	20, // 41: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	48, // 42: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	49, // 43: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	50, // 44: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	51, // 45: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	51, // 46: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	52, // 47: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	53, // 48: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	54, // 49: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	55, // 50: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	56, // 51: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	57, // 52: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	58, // 53: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	59, // 54: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	60, // 55: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	61, // 56: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	22, // 57: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	29, // 58: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	62, // 59: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	63, // 60: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	64, // 61: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	65, // 62: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	66, // 63: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	31, // 64: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	24, // 65: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	67, // 66: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	68, // 67: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	69, // 68: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	70, // 69: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	19, // 70: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	21, // 71: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	71, // 72: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	72, // 73: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	73, // 74: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	74, // 75: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	75, // 76: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	76, // 77: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	77, // 78: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	78, // 79: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	16, // 80: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 81: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	23, // 82: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	18, // 83: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	23, // 84: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	79, // 85: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	80, // 86: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	10, // 87: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	23, // 88: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	66, // 89: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	23, // 90: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	81, // 91: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	82, // 92: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	87, // [87:93] is the sub-list for method output_type
-	81, // [81:87] is the sub-list for method input_type
+	3,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
+	4,  // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
+	5,  // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
+	27, // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	6,  // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
+	27, // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
+	28, // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	7,  // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
+	9,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	10, // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	8,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	7,  // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	29, // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	30, // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	13, // 14: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	17, // 15: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	15, // 16: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	14, // 17: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	18, // 18: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	16, // 19: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	11, // 20: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	31, // 21: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	32, // 22: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	33, // 23: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	34, // 24: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	35, // 25: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	36, // 26: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	37, // 27: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	38, // 28: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	39, // 29: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	40, // 30: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	41, // 31: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	42, // 32: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	19, // 33: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	43, // 34: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	44, // 35: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	45, // 36: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	46, // 37: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	47, // 38: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	48, // 39: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	49, // 40: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	22, // 41: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	50, // 42: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	51, // 43: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	52, // 44: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	53, // 45: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	53, // 46: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	54, // 47: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	55, // 48: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	56, // 49: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	57, // 50: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	58, // 51: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	59, // 52: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	60, // 53: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	61, // 54: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	62, // 55: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	63, // 56: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	24, // 57: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	31, // 58: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	64, // 59: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	65, // 60: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	66, // 61: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	67, // 62: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	68, // 63: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	33, // 64: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	26, // 65: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	69, // 66: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	70, // 67: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	71, // 68: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	72, // 69: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	21, // 70: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	23, // 71: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	73, // 72: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	74, // 73: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	75, // 74: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	76, // 75: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	77, // 76: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	78, // 77: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	79, // 78: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	80, // 79: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	18, // 80: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	2,  // 81: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	25, // 82: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	20, // 83: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	25, // 84: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	81, // 85: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	82, // 86: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,  // 87: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	12, // 88: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	25, // 89: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	68, // 90: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	25, // 91: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	83, // 92: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	84, // 93: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,  // 94: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	88, // [88:95] is the sub-list for method output_type
+	81, // [81:88] is the sub-list for method input_type
 	81, // [81:81] is the sub-list for extension type_name
 	81, // [81:81] is the sub-list for extension extendee
 	0,  // [0:81] is the sub-list for field type_name
@@ -3064,21 +3152,21 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
-	file_berth_v1_session_proto_msgTypes[0].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[2].OneofWrappers = []any{
 		(*AgentMessage_Hello)(nil),
 		(*AgentMessage_Heartbeat)(nil),
 		(*AgentMessage_Report)(nil),
 		(*AgentMessage_Node)(nil),
 		(*AgentMessage_Watch)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[5].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[7].OneofWrappers = []any{
 		(*Topic_Service)(nil),
 		(*Topic_Address)(nil),
 		(*Topic_Node)(nil),
 		(*Topic_Variable)(nil),
 		(*Topic_Identity)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[10].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[12].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -3087,7 +3175,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Redirect)(nil),
 		(*ServerMessage_Known)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[16].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[18].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -3119,13 +3207,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_PartitionDevice)(nil),
 		(*StreamOrder_Machine)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[21].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[23].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[23].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[25].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -3156,7 +3244,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,12 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AgentService_Session_FullMethodName      = "/berth.v1.AgentService/Session"
-	AgentService_Stream_FullMethodName       = "/berth.v1.AgentService/Stream"
-	AgentService_FetchDisk_FullMethodName    = "/berth.v1.AgentService/FetchDisk"
-	AgentService_TakeOver_FullMethodName     = "/berth.v1.AgentService/TakeOver"
-	AgentService_ResolveImage_FullMethodName = "/berth.v1.AgentService/ResolveImage"
-	AgentService_FetchImage_FullMethodName   = "/berth.v1.AgentService/FetchImage"
+	AgentService_Session_FullMethodName         = "/berth.v1.AgentService/Session"
+	AgentService_Stream_FullMethodName          = "/berth.v1.AgentService/Stream"
+	AgentService_FetchDisk_FullMethodName       = "/berth.v1.AgentService/FetchDisk"
+	AgentService_TakeOver_FullMethodName        = "/berth.v1.AgentService/TakeOver"
+	AgentService_ResolveImage_FullMethodName    = "/berth.v1.AgentService/ResolveImage"
+	AgentService_FetchImage_FullMethodName      = "/berth.v1.AgentService/FetchImage"
+	AgentService_AnnounceRestart_FullMethodName = "/berth.v1.AgentService/AnnounceRestart"
 )
 
 // AgentServiceClient is the client API for AgentService service.
@@ -51,6 +52,9 @@ type AgentServiceClient interface {
 	ResolveImage(ctx context.Context, in *ResolveImageRequest, opts ...grpc.CallOption) (*Image, error)
 	// FetchImage streams the content of a cluster image.
 	FetchImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error)
+	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
+	// initializing until it registers again or the servers' agent_restart_timeout expires.
+	AnnounceRestart(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
 }
 
 type agentServiceClient struct {
@@ -148,6 +152,16 @@ func (c *agentServiceClient) FetchImage(ctx context.Context, in *FetchImageReque
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AgentService_FetchImageClient = grpc.ServerStreamingClient[ImageChunk]
 
+func (c *agentServiceClient) AnnounceRestart(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceRestartResponse)
+	err := c.cc.Invoke(ctx, AgentService_AnnounceRestart_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AgentServiceServer is the server API for AgentService service.
 // All implementations must embed UnimplementedAgentServiceServer
 // for forward compatibility.
@@ -170,6 +184,9 @@ type AgentServiceServer interface {
 	ResolveImage(context.Context, *ResolveImageRequest) (*Image, error)
 	// FetchImage streams the content of a cluster image.
 	FetchImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error
+	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
+	// initializing until it registers again or the servers' agent_restart_timeout expires.
+	AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
 	mustEmbedUnimplementedAgentServiceServer()
 }
 
@@ -197,6 +214,9 @@ func (UnimplementedAgentServiceServer) ResolveImage(context.Context, *ResolveIma
 }
 func (UnimplementedAgentServiceServer) FetchImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error {
 	return status.Error(codes.Unimplemented, "method FetchImage not implemented")
+}
+func (UnimplementedAgentServiceServer) AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AnnounceRestart not implemented")
 }
 func (UnimplementedAgentServiceServer) mustEmbedUnimplementedAgentServiceServer() {}
 func (UnimplementedAgentServiceServer) testEmbeddedByValue()                      {}
@@ -280,6 +300,24 @@ func _AgentService_FetchImage_Handler(srv interface{}, stream grpc.ServerStream)
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type AgentService_FetchImageServer = grpc.ServerStreamingServer[ImageChunk]
 
+func _AgentService_AnnounceRestart_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceRestartRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).AnnounceRestart(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_AnnounceRestart_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).AnnounceRestart(ctx, req.(*AnnounceRestartRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AgentService_ServiceDesc is the grpc.ServiceDesc for AgentService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -290,6 +328,10 @@ var AgentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ResolveImage",
 			Handler:    _AgentService_ResolveImage_Handler,
+		},
+		{
+			MethodName: "AnnounceRestart",
+			Handler:    _AgentService_AnnounceRestart_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
