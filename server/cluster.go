@@ -25,9 +25,10 @@ import (
 const leaderPoll = 50 * time.Millisecond
 
 var errNoLeader = problem.New(problem.Unavailable, "", "the cluster has no leader").
-	WithRemedy("wait for the election; berth server members lists the servers")
+	WithRemedy("wait for the election; run berth server members to list the servers")
 
-// leaveResponseDelay is how long a server that has left waits for its response to be delivered.
+// leaveResponseDelay is how long a server keeps running after it has left the cluster, so that the
+// response to the leave request is delivered.
 const leaveResponseDelay = 500 * time.Millisecond
 
 // cluster adapts consensus for the API and dispatch: it locates the leader and commits log
@@ -163,7 +164,7 @@ func (c *cluster) ServerConn(id string) (grpc.ClientConnInterface, error) {
 			return c.peers.Conn(m.GRPCAddress)
 		}
 	}
-	return nil, problem.New(problem.Unavailable, "server "+id, "its address is not known")
+	return nil, problem.New(problem.Unavailable, "server "+id, "the server's address is not known")
 }
 
 // otherConns returns connections to all other servers.
@@ -186,7 +187,7 @@ func (c *cluster) Servers() []string {
 	return c.servers
 }
 
-// grpcOptions returns the server's options in addition to the API's.
+// grpcOptions returns the gRPC server options that are used in addition to api.ServerOptions.
 func grpcOptions(config *tls.Config) []grpc.ServerOption {
 	options := append(flowcontrol.Server(),
 		// The minimum interval between pings from agents and clients on an idle connection.

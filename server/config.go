@@ -21,8 +21,8 @@ type Config struct {
 	// Consensus configures Raft and gossip: names, addresses, the data directory and the servers
 	// to join. Its FSM, CheckSnapshot and Logger are set by the server.
 	Consensus consensus.Config
-	// GRPCListener serves the API, agents and other servers; HTTPListener the REST API.
-	// Run closes them.
+	// GRPCListener serves the gRPC API for clients, agents and other servers. HTTPListener serves
+	// the REST API. Run closes both.
 	GRPCListener, HTTPListener net.Listener
 	// ServerTLS and ClientTLS secure gRPC and HTTP. Nil disables TLS.
 	ServerTLS, ClientTLS *tls.Config
@@ -33,7 +33,7 @@ type Config struct {
 	CertificateHosts []string
 	// CertificateTTL is the lifetime of node certificates; 0 means 90 days.
 	CertificateTTL time.Duration
-	// Auth configures access control. Its Dir is filled in.
+	// Auth configures access control. The server sets Auth.Dir.
 	Auth api.AuthConfig
 	// IdentityIssuer is the iss claim of workload identities. Default: spiffe://CLUSTER_ID.
 	IdentityIssuer string

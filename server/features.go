@@ -19,9 +19,9 @@ import (
 // featurePoll is how often the leader checks whether the feature level can be raised.
 const featurePoll = time.Second
 
-// featureGate keeps new log entries and snapshot formats away from servers that cannot read
-// them. Servers advertise their feature level by gossip. The leader records the lowest one in the
-// replicated state, so enabled features stay available while a server is down.
+// featureGate prevents the use of new log entries and snapshot formats until every server can read
+// them. Servers advertise their feature level by gossip. The leader records the lowest level in
+// the replicated state, so enabled features stay available while a server is down.
 type featureGate struct {
 	store   *state.Store
 	servers interface {
@@ -100,8 +100,8 @@ func (g *featureGate) checkSnapshot(restored *state.Store) error {
 	return g.checkServers(berthv1.Requirement{Level: restored.FeatureLevel(), Feature: "the snapshot"})
 }
 
-// checkServers returns an error unless every server is known to meet the requirement. A peer
-// that is down does not, because it may come back with any version.
+// checkServers returns an error unless every server is known to meet the requirement. A peer that
+// is down fails the check, because it may come back with any version.
 func (g *featureGate) checkServers(need berthv1.Requirement) error {
 	peers, err := g.servers.Peers()
 	if err != nil {

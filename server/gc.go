@@ -7,10 +7,10 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// gcPercent is the heap growth between collections. Each collection scans the whole state and all
-// session stacks, and allocating goroutines must assist. At Go's default of 100, that took a third
-// of the CPU at full placement rate. At 200 throughput is the same, but the slowest small jobs
-// wait 50% longer.
+// gcPercent is the heap growth between collections, in percent. Each collection scans the whole
+// state and all session stacks, and allocating goroutines must assist. At Go's default of 100,
+// garbage collection used a third of the CPU at the full placement rate. At 200, throughput is the
+// same as at 400, but the slowest small jobs wait 50% longer.
 const gcPercent = 400
 
 // memoryLimitFraction is the fraction of available memory above which collections become more frequent.

@@ -80,7 +80,7 @@ func (c *cluster) checkFingerprints(ctx context.Context, want string) error {
 	return nil
 }
 
-// keyringPeer answers the checkFingerprints of other servers.
+// keyringPeer serves the fingerprint requests that other servers send from checkFingerprints.
 type keyringPeer struct {
 	berthv1.UnimplementedKeyringPeerServiceServer
 	keyring *keyring.Keyring

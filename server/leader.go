@@ -20,7 +20,7 @@ import (
 // garbage collection.
 type leader struct {
 	server *Server
-	loop   atomic.Pointer[plan.Loop] // of the latest term; nil before the first
+	loop   atomic.Pointer[plan.Loop] // plan loop of the latest term; nil before the first term
 	// schedulers is the broker for external schedulers; nil on followers.
 	schedulers atomic.Pointer[external.Desk]
 }
@@ -68,7 +68,8 @@ func (l *leader) createCluster(ctx context.Context) error {
 	if s.store.View().ClusterID() != "" {
 		return nil
 	}
-	// An older server would ignore the setting, and its state would diverge.
+	// Enable fair share only if all servers support it. An older server would ignore the setting,
+	// and its state would diverge.
 	fairShare := s.cluster.features.checkServers(berthv1.RequirementOf(&berthv1.SchedulerConfig{FairShare: true})) == nil
 	_, err := s.cluster.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: fairShare}}

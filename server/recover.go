@@ -37,7 +37,7 @@ func Seed(dataDir string, snapshot io.Reader) error {
 type replayFSM struct {
 	*fsm.FSM
 	store *state.Store
-	err   error // the first entry that this version cannot read
+	err   error // error of the first entry that this version cannot read
 }
 
 func newReplayFSM() *replayFSM {

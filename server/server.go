@@ -30,7 +30,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Server is one server.
+// Server is a Berth server.
 type Server struct {
 	cfg       Config
 	log       *slog.Logger

@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Requests on a running allocation use a stream that its agent opens. Any server handles them,
-// without the leader.
+// Requests on a running allocation use a stream that the allocation's agent opens. Any server can
+// handle these requests without the leader.
 
 func (s allocService) RestartAlloc(ctx context.Context, q *berthv1.RestartAllocRequest) (*berthv1.RestartAllocResponse, error) {
 	q = proto.CloneOf(q)
@@ -132,7 +132,7 @@ func forwardToAgent[F any](a *API, recv func() (F, error), agent Stream, wrap fu
 	})
 }
 
-// request sends an order and returns its single response.
+// request sends an order to the allocation's agent and returns the single response.
 func (s allocService) request(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	var response *berthv1.StreamFrame
 	err := s.follow(ctx, allocID, task, tasks, order, func(f *berthv1.StreamFrame) error {
@@ -142,7 +142,7 @@ func (s allocService) request(ctx context.Context, allocID, task *string, tasks 
 	return response, err
 }
 
-// follow sends an order and passes each response to take.
+// follow sends an order to the allocation's agent and passes each response to take.
 func (s allocService) follow(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
 	agent, err := s.open(ctx, allocID, task, tasks, order)
 	if err != nil {
@@ -199,7 +199,7 @@ func (s allocService) open(ctx context.Context, allocID, task *string, tasks tas
 	}
 	if node != nil && (node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_disconnected) {
 		return nil, problem.New(problem.Unavailable, "alloc_id", "the allocation's node %s is %s", node.GetName(), node.GetStatus()).
-			WithRemedy("see berth node status %s", node.GetName())
+			WithRemedy("run berth node status %s for details", node.GetName())
 	}
 	if task != nil {
 		if err := checkCapability(job, alloc, node, *task, order); err != nil {
@@ -228,7 +228,7 @@ func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc,
 	return alloc, jobOfAlloc(view, alloc), view.Node(alloc.GetNodeId()), nil
 }
 
-// locateTask is locate for a single task, whose name it fills in.
+// locateTask is like locate, and also validates *task or sets it to the group's only task.
 func (s allocService) locateTask(ctx context.Context, given string, task *string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
 	alloc, job, node, err := s.locate(ctx, given)
 	if err == nil {

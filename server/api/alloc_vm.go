@@ -145,7 +145,7 @@ func checkCapability(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node,
 			return nil
 		}
 		return problem.New(problem.Unsupported, "task", "task %q uses the driver %q, which does not support %s on node %s", task, driver, gateway.OrList(needed), node.GetName()).
-			WithRemedy("berth node status %s lists the capabilities of its drivers", node.GetName())
+			WithRemedy("run berth node status %s to list the capabilities of the node's drivers", node.GetName())
 	}
 	return nil
 }

@@ -6,9 +6,9 @@
 // error is a problem with a location, a cause and a remedy. The HTTP gateway calls the gRPC
 // services, so all requests pass the same checks.
 //
-// Package server composes it. New starts nothing, and Run serves the gateway's internal connection
-// until its context is cancelled. Register and ServerOptions apply to the server's grpc.Server,
-// and HTTPServer to its HTTP port.
+// Package server creates and runs the API. New starts no goroutines, and Run serves the gateway's
+// internal connection until its context is cancelled. Register and ServerOptions apply to the
+// server's grpc.Server, and HTTPServer to its HTTP port.
 package api
 
 import (
@@ -40,7 +40,7 @@ import (
 
 // Sizes, in bytes.
 const (
-	maxResponse = peers.MaxMessage // a response between servers
+	maxResponse = peers.MaxMessage // maximum size of a response between servers
 	pipeBuffer  = 256 << 10
 )
 

@@ -45,7 +45,7 @@ func callFrom(ctx context.Context) *call {
 	return c
 }
 
-// permissionsOf returns the caller's permissions. The server's own work is unrestricted.
+// permissionsOf returns the caller's permissions. Outside a call, it returns all permissions.
 func permissionsOf(ctx context.Context) acl.Permissions {
 	if c := callFrom(ctx); c != nil {
 		return c.permissions
@@ -111,7 +111,7 @@ func (c *call) guardUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
 	}
 }
 
-// finish writes the audit record of a call that ended with err.
+// finish writes the audit record of a call that returned err.
 func (c *call) finish(err error) {
 	if c.mode == AuthOff || !c.decided {
 		return

@@ -35,7 +35,8 @@ func (a *API) watchAdminTokens(ctx context.Context) {
 	}
 }
 
-// importPending imports the admin token of a secret, if there is one, without waiting for the next poll.
+// importPending imports the pending admin token that matches secret, if any, without waiting for
+// the next poll.
 func (a *API) importPending(ctx context.Context, secret string) (err error) {
 	// watchAdminTokens reports unreadable files.
 	_ = identity.ImportAdminTokens(a.auth.Dir, func(t *berthv1.Token) error {

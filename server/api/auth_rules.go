@@ -17,7 +17,8 @@ type rule struct {
 	public bool
 	// peer, if set, is the only kind of principal that may call.
 	peer identity.Kind
-	// needs must be held in the cluster or in some namespace. Every server on the path checks it.
+	// needs is the capability that the caller must have in the cluster or in at least one
+	// namespace. Every server that handles or forwards the call checks it.
 	needs acl.Capability
 	// check authorizes the request's objects, on the server that executes it. It may be nil.
 	check requestCheck
@@ -31,7 +32,8 @@ type requestCheck func(ctx context.Context, c *call, req proto.Message) error
 func (r rule) audited() rule   { r.audit = true; return r }
 func (r rule) unaudited() rule { r.audit = false; return r }
 
-// strict is for methods that issue credentials, which would outlive the permissive mode.
+// strict refuses anonymous calls even in permissive mode. It is for methods that issue
+// credentials, which would remain valid after the switch to enforce mode.
 func (r rule) strict() rule { r.needsCredentials = true; return r }
 
 func public() rule                        { return rule{public: true} }
@@ -43,19 +45,22 @@ func checked(needs acl.Capability, check requestCheck) rule {
 	return rule{needs: needs, check: check, audit: needs&^(acl.Read|acl.Logs|acl.ClusterRead) != 0}
 }
 
-// everywhere also requires read access to every namespace, for results that cannot be filtered.
+// everywhere requires needs and read access to every namespace. It is for results that cannot be
+// filtered.
 func everywhere(needs acl.Capability) rule {
 	return checked(needs, func(_ context.Context, c *call, _ proto.Message) error { return c.require(acl.Read, anyNamespace, "") })
 }
 
-// inNamespace requires a capability in the namespace of the request, or of the object that it holds.
+// inNamespace requires a capability in the namespace of the request, or of the object in the
+// request.
 func inNamespace(needs acl.Capability) rule {
 	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
 		return c.require(needs, cmp.Or(fieldOf(req, "namespace").get(), defaultNamespace), "")
 	})
 }
 
-// listing is inNamespace for lists and events. Namespace "*" selects what the caller may see.
+// listing is like inNamespace, for lists and events. Namespace "*" selects all objects that the
+// caller may see.
 func listing(needs acl.Capability) rule {
 	one := inNamespace(needs)
 	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
@@ -66,7 +71,7 @@ func listing(needs acl.Capability) rule {
 	})
 }
 
-// onNamespace is for requests whose object is a namespace.
+// onNamespace requires a capability in the namespace that the request's name field specifies.
 func onNamespace(needs acl.Capability) rule {
 	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
 		return c.require(needs, fieldOf(req, "name").get(), "")
@@ -83,8 +88,9 @@ func onObject[T namespaced](needs acl.Capability, k resolver[T]) rule {
 
 func onAlloc(needs acl.Capability) rule { return insideAlloc(needs, 0) }
 
-// insideAlloc also requires those of the inherited capabilities that the allocation's group uses.
-// For example, a shell in a privileged task is privileged.
+// insideAlloc is like onAlloc, and also requires each capability in inherited that the
+// allocation's group uses. For example, opening a shell in a privileged task requires the
+// privileged capability.
 func insideAlloc(needs, inherited acl.Capability) rule {
 	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
 		alloc, err := c.authorizeAlloc(ctx, req, needs)
@@ -99,7 +105,8 @@ func insideAlloc(needs, inherited acl.Capability) rule {
 	})
 }
 
-// onRetainedDisk covers the disk and the allocation that it is restored to.
+// onRetainedDisk authorizes access to a retained disk and to the allocation that it is restored
+// to.
 func onRetainedDisk() rule {
 	return checked(acl.Storage, func(ctx context.Context, c *call, req proto.Message) error {
 		id := fieldOf(req, "disk_id")
@@ -121,8 +128,8 @@ func onRetainedDisk() rule {
 	})
 }
 
-// onBackup covers the allocation and the VM whose backups are read. A request that names neither
-// reads the backups of every namespace.
+// onBackup authorizes access to the allocation and to the VM whose backups are read. A request
+// that names neither reads the backups of every namespace.
 func onBackup(needs acl.Capability) rule {
 	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
 		vmName := fieldOf(req, "machine").get()

@@ -16,8 +16,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// whileAuthorized returns a context that is cancelled when the caller's token expires, is revoked or
-// loses a permission. stop ends the watch and leaves the context to end with its parent.
+// whileAuthorized returns a context that is cancelled when the caller's token expires, is revoked
+// or loses a permission. stop stops watching the token and does not cancel the context.
 func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, stop func()) {
 	if c.token == nil {
 		return parent, func() {}
@@ -53,7 +53,7 @@ func (c *call) recheck() error {
 	return nil
 }
 
-// lostAccess returns the reason if whileAuthorized cancelled ctx.
+// lostAccess returns the cause if whileAuthorized cancelled ctx, and otherwise nil.
 func lostAccess(ctx context.Context) error {
 	if err := context.Cause(ctx); problem.Is(err, problem.Unauthenticated) || problem.Is(err, problem.Denied) {
 		return err
@@ -71,7 +71,8 @@ func (c *call) guardStream(m *method, handler grpc.StreamHandler) grpc.StreamHan
 		defer stop()
 		guarded := &guardedStream{ServerStream: ss, call: c, ctx: ctx, received: func() {}}
 		if !m.desc.IsStreamingServer() {
-			// A complete upload is processed to its end. A restore may delete the caller's token.
+			// Stop watching the token once an upload is complete, because a snapshot restore may
+			// delete the caller's token.
 			guarded.received = stop
 		}
 		first := m.in.New().Interface()
@@ -92,7 +93,7 @@ func (c *call) guardStream(m *method, handler grpc.StreamHandler) grpc.StreamHan
 	}
 }
 
-// auditStart writes the audit record of a stream that begins.
+// auditStart writes the audit record for the start of a stream.
 func (c *call) auditStart() {
 	switch {
 	case c.rule.audit:
@@ -102,7 +103,7 @@ func (c *call) auditStart() {
 	}
 }
 
-// guardedStream redacts what it sends, and fails once the caller has lost access.
+// guardedStream redacts outgoing messages, and fails once the caller has lost access.
 type guardedStream struct {
 	grpc.ServerStream
 	call     *call

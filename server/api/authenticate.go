@@ -36,8 +36,8 @@ func lastValue(ctx context.Context, key string) string {
 	return ""
 }
 
-// identifyPeer sets the source and the principal that the connection proves. A forwarded call never
-// inherits the identity of the server that forwards it.
+// identifyPeer sets the call's source address and the principal that the connection authenticates.
+// A forwarded call never inherits the identity of the server that forwards it.
 func (c *call) identifyPeer(ctx context.Context) {
 	p, ok := peer.FromContext(ctx)
 	if info, isTLS := cmp.Or(p, &peer.Peer{}).AuthInfo.(credentials.TLSInfo); isTLS && len(info.State.VerifiedChains) > 0 {

@@ -89,7 +89,8 @@ func authorizeObject[T namespaced](c *call, k resolver[T], req proto.Message, ne
 	return item, c.require(needs, item.GetNamespace(), "")
 }
 
-// authorizeAlloc is authorizeObject for an allocation that a follower may not have applied yet.
+// authorizeAlloc is like authorizeObject for an allocation. It waits if this server is a follower
+// that has not applied the allocation yet.
 func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.Capability) (*berthv1.Alloc, error) {
 	alloc, err := authorizeObject(c, allocs, req, needs)
 	if !problem.Is(err, problem.NotFound) || c.concealed || isStale(req) {

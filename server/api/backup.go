@@ -62,7 +62,7 @@ func checkCopySource(q *berthv1.ExportAllocRequest) error {
 	return checkSnapshotName(q.GetSnapshot())
 }
 
-// maxKeep is the maximum value of keep.
+// maxKeep is the maximum number of backups that a request may ask to keep.
 const maxKeep = 1000
 
 func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFrames) error {

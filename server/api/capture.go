@@ -97,7 +97,7 @@ func (s backupService) registerCaptured(stream copyFrames, disks []*capturedDisk
 	return nil
 }
 
-// captureOrder returns the order, its node and the guest's architecture.
+// captureOrder returns the capture order, the node to send it to and the guest's architecture.
 func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImagesRequest) (*berthv1.StreamOrder, *berthv1.Node, string, error) {
 	if err := checkImage(&berthv1.Image{Name: q.GetName(), Description: q.GetDescription()}); err != nil {
 		return nil, nil, "", err

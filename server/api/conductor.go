@@ -13,7 +13,8 @@ import (
 	"github.com/berthd/berth/server/internal/metal"
 )
 
-// machineTokenTTL covers writing an image and booting it. The token stays on the machine's disk.
+// machineTokenTTL is the lifetime of a machine's join token. It allows for writing an image and
+// booting it, and is short because the token stays on the machine's disk.
 const machineTokenTTL = 2 * time.Hour
 
 // RunMachines reconciles bare-metal machines until ctx is cancelled. The leader runs it in each term.
@@ -41,7 +42,7 @@ func (a *API) machineJoinToken(ctx context.Context) (*berthv1.IssueMachineTokenR
 	return resp, err
 }
 
-// conductorService is the protocol of agents that manage machines.
+// conductorService serves conductors, the agents that manage bare-metal machines.
 type conductorService struct {
 	berthv1.UnimplementedConductorServiceServer
 	a *API

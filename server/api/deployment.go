@@ -114,13 +114,13 @@ func revertTarget(view *state.View, stored *berthv1.Job, version uint64) (*berth
 			return to, nil
 		}
 		return nil, problem.New(problem.NotFound, "version", "job %q has no earlier stable version", name).
-			WithRemedy("specify a version; berth job history %s lists them", name)
+			WithRemedy("specify a version; run berth job history %s to list them", name)
 	}
 	if to := view.JobVersion(stored.GetNamespace(), name, version); to != nil {
 		return to, nil
 	}
 	return nil, problem.New(problem.NotFound, "version", "job %q has no version %d; its latest is %d", name, version, stored.GetVersion()).
-		WithRemedy("berth job history %s lists the stored versions", name)
+		WithRemedy("run berth job history %s to list the stored versions", name)
 }
 
 func (s allocService) SetAllocHealth(ctx context.Context, q *berthv1.SetAllocHealthRequest) (*berthv1.Alloc, error) {

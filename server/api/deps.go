@@ -13,13 +13,13 @@ import (
 type Leadership interface {
 	// IsLeader reports whether this server is the leader and has applied all earlier entries.
 	IsLeader() bool
-	// Leader returns the leader's gRPC address, or "". The channel is closed when it or the result
-	// of IsLeader may have changed.
+	// Leader returns the leader's gRPC address, or "". The channel is closed when the address or
+	// the result of IsLeader may have changed.
 	Leader() (address string, changed <-chan struct{})
 	// LastContact returns the time since the last contact with the leader; 0 on the leader.
 	LastContact() time.Duration
-	// VerifyLeader confirms leadership with a quorum. Otherwise its error wraps
-	// consensus.ErrNotLeader.
+	// VerifyLeader confirms leadership with a quorum. If this server is not the leader, the error
+	// wraps consensus.ErrNotLeader.
 	VerifyLeader(ctx context.Context) error
 }
 
@@ -59,12 +59,14 @@ type Planner interface {
 	DryRun(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error)
 	// Rollout describes how the job would be rolled out, with one line per group.
 	Rollout(ctx context.Context, job *berthv1.Job) ([]string, error)
-	// Why explains against the current fleet why a job is waiting, or returns nil.
+	// Why explains why a job is waiting, based on the current nodes. It returns nil if the job is
+	// not waiting.
 	Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error)
 	// Rebalance proposes moves that would free whole nodes.
 	Rebalance(ctx context.Context, q *berthv1.PlanRebalanceRequest) (*berthv1.RebalancePlan, error)
-	// Migrate places the successor for a live migration on a node, or for "" on the best fit. If
-	// replace is set, an allocation that cannot migrate live is replaced instead.
+	// Migrate places the successor of a live migration on the given node, or on the best-fitting
+	// node if nodeID is empty. If replace is set, an allocation that cannot migrate live is
+	// replaced instead.
 	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, replace bool) (*berthv1.CommittedPlacement, error)
 	// CollectGarbage deletes finished objects regardless of their age.
 	CollectGarbage(ctx context.Context) (*berthv1.CollectGarbageResponse, error)

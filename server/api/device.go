@@ -36,7 +36,8 @@ func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.Partition
 	return checkResponse(frame.GetPartitionDevice())
 }
 
-// checkUngranted refuses a GPU that is granted. The agent knows only the tasks that have started.
+// checkUngranted refuses a GPU that is granted to an allocation. The server must check this,
+// because the agent knows only the tasks that have started.
 func (s deviceService) checkUngranted(q *berthv1.PartitionDeviceRequest) error {
 	view := s.a.store.View()
 	node, err := findNode(view, q.GetNodeId())
@@ -67,7 +68,7 @@ func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.S
 	}
 	if status := node.GetStatus(); status == berthv1.Node_down || status == berthv1.Node_disconnected {
 		return nil, problem.New(problem.Unavailable, "node_id", "node %s is %s", node.GetName(), status).
-			WithRemedy("see berth node status %s", node.GetName())
+			WithRemedy("run berth node status %s for details", node.GetName())
 	}
 	agent, err := s.a.streams.Open(ctx, node.GetId(), order)
 	if err != nil {

@@ -48,7 +48,8 @@ func ageKey(e *berthv1.Evaluation) string {
 	return fmt.Sprintf("%020d/%s", e.GetCreateRevision(), e.GetId())
 }
 
-// newestFirst returns a job's evaluations from a key, or all of them for an empty key.
+// newestFirst returns a job's evaluations, newest first, starting at the key from. An empty key
+// selects all evaluations.
 func newestFirst(view *state.View, namespace, job, from string) iter.Seq[*berthv1.Evaluation] {
 	all := slices.Collect(view.EvaluationsByJob(namespace, job))
 	slices.Reverse(all)

@@ -16,7 +16,8 @@ func (a *API) checkFeatures(req proto.Message) error {
 	return a.features(berthv1.RequirementOf(req))
 }
 
-// jobEntryOverhead bounds what a registration adds to a job in the log, in bytes.
+// jobEntryOverhead is the maximum number of bytes that a registration's log entry needs in
+// addition to the job.
 const jobEntryOverhead = 512
 
 // acceptJob returns the canonical form of a submitted job if the cluster can store it. Validate,

@@ -74,7 +74,7 @@ func (f *filter) matches(item proto.Message) (bool, error) {
 func (f *filter) evaluate(datum map[string]any) (kept bool, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			kept, err = false, filterProblem("an operator does not fit the type of its field")
+			kept, err = false, filterProblem("an operator does not support the type of its field")
 		}
 	}()
 	kept, err = f.evaluator.Evaluate(datum)

@@ -19,8 +19,8 @@ import (
 	"github.com/berthd/berth/server/peers"
 )
 
-// forwardedKey marks a forwarded call. It is not forwarded again, which prevents loops between
-// servers that disagree about the leader.
+// forwardedKey marks a forwarded call. Such a call is not forwarded again, which prevents loops
+// between servers that disagree about the leader.
 const forwardedKey = "berth-forwarded"
 
 // notLeaderField identifies a not-leader problem, also across the wire.
@@ -100,7 +100,7 @@ func shortenWait(req proto.Message, elapsed time.Duration) proto.Message {
 	return retry.Interface()
 }
 
-// routeStream is routeUnary for streams, which are not retried once they have started.
+// routeStream is like routeUnary for streams, which are not retried once they have started.
 func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.StreamHandler) error {
 	if m.local {
 		return handler(srv, ss)
@@ -122,8 +122,9 @@ func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.St
 		func(ctx context.Context, conn *grpc.ClientConn) error { begun = true; return a.relay(ctx, ss, conn, m) })
 }
 
-// onLeader runs local on the leader, and otherwise remote with a connection to it. It waits for a
-// leader if there is none. retryable reports which errors are retried.
+// onLeader calls local if this server is the leader, and otherwise calls remote with a connection
+// to the leader. It waits for a leader if there is none. retryable reports which errors are
+// retried.
 func (a *API) onLeader(ctx context.Context, retryable func(error) bool, local func() error, remote remoteCall) error {
 	var timeout <-chan time.Time // started at the first failure
 	for {

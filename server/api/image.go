@@ -135,7 +135,7 @@ func describe(image *berthv1.Image, in *images.Incoming) error {
 	return describeAs(image, in, info)
 }
 
-// describeAs is describe for a file that has been inspected.
+// describeAs is like describe for a file that has already been inspected.
 func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info) error {
 	image.Format, image.Digest = string(info.Format), in.Digest()
 	image.Size, image.VirtualSize = uint64(in.Size()), uint64(info.VirtualSize)

@@ -10,7 +10,8 @@ import (
 )
 
 // importOVA stores each disk of an OVA as an image: NAME, NAME-disk2 and so on. All disks are
-// checked before any is registered. NAME refers to the others, so it is registered last.
+// checked before any is registered. The image NAME refers to the other images, so it is registered
+// last.
 func (s imageService) importOVA(ctx context.Context, boot *berthv1.Image, ova *images.Incoming) (*berthv1.Image, error) {
 	var files []*images.Incoming
 	defer func() {

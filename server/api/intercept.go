@@ -85,8 +85,8 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, handler))
 }
 
-// begin records the start of a call. Call the result at the end with the call's panic and error;
-// it returns the error to send.
+// begin records the start of a call. When the call returns, pass its panic value and error to the
+// returned function, which returns the error to send.
 func (a *API) begin(ctx context.Context, fullMethod string, req any) func(panicked any, err error) error {
 	name := fullMethod
 	m := methods[fullMethod]

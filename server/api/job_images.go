@@ -73,7 +73,7 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 }
 
 // findJobImage is like findImage. If the image was deleted but the stored job has persistent disks
-// made from it, the job keeps its digest: those disks do not need their source.
+// created from it, the job keeps the pinned digest, because those disks no longer need the image.
 func findJobImage(view *state.View, job *berthv1.Job, group, name string) (*berthv1.Image, error) {
 	image, err := findImage(view, name)
 	stored := view.Job(job.GetNamespace(), job.GetName())

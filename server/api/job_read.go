@@ -75,7 +75,7 @@ func (s jobService) GetJob(ctx context.Context, q *berthv1.GetJobRequest) (*bert
 			return version, nil
 		}
 		return nil, problem.New(problem.NotFound, "version", "job %q has no version %d; its latest is %d",
-			q.GetJob(), q.GetVersion(), job.GetVersion()).WithRemedy("berth job history %s lists the stored versions", q.GetJob())
+			q.GetJob(), q.GetVersion(), job.GetVersion()).WithRemedy("run berth job history %s to list the stored versions", q.GetJob())
 	})
 }
 

@@ -84,7 +84,7 @@ func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobReq
 	for _, key := range slices.Sorted(maps.Keys(q.GetMeta())) {
 		if !slices.Contains(p.GetRequired(), key) && !slices.Contains(p.GetOptional(), key) {
 			return problem.New(problem.Invalid, "meta."+key, "job %q does not take the meta key %q", job.GetName(), key).
-				WithRemedy("it takes %s", listOrNone(slices.Concat(p.GetRequired(), p.GetOptional())))
+				WithRemedy("allowed meta keys: %s", listOrNone(slices.Concat(p.GetRequired(), p.GetOptional())))
 		}
 	}
 	return checkDrivers(view, job)
@@ -116,7 +116,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 		return nil, errJobStopped(job)
 	case job.GetSchedule().GetOverlap() == "skip" && len(running) > 0:
 		return nil, problem.New(problem.Conflict, "job", "%q is still running, and overlapping runs are not allowed", running[0].GetName()).
-			WithRemedy("wait for it, or berth job stop %s", running[0].GetName())
+			WithRemedy("wait for it to finish, or run berth job stop %s", running[0].GetName())
 	}
 	if err := checkDrivers(view, job); err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	return &berthv1.ForceScheduleResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, s.a.runSchedule(ctx, commands)
 }
 
-// runSchedule commits entries about child jobs in order.
+// runSchedule commits, in order, the log entries that start or stop child jobs.
 func (a *API) runSchedule(ctx context.Context, commands []*berthv1.ScheduleRun) error {
 	for _, command := range commands {
 		if _, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command} }); err != nil {
@@ -145,7 +145,7 @@ func (a *API) stopChildren(ctx context.Context, job *berthv1.Job) error {
 	return a.runSchedule(ctx, schedule.StopFacts(running, uuid.NewString, time.Now()))
 }
 
-// maxChildrenShown is the number of child jobs in a job's status.
+// maxChildrenShown is the maximum number of child jobs in a job's status.
 const maxChildrenShown = 20
 
 // addChildren adds the child jobs and the next run time to a status.
@@ -178,7 +178,7 @@ func nextScheduled(job *berthv1.Job) *timestamppb.Timestamp {
 	return nil
 }
 
-// plannedRuns is the number of scheduled times in a plan.
+// plannedRuns is the number of upcoming run times in a PlanJob response.
 const plannedRuns = 5
 
 // nextRuns returns the next scheduled times of a job that is submitted now.

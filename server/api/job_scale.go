@@ -17,7 +17,7 @@ import (
 // maxReason limits the reason of a scaling event, in bytes.
 const maxReason = 1024
 
-// ScaleJob changes the count of a group, within the bounds of its scaling.
+// ScaleJob changes the count of a group, within the bounds of the group's scaling block.
 func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*berthv1.RegisterJobResponse, error) {
 	if len(q.GetReason()) > maxReason {
 		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes; the limit is %d", len(q.GetReason()), maxReason)
@@ -55,7 +55,7 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 		}
 		if b := g.GetScaling(); b != nil && (event.GetCount() < b.GetMin() || event.GetCount() > b.GetMax()) {
 			return nil, problem.New(problem.Invalid, "count", "group %q may have %d to %d instances, not %d", g.GetName(), b.GetMin(), b.GetMax(), event.GetCount()).
-				WithRemedy("stay within its scaling { min max }, or submit the job with other bounds")
+				WithRemedy("choose a count within the group's scaling block, or submit the job with other bounds")
 		}
 		event.Previous = countOf(g)
 		g.Count = proto.Uint32(event.GetCount())
@@ -67,8 +67,9 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", gateway.OrList(names))
 }
 
-// keepCounts keeps the current count, within bounds, of each group that has scaling and no
-// explicit count, so that berth job run does not undo berth job scale.
+// keepCounts preserves the current count of each group that has a scaling block and no explicit
+// count, so that berth job run does not undo berth job scale. The count is clamped to the scaling
+// bounds.
 func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 	var kept *berthv1.Job
 	for i, g := range sent.GetGroups() {

@@ -46,7 +46,7 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	}
 	superseded := plan.Superseded(view, job)
 	for alloc := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
-		if sum := byName[alloc.GetGroup()]; sum != nil && !superseded(alloc) { // otherwise its group was removed
+		if sum := byName[alloc.GetGroup()]; sum != nil && !superseded(alloc) { // sum is nil if the group was removed
 			countAlloc(sum, alloc)
 		}
 	}

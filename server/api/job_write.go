@@ -18,8 +18,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// registerAttempts is the number of attempts for an unchecked registration that conflicts with a
-// concurrent one.
+// registerAttempts is the maximum number of attempts for a registration that has no revision check
+// and conflicts with a concurrent registration.
 const registerAttempts = 10
 
 func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobRequest) (*berthv1.RegisterJobResponse, error) {
@@ -154,7 +154,7 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 	}
 	f := &berthv1.JobStopped{Namespace: ns, Job: q.GetJob(), Purge: q.GetPurge(), Discard: q.GetDiscard(),
 		Check: q.GetCheck(), CheckRevision: q.GetCheckRevision()}
-	if q.GetChildren() { // after the stop, so no new children appear, and before the job is deleted
+	if q.GetChildren() { // stop the parent first so that no new children start, and delete it last
 		err := s.a.stop(ctx, &berthv1.JobStopped{Namespace: ns, Job: f.GetJob(), Check: f.GetCheck(), CheckRevision: f.GetCheckRevision()})
 		if err == nil {
 			err = s.a.stopChildren(ctx, stored)
@@ -217,5 +217,5 @@ func revisionConflict(job string, wanted, stored uint64) error {
 			WithRemedy("check for revision 0 to register a new job")
 	}
 	return problem.New(problem.Conflict, "check_revision", "expected job %q at revision %d, but it is at %d", job, wanted, stored).
-		WithRemedy("it was changed concurrently: plan again and review the changes")
+		WithRemedy("the job was changed concurrently: plan again and review the changes")
 }

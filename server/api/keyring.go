@@ -49,7 +49,7 @@ func (s keyringService) ExportServerKeys(ctx context.Context, _ *berthv1.ExportS
 	if s.a.keyring.Fingerprint() == "" {
 		return &berthv1.ExportServerKeysResponse{}, nil
 	}
-	// The cluster secret cannot be rotated, so this also applies with auth.mode "off".
+	// The cluster secret cannot be rotated, so a token is required even with auth.mode "off".
 	if identity.FromContext(ctx).Kind != identity.Token {
 		return nil, problem.New(problem.Unauthenticated, "token", "exporting the server keys requires an admin token in every auth mode").
 			WithRemedy("pass -token, or back up the file that server.keys_file names")
@@ -80,6 +80,6 @@ func (a *API) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
 
 func writeDocument(w http.ResponseWriter, document any) {
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-cache") // a new key signs immediately
+	w.Header().Set("Cache-Control", "no-cache") // a new key is used for signing immediately
 	_ = json.NewEncoder(w).Encode(document)     // fails only if the client has disconnected
 }

@@ -72,7 +72,7 @@ func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) stri
 		if scanned++; scanned%cancelCheckInterval == 0 && ctx.Err() != nil {
 			return nil, "", problem.From(context.Cause(ctx))
 		}
-		if !unrestricted { // before filtering and paging, which would reveal hidden values
+		if !unrestricted { // redact first, because filtering and paging could reveal hidden values
 			if !visible(allowed, item) {
 				continue
 			}
@@ -93,8 +93,8 @@ func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) stri
 	return page, "", nil
 }
 
-// withPrefix returns the items whose name has the prefix. If sorted is set, they are in name order and
-// start at the prefix.
+// withPrefix returns the items whose name has the prefix. If sorted is set, items must be in name
+// order and start at the prefix.
 func withPrefix[T any](items iter.Seq[T], prefix string, name func(T) string, sorted bool) iter.Seq[T] {
 	if prefix == "" {
 		return items

@@ -30,7 +30,7 @@ func findMachine(view *state.View, given string) (*berthv1.Machine, error) {
 		return m, nil
 	}
 	if given != "" && len(given) < minPrefix {
-		return nil, problem.New(problem.NotFound, "machine", "machine %q does not exist", given).WithRemedy("%s shows them", machines.list)
+		return nil, problem.New(problem.NotFound, "machine", "machine %q does not exist", given).WithRemedy("list the machines with %s", machines.list)
 	}
 	return machines.find(view, given)
 }
@@ -55,7 +55,7 @@ func (s machineService) ListMachines(ctx context.Context, q *berthv1.ListMachine
 		return nil, err
 	}
 	return read(ctx, s.a, q, []state.Topic{{Table: state.TableMachines}}, func(view *state.View) (*berthv1.ListMachinesResponse, error) {
-		// Credentials are removed before filtering, which would reveal them.
+		// Remove credentials first, because a filter could reveal them.
 		public := func(yield func(*berthv1.Machine) bool) {
 			for m := range withPrefix(view.Machines(p.start()), p.prefix, (*berthv1.Machine).GetName, true) {
 				if !yield(m.Public()) {

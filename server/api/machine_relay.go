@@ -16,7 +16,7 @@ func (s machineService) open(ctx context.Context, m *berthv1.Machine, command *b
 	conductor := m.GetConductor().GetNodeId()
 	if conductor == "" {
 		return nil, problem.New(problem.Conflict, "machine", "machine %s has no conductor", m.GetName()).
-			WithRemedy("start an agent with a metal block for zone %s; a takeover needs 20 s", m.GetSpec().GetZone())
+			WithRemedy("start an agent with a metal block for zone %s; it takes over the machine after 20 s", m.GetSpec().GetZone())
 	}
 	command.MachineId, command.Epoch = m.GetId(), m.GetEpoch()
 	return s.a.streams.Open(ctx, conductor, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Machine{Machine: command}})

@@ -7,7 +7,7 @@ import (
 
 //go:generate go run ./internal/openapigen -root ../..
 
-// openAPI is the OpenAPI 3 document of the HTTP side, generated from the schema.
+// openAPI is the OpenAPI 3 document of the HTTP API, generated from the schema.
 //
 //go:embed openapi.json
 var openAPI []byte

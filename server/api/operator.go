@@ -128,7 +128,7 @@ func (s operatorService) SetSchedulerConfig(ctx context.Context, q *berthv1.SetS
 	stored := s.a.store.View().SchedulerConfig().GetModifyRevision()
 	if q.GetCheck() && stored != q.GetCheckRevision() {
 		return nil, problem.New(problem.Conflict, "check_revision", "expected the configuration at revision %d, but it is at %d", q.GetCheckRevision(), stored).
-			WithRemedy("it was changed concurrently: read it again and retry")
+			WithRemedy("the configuration was changed concurrently: read it again and retry")
 	}
 	config := proto.CloneOf(q.GetConfig())
 	config.ModifyRevision = 0

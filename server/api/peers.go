@@ -19,7 +19,8 @@ func (a *API) setContactHeaders(ctx context.Context) {
 type sender interface{ SendMsg(m any) error }
 type receiver interface{ RecvMsg(m any) error }
 
-// pump copies messages until either side closes. io.EOF means that the source did.
+// pump copies messages until either side closes. It returns io.EOF if the stream was closed
+// without an error.
 func pump(to sender, from receiver, message func() protoreflect.Message) error {
 	for {
 		m := message().Interface()

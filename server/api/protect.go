@@ -8,15 +8,15 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// checkProtected refuses a version of a protected job that would permanently remove instances. A version
-// that clears protected may do so.
+// checkProtected refuses a version of a protected job that would permanently remove instances,
+// unless that version also clears the protected flag.
 func checkProtected(job, stored *berthv1.Job) error {
 	if !stored.GetProtected() || !job.GetProtected() || stored.GetStopped() {
 		return nil
 	}
 	refuse := func(field, format string, args ...any) error {
 		return problem.New(problem.Denied, field, format, args...).
-			WithRemedy("remove protected = true from its spec to allow this")
+			WithRemedy("remove protected = true from the job spec to allow this")
 	}
 	for _, old := range stored.GetGroups() {
 		g := job.GroupNamed(old.GetName())
@@ -31,7 +31,8 @@ func checkProtected(job, stored *berthv1.Job) error {
 	return nil
 }
 
-// inheritedDiskWarnings warns that a resubmitted job inherits the disks that its purged predecessor left.
+// inheritedDiskWarnings warns that a resubmitted job inherits the disks of the purged job with the
+// same name.
 func inheritedDiskWarnings(view *state.View, stored *berthv1.Job) []string {
 	if !stored.GetPurge() {
 		return nil

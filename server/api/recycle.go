@@ -47,7 +47,7 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 }
 
 func errNoRetainedDisk(given string) error {
-	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("berth recycle list shows the ids")
+	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("list the disks with berth recycle list")
 }
 
 // findRetained returns the disk with the given id or unique prefix.
@@ -93,7 +93,8 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	return resp, err
 }
 
-// restoreTarget returns the latest allocation of the disk's instance, or of allocID's if that is set.
+// restoreTarget returns the latest allocation of the instance that owned the disk or, if allocID
+// is set, of the instance that allocID belongs to.
 func restoreTarget(view *state.View, d *berthv1.RetainedDisk, allocID string) (*berthv1.Alloc, error) {
 	if allocID != "" {
 		a, err := allocs.find(view, allocID)
@@ -143,7 +144,8 @@ func (s recycleService) DeleteRetainedDisk(ctx context.Context, q *berthv1.Delet
 	if err := s.a.orderRecycle(ctx, d.GetNodeId(), &berthv1.RecycleOrder{DeleteIds: []string{d.GetId()}}); err != nil || owner == nil {
 		return &berthv1.DeleteRetainedDiskResponse{}, err
 	}
-	// Collect the allocations that lead to the disks, so that the instance does not wait for them.
+	// Garbage-collect the allocations that refer to the disks, so that the instance does not wait
+	// for the deleted disks.
 	var ids []string
 	for a := range view.AllocsByJob(d.GetNamespace(), d.GetJob()) {
 		if a.GetId() == d.GetId() || claim.Head != nil && d.BelongsTo(a) {
@@ -169,7 +171,7 @@ func (s recycleService) StartEmpty(ctx context.Context, q *berthv1.StartEmptyReq
 
 func (a *API) orderRecycle(ctx context.Context, nodeID string, order *berthv1.RecycleOrder) error {
 	if node := a.store.View().Node(nodeID); node.GetStatus() != berthv1.Node_ready {
-		return problem.New(problem.Conflict, "", "node %s is not ready", nodeID).WithRemedy("retry when it is back")
+		return problem.New(problem.Conflict, "", "node %s is not ready", nodeID).WithRemedy("retry when the node is ready")
 	}
 	agent, err := a.streams.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Recycle{Recycle: order}})
 	if err != nil {

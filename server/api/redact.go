@@ -75,7 +75,8 @@ func redacted[T proto.Message](c *call, m T) T {
 	return m
 }
 
-// redact drops invisible items from every list in m, so new fields are covered by default.
+// redact removes the items that the caller may not see from every list in m. It uses reflection,
+// so new fields are covered by default.
 func (c *call) redact(m protoreflect.Message) {
 	c.redactText(m.Interface())
 	for field, value := range m.Range {
@@ -142,7 +143,8 @@ func (c *call) redactText(m proto.Message) {
 	}
 }
 
-// redactHolders keeps the name in "NAME holds ..." only for the caller's own allocations.
+// redactHolders hides the allocation name in each "NAME holds ..." text, unless the caller may see
+// that allocation.
 func (c *call) redactHolders(miss *berthv1.NearMiss) {
 	own := map[string]bool{}
 	for alloc := range c.api.store.View().AllocsByNode(miss.GetNodeId()) {

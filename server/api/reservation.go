@@ -85,13 +85,13 @@ func checkReservation(r *berthv1.Reservation) error {
 		return problem.New(problem.Invalid, field+".name", "invalid reservation name %q", r.GetName()).
 			WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
 	case len(r.GetJobs())+len(r.GetNamespaces()) == 0:
-		return problem.New(problem.Invalid, field+".jobs", "the reservation has no users").WithRemedy(`specify namespaces, or jobs as "namespace/job"`)
+		return problem.New(problem.Invalid, field+".jobs", "the reservation has no namespaces or jobs").WithRemedy(`specify namespaces, or jobs as "namespace/job"`)
 	case r.GetStartTime() != nil && r.GetEndTime() != nil && !r.GetStartTime().AsTime().Before(r.GetEndTime().AsTime()):
 		return problem.New(problem.Invalid, field+".end_time", "the reservation ends before it begins")
 	}
 	for _, job := range r.GetJobs() {
 		if namespace, name, ok := strings.Cut(job, "/"); !ok || namespace == "" || name == "" {
-			return problem.New(problem.Invalid, field+".jobs", "%q is not a job", job).WithRemedy(`write "namespace/job", such as "default/%s"`, strings.Trim(job, "/"))
+			return problem.New(problem.Invalid, field+".jobs", "invalid job reference %q", job).WithRemedy(`use "namespace/job", such as "default/%s"`, strings.Trim(job, "/"))
 		}
 	}
 	return nil
@@ -168,7 +168,7 @@ func checkClaim(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	}
 	if !scheduler.ReservationAllows(r, job.GetNamespace(), job.GetName()) {
 		return problem.New(problem.Denied, "job.reservation", "reservation %q is not for job %q of namespace %q", r.GetName(), job.GetName(), job.GetNamespace()).
-			WithRemedy("it is for %s", gateway.OrList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
+			WithRemedy("the reservation is for %s", gateway.OrList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
 	}
 	return nil
 }

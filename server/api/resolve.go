@@ -101,7 +101,7 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	for n := range view.NodesByName(given) {
 		named = append(named, n)
 	}
-	if len(named) > 1 { // a machine that has joined as an agent is two nodes
+	if len(named) > 1 { // a machine that runs an agent has two nodes with one name; prefer the agent's node
 		named = slices.DeleteFunc(named, (*berthv1.Node).IsMachine)
 	}
 	switch len(named) {

@@ -32,7 +32,7 @@ func (s statusService) JoinServers(ctx context.Context, q *berthv1.JoinServersRe
 			WithRemedy("specify the gossip address of a server, such as 10.0.0.1:7463")
 	}
 	n, err := s.a.gossip.Join(ctx, q.GetAddresses())
-	if n > 0 { // one is enough, because gossip spreads the rest
+	if n > 0 { // one successful join is enough, because gossip discovers the other servers
 		return &berthv1.JoinServersResponse{Joined: uint32(n)}, nil
 	}
 	return &berthv1.JoinServersResponse{}, err

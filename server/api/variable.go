@@ -113,7 +113,8 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 	if err != nil {
 		return nil, err
 	}
-	// The stored items may already be those of another caller, which this one may not read.
+	// Another caller may already have replaced the stored items, and this caller may not be
+	// allowed to read them. Return the items from the request instead.
 	written := keyring.Metadata(stored)
 	written.Items, written.ModifyRevision = v.GetItems(), revision
 	return written, nil
@@ -121,7 +122,8 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 
 var variableName = regexp.MustCompile(`^[A-Za-z0-9_./-]{1,128}$`)
 
-// validVariableName reports whether name is a name, or a path without empty, "." or ".." elements.
+// validVariableName reports whether name is a plain name, or a path without empty, "." or ".."
+// elements.
 func validVariableName(name string) bool {
 	return variableName.MatchString(name) && (!strings.Contains(name, "/") || fs.ValidPath(name))
 }
@@ -155,7 +157,7 @@ func checkVariableAt(stored *berthv1.Variable, name string, revision uint64) err
 			WithRemedy("check for revision 0 to create a variable")
 	}
 	return problem.New(problem.Conflict, "check_revision", "expected variable %q at revision %d, but it is at %d", name, revision, stored.GetModifyRevision()).
-		WithRemedy("it was changed concurrently: read it again and retry")
+		WithRemedy("the variable was changed concurrently: read it again and retry")
 }
 
 func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVariableRequest) (*berthv1.DeleteVariableResponse, error) {

@@ -70,7 +70,8 @@ func hostVolumes(view *state.View) (all []*berthv1.Volume) {
 	return all
 }
 
-// describeVolume returns a copy of v with its claims and the effect of its node's status.
+// describeVolume returns a copy of v with its claims. The copy is marked unavailable if its node
+// is not ready.
 func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	v = proto.CloneOf(v)
 	v.Claims = view.VolumeClaims(v)
@@ -99,7 +100,7 @@ func findVolume(view *state.View, namespace, name, node string) (*berthv1.Volume
 		return describeVolume(view, found[0]), nil
 	case len(found) > 1:
 		return nil, problem.New(problem.Invalid, "node", "%d nodes have a volume %q", len(found), name).
-			WithRemedy("select one with -node; berth volume list shows them")
+			WithRemedy("select a node with -node; run berth volume list to see them")
 	case node != "":
 		return nil, problem.New(problem.NotFound, "node", "node %q has no volume %q in namespace %q", node, name, namespace).WithRemedy("see berth volume list")
 	}

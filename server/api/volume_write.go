@@ -41,7 +41,7 @@ func nodeForVolume(view *state.View, given string) (*berthv1.Node, error) {
 	if given == "" {
 		if view.NodeCount() != 1 {
 			return nil, problem.New(problem.Invalid, "node", "a node must be specified, because the cluster has %d nodes", view.NodeCount()).
-				WithRemedy("select one with -node; berth node status lists them")
+				WithRemedy("select a node with -node; run berth node status to list them")
 		}
 		for node := range view.Nodes("") {
 			given = node.GetId()
@@ -102,7 +102,7 @@ func (s volumeService) change(ctx context.Context, v *berthv1.Volume, action ber
 	if err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), volumeReportTimeout)
 		defer cancel()
-		_ = s.record(ctx, v, berthv1.VolumeChanged_abort) // on failure, repeating the command resumes it
+		_ = s.record(ctx, v, berthv1.VolumeChanged_abort) // if this fails, repeating the command resumes the change
 		return err
 	}
 	return s.awaitReport(ctx, v)

@@ -16,7 +16,7 @@ import (
 
 const defaultNamespace = fsm.DefaultNamespace
 
-// propose commits a log entry. If the FSM rejects it, that is the error.
+// propose commits a log entry. If the FSM rejects the entry, propose returns the FSM's error.
 func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
 	entry := fsm.NewEntry(time.Now(), set)
 	if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {

@@ -12,11 +12,12 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Bootstrap protocol. A new server that sees BootstrapExpect new servers promises, through gossip,
-// the set of those with the lowest IDs, and never promises another set while it runs. When all
-// members of a set have promised it, the one with the lowest ID bootstraps Raft, and the others
-// receive the configuration from it. Because each server promises only one set, two overlapping
-// sets cannot both be fully promised.
+// Bootstrap protocol. When a new server sees BootstrapExpect new servers, it selects those with
+// the lowest IDs as the initial peer set, and announces this set through gossip as its promise. It
+// never promises another set while it runs. When all members of a set have promised it, the member
+// with the lowest ID bootstraps Raft, and the others receive the configuration from that member.
+// Because each server promises only one set, two overlapping sets cannot both be promised by all
+// their members.
 
 // bootstrapDecision is a new server's bootstrap decision.
 type bootstrapDecision struct {
@@ -24,7 +25,7 @@ type bootstrapDecision struct {
 	members []Member
 	// digest identifies the set.
 	digest string
-	// start is set if this server must bootstrap it.
+	// start is set if this server must bootstrap the cluster.
 	start bool
 	// wait is a human-readable reason for waiting.
 	wait string
@@ -48,7 +49,7 @@ func decideBootstrap(self Member, members []Member) bootstrapDecision {
 		}
 	}
 	if len(fresh) < self.Expect {
-		return bootstrapDecision{wait: fmt.Sprintf("waiting for %d servers; %d are here", self.Expect, len(fresh))}
+		return bootstrapDecision{wait: fmt.Sprintf("waiting for %d servers; found %d", self.Expect, len(fresh))}
 	}
 	slices.SortFunc(fresh, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	d := bootstrapDecision{members: fresh[:self.Expect]}
@@ -68,9 +69,9 @@ func decideBootstrap(self Member, members []Member) bootstrapDecision {
 		switch promise {
 		case d.digest:
 		case "":
-			d.wait = fmt.Sprintf("waiting for %s to agree on the first %d servers", displayName(m), self.Expect)
+			d.wait = fmt.Sprintf("waiting for %s to agree on the %d initial servers", displayName(m), self.Expect)
 		default:
-			d.wait = fmt.Sprintf("%s agreed to another set of first servers; restart it", displayName(m))
+			d.wait = fmt.Sprintf("%s agreed to a different set of initial servers; restart that server", displayName(m))
 		}
 	}
 	d.start = d.wait == "" && d.members[0].ID == self.ID

@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checkedLog appends a CRC-32C to each entry's Extensions. raft-wal checks only a segment's last
-// batch, on open, and earlier corruption must not reach the state machine. A custom codec would be
-// the natural place, but raft-wal v0.4.0 cannot open logs that were written with one.
+// checkedLog appends a CRC-32C to each entry's Extensions. raft-wal verifies only the last batch
+// of a segment when it opens the log, and corruption in earlier batches must not reach the state
+// machine. The checksum is not in a custom codec, because raft-wal v0.4.0 cannot open logs that
+// were written with one.
 type checkedLog struct{ raft.LogStore }
 
 // errCorruptEntry is wrapped by GetLog's error for a damaged entry.

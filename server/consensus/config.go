@@ -40,8 +40,8 @@ type Config struct {
 	// called before an operator's restore, because hashicorp/raft exits the process if FSM.Restore
 	// fails then. If it is nil, only the checksum is verified.
 	CheckSnapshot func(io.Reader) error
-	// AmendSnapshot may write a changed state to restore in place of an operator's snapshot, and
-	// reports whether it did. It may be nil.
+	// AmendSnapshot may write a modified state, which is then restored instead of the operator's
+	// snapshot. It reports whether it wrote one. It may be nil.
 	AmendSnapshot func(io.Reader, io.Writer) (bool, error)
 	Logger        *slog.Logger
 
@@ -98,17 +98,18 @@ type Timing struct {
 	// Election is a candidate's timeout. With the defaults of 500 ms, a lost leader is detected
 	// within 1 s.
 	Heartbeat, Election time.Duration
-	// Lease is how long a leader stays in office without contact to a quorum. Its default and
-	// maximum is Heartbeat, so that it tolerates the same stalls as its followers and steps down
-	// before they elect another.
+	// Lease is how long a leader keeps its leadership without contact to a quorum. The default and
+	// maximum is Heartbeat, so that the leader tolerates the same stalls as its followers and
+	// steps down before they elect a new one.
 	Lease time.Duration
-	// Commit is the delay, up to twice this value, until followers learn of a commit that no entry
-	// follows. The default is 10 ms, because agent sessions on followers wait for it.
+	// Commit is how long the leader waits for another entry before it sends followers the commit
+	// index on its own. The actual delay is up to twice this value. The default is only 10 ms,
+	// because agent sessions on followers wait for the commit index.
 	Commit time.Duration
 	// DeadGrace is how long a server must be dead in both gossip and Raft before the leader
-	// removes it. The default of 1 min exceeds an upgrade or a quick reboot: removing the first
-	// dead server of 3 or 5 gains no fault tolerance, and one that returns in time votes
-	// immediately.
+	// removes it. The default of 1 min is longer than an upgrade or a quick reboot. Removing the
+	// first dead server of 3 or 5 gains no fault tolerance, and a server that returns within the
+	// grace period can vote immediately.
 	DeadGrace time.Duration
 	// Reconcile is how often the leader compares the Raft configuration with gossip, in addition
 	// to every change. The default is 1 s.
@@ -175,7 +176,7 @@ func (c Config) withDefaults() (Config, error) {
 	switch len(c.GossipKey) {
 	case 0, 16, 24, 32:
 	default:
-		bad(true, "gossip_key", "it has %d bytes; 16, 24 or 32 are needed", len(c.GossipKey))
+		bad(true, "gossip_key", "the key has %d bytes, but must have 16, 24 or 32", len(c.GossipKey))
 	}
 	return c, problem.Join(problem.Invalid, "invalid consensus configuration", causes)
 }
@@ -192,8 +193,8 @@ func (c Config) raftConfig() *raft.Config {
 	r.SnapshotThreshold = c.SnapshotThreshold
 	r.SnapshotInterval = c.SnapshotInterval
 	r.TrailingLogs = c.TrailingLogs
-	// One sync commits what queued up during the last one: the queue must have room for
-	// a full group, or a single pipelining proposer gets one sync per entry.
+	// Each sync commits the entries that were queued during the previous sync. The queue must hold
+	// a full group, or a single pipelining proposer would cause one sync per entry.
 	r.MaxAppendEntries = maxGroup
 	r.BatchApplyCh = true
 	// A removed server keeps running as an idle follower, and can be added again without a

@@ -55,7 +55,7 @@ type running struct {
 	self Member // advertised to the other servers
 
 	// calls tracks pending Raft calls. hashicorp/raft never answers calls that are queued at
-	// shutdown, so it is shut down after them.
+	// shutdown, so Raft is shut down only after they have returned.
 	callsMu sync.Mutex
 	closing bool
 	calls   sync.WaitGroup
@@ -125,7 +125,7 @@ func (c *Consensus) loadID() error {
 	return nil
 }
 
-// path names a file of the stores in messages.
+// path returns the path of a store file, for use in messages.
 func (c *Consensus) path(name string) string { return filepath.Join(c.stores.dir, name) }
 
 // newID returns a random version 4 UUID.
@@ -241,7 +241,7 @@ func (c *Consensus) components() (*running, error) {
 	if r := c.running.Load(); r != nil {
 		return r, nil
 	}
-	return nil, problem.New(problem.Unavailable, "", "%w: it is starting or stopping", ErrNotLeader).WithRemedy("try again, or ask another server")
+	return nil, problem.New(problem.Unavailable, "", "%w: the server is starting or stopping", ErrNotLeader).WithRemedy("try again, or ask another server")
 }
 
 // begin registers a call that waits for Raft. The caller must call r.calls.Done.
@@ -254,8 +254,8 @@ func (r *running) begin() bool {
 	return !r.closing
 }
 
-// drain refuses new calls and waits for pending ones up to a timeout. Only a hung disk exceeds it,
-// because a leader without a quorum steps down and fails its calls.
+// drain refuses new calls and waits for pending calls, up to a timeout. The timeout expires only
+// if the disk hangs, because a leader without a quorum steps down and fails its calls.
 func (r *running) drain(timeout time.Duration) {
 	r.callsMu.Lock()
 	r.closing = true
@@ -282,8 +282,9 @@ func (c *Consensus) stepDown(ctx context.Context, r *running) {
 	}
 }
 
-// shutdownSnapshotEntries is the number of entries since the last snapshot that justifies a snapshot at
-// shutdown. Replaying entries of up to 64 KiB takes longer than loading the resulting state.
+// shutdownSnapshotEntries is the minimum number of entries since the last snapshot for which a
+// snapshot is taken at shutdown. Replaying that many entries, of up to 64 KiB each, takes longer
+// than loading the resulting state.
 const shutdownSnapshotEntries = 1024
 
 // shutdownSnapshot takes a snapshot at shutdown to shorten the next start.

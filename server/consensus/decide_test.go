@@ -159,17 +159,17 @@ func TestDecideBootstrap(t *testing.T) {
 		start   bool
 		wait    string
 	}{
-		{"alone", fresh("a", ""), nil, false, "1 are here"},
-		{"two of three", fresh("a", ""), []Member{fresh("b", "")}, false, "2 are here"},
+		{"alone", fresh("a", ""), nil, false, "found 1"},
+		{"two of three", fresh("a", ""), []Member{fresh("b", "")}, false, "found 2"},
 		{"no promises yet", fresh("a", ""), []Member{fresh("b", ""), fresh("c", "")}, false, "to agree"},
 		{"one is missing", fresh("a", abc), []Member{fresh("b", abc), fresh("c", "")}, false, "waiting for c to agree"},
 		{"all agreed, the lowest starts", fresh("a", abc), []Member{fresh("b", abc), fresh("c", abc)}, true, ""},
 		{"all agreed, the others wait", fresh("b", abc), []Member{fresh("a", abc), fresh("c", abc)}, false, ""},
-		{"one agreed to another set", fresh("a", abc), []Member{fresh("b", abc), fresh("c", "xyz")}, false, "another set"},
+		{"one agreed to another set", fresh("a", abc), []Member{fresh("b", abc), fresh("c", "xyz")}, false, "a different set"},
 		{"a cluster exists", fresh("a", abc), []Member{formedB, fresh("c", abc)}, false, "to be added to the cluster that b"},
 		{"different expectations", fresh("a", ""), []Member{five, fresh("c", "")}, false, "bootstrap_expect 5"},
-		{"one joins only", fresh("a", ""), []Member{fresh("b", ""), joiner}, false, "2 are here"},
-		{"one is dead", fresh("a", abc), []Member{fresh("b", abc), dead}, false, "2 are here"},
+		{"one joins only", fresh("a", ""), []Member{fresh("b", ""), joiner}, false, "found 2"},
+		{"one is dead", fresh("a", abc), []Member{fresh("b", abc), dead}, false, "found 2"},
 		{"a fourth waits", fresh("d", ""), []Member{fresh("a", abc), fresh("b", abc), fresh("c", abc)}, false, "to be added"},
 		{"joins only", joiner, []Member{fresh("a", ""), fresh("b", ""), fresh("c", "")}, false, "bootstrap_expect is 0"},
 	} {

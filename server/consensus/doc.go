@@ -15,7 +15,7 @@
 //   - A damaged store or snapshot file causes an error that names the file and the remedy, never a
 //     panic or wrong data.
 //
-// Package server composes it: New opens the stores, OnLeadership registers leader-only tasks, and
-// Run does the rest until its context is cancelled. All other methods are safe for concurrent use,
-// and return Unavailable before Run has started.
+// Package server creates and runs a Consensus. New opens the stores, OnLeadership registers
+// leader-only tasks, and Run participates in the cluster until its context is cancelled. All other
+// methods are safe for concurrent use, and return Unavailable before Run has started.
 package consensus

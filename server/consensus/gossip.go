@@ -9,7 +9,7 @@ import (
 // State is a server's state in gossip. The strings are part of the API.
 type State string
 
-// The states. A dead server is unreachable, and one that left announced it.
+// Gossip states. A Dead server is unreachable. A Left server announced that it was leaving.
 const (
 	Alive State = "alive"
 	Dead  State = "dead"
@@ -45,7 +45,8 @@ type Member struct {
 // Gossip discovers servers and detects failures. Its view may be stale, so it drives only
 // bootstrap and Raft membership.
 type Gossip interface {
-	// Members returns all known servers, including itself and recently dead or left ones.
+	// Members returns all known servers, including this server and those that recently died or
+	// left.
 	Members() []Member
 	// Update advertises this server's new metadata.
 	Update(self Member) error

@@ -66,8 +66,9 @@ func (h *housekeeper) update() {
 	c.storeAddresses(r)
 }
 
-// After a crash, the FSM repeats its work since the last snapshot. That work triggers a snapshot
-// at idleSnapshotAfter if the server is idle, and at forceSnapshotAfter in any case.
+// After a crash, the FSM must reapply all entries since the last snapshot. A snapshot is taken
+// once applying those entries has taken idleSnapshotAfter on a server that is now idle, or
+// forceSnapshotAfter on any server.
 const (
 	idleSnapshotAfter  = time.Second
 	forceSnapshotAfter = 15 * time.Second
@@ -90,9 +91,9 @@ func (h *housekeeper) maybeSnapshot(ctx context.Context) {
 	}()
 }
 
-// identify determines the ID of this server's Raft cluster. A follower takes the leader's. A
-// leader without one, because the bootstrapping server failed at that moment, takes another peer's
-// or generates one.
+// identify determines the ID of this server's Raft cluster. A follower adopts the leader's ID. A
+// leader has no ID if the bootstrapping server failed before it advertised one. It then adopts a
+// peer's ID or generates a new one.
 func (h *housekeeper) identify(self Member) {
 	c, r := h.c, h.r
 	leader, ok := c.Leader()

@@ -9,15 +9,15 @@ import (
 
 // inbox is a transport that delivers every request, heartbeats included, to Raft's main goroutine.
 //
-// hashicorp/raft v1.8.0 handles heartbeats on the connection's goroutine, where they can change the
-// term while the leader loop runs. A deposed leader then appends entries with its successor's term.
-// Raft takes them for the successor's entries and never replaces them, so the replicas diverge.
-// See https://github.com/hashicorp/raft/issues/695.
+// hashicorp/raft v1.8.0 handles heartbeats on the connection's goroutine, where they can change
+// the term while the leader loop runs. A deposed leader then appends entries with its successor's
+// term. Raft treats them as the successor's entries and never replaces them, so the replicas
+// diverge. See https://github.com/hashicorp/raft/issues/695.
 type inbox struct {
 	*trackingTransport
 	raft       atomic.Pointer[raft.Raft] // nil until Raft has started
 	requests   chan raft.RPC
-	heartbeats chan raft.RPC // already acknowledged; holds one
+	heartbeats chan raft.RPC // already acknowledged; capacity 1
 	closed     chan struct{}
 	closeOnce  sync.Once
 }

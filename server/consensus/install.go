@@ -29,9 +29,9 @@ func (w *trackingTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddr
 
 // breakInstallLoop takes a snapshot beyond the last index of a follower that is stuck.
 //
-// A follower deletes its log when it installs a snapshot, but hashicorp/raft keeps the last index in
-// memory. If that is beyond the snapshot, as on a deposed leader with many uncommitted entries, the
-// follower rejects all entries until it restarts or receives a later snapshot.
+// A follower deletes its log when it installs a snapshot, but hashicorp/raft keeps the last index
+// in memory. If that index is beyond the snapshot, as on a deposed leader with many uncommitted
+// entries, the follower rejects all entries until it restarts or receives a later snapshot.
 func (c *Consensus) breakInstallLoop(ctx context.Context, r *running) error {
 	index := r.trans.snapshotNeeded.Swap(0)
 	if index == 0 {

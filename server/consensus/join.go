@@ -63,7 +63,8 @@ func joinAny(ctx context.Context, gossip Gossip, addresses []string) error {
 	return failures
 }
 
-// partitioned reports whether this server is alone, has no leader, or misses a Raft peer in gossip.
+// partitioned reports whether this server is alone, has no leader, or has a Raft peer that is not
+// alive in gossip.
 func (c *Consensus) partitioned(r *running) bool {
 	alive := map[raft.ServerID]bool{}
 	for _, m := range r.gossip.Members() {
@@ -85,7 +86,8 @@ func (c *Consensus) storedAddresses() []string {
 	return addresses
 }
 
-// storeAddresses saves the other servers' gossip addresses. None is dropped during a partition.
+// storeAddresses saves the other servers' gossip addresses. During a partition, it also keeps the
+// addresses that were stored before.
 func (c *Consensus) storeAddresses(r *running) {
 	stored, members := c.storedAddresses(), r.gossip.Members()
 	var addresses []string

@@ -20,16 +20,18 @@ import (
 // as several appends.
 const markInterval = 8192
 
-// markedLog records a lower bound on the log's last index, the mark, in the stable store. raft-wal
-// recreates a missing tail segment and treats one with a destroyed header as empty, and a server
-// that has lost acknowledged entries must not vote.
+// markedLog records a lower bound on the log's last index, called the mark, in the stable store.
+// The mark detects lost entries: raft-wal silently recreates a missing tail segment and treats a
+// segment with a destroyed header as empty, but a server that has lost acknowledged entries must
+// not vote.
 //
-// The mark never exceeds the durable log. It is raised after an append, and lowered by a tail
-// truncation in the same transaction as the new segment table. It is written with every write to
-// the stable store, at the first append to a segment so that no segment is lost unnoticed, and
-// every markInterval entries.
+// The mark never exceeds the durable log. It is raised after an append. A tail truncation lowers
+// it in the same transaction that stores the new segment table. The mark is written with every
+// write to the stable store, at the first append to a segment so that no segment is lost
+// unnoticed, and every markInterval entries.
 //
-// Raft appends and truncates the tail in one goroutine. Only the head is truncated in another.
+// Raft appends entries and truncates the end of the log in one goroutine. Another goroutine
+// truncates only the start of the log.
 type markedLog struct {
 	*wal.WAL
 	stable   *stableStore

@@ -107,11 +107,11 @@ func (m *meteredFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 // Stats holds this server's counters since it started, and its position in the log.
 type Stats struct {
-	// LogAppends counts log writes, each with one sync. LogEntries, LogBytes (entry data) and
-	// LogTime are their totals.
+	// LogAppends counts log writes, each with one sync. LogEntries, LogBytes and LogTime are the
+	// total entries, entry data and duration of those writes.
 	LogAppends, LogEntries, LogBytes uint64
 	LogTime                          time.Duration
-	// Applied counts applied commands, and ApplyBatches their batches.
+	// Applied counts applied commands. ApplyBatches counts the batches in which they were applied.
 	Applied, ApplyBatches uint64
 	// LastIndex is the last entry in the log, and SnapshotIndex the last one in a snapshot.
 	LastIndex, CommitIndex, AppliedIndex, SnapshotIndex uint64

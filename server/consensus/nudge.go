@@ -8,14 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// nudge sends the commit index to followers as soon as the leader has applied an entry that no
-// other follows. hashicorp/raft would send it with the next entry or after its commit timeout of
-// 10 to 20 ms, which delays the agents connected to those followers.
+// nudge sends the commit index to followers as soon as the leader has applied the last entry in
+// its log. hashicorp/raft would send it with the next entry or after its commit timeout of 10 to
+// 20 ms, which delays the agents connected to those followers.
 //
-// The message is an AppendEntries without entries, and asserts only known facts: this server leads
-// the term (checked after applying the entry, which is from the same term), has the entry, and the
-// entry is committed. A follower that lacks the entry or knows a newer term rejects it without any
-// effect. ADR 8 has the full argument; recheck it when upgrading hashicorp/raft.
+// The message is an AppendEntries without entries. It asserts only what is known: this server is
+// the leader of the entry's term (checked after applying the entry), it has the entry, and the
+// entry is committed. A follower that lacks the entry or knows a newer term rejects the message
+// without any effect. ADR 8 has the full argument; recheck it when upgrading hashicorp/raft.
 func (c *Consensus) nudge(ctx context.Context, r *running) {
 	followers := &nudgeTracker{sent: map[raft.ServerID]*position{}, inFlight: map[raft.ServerID]bool{}}
 	for {
@@ -47,8 +47,9 @@ func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *position) {
 		Term:         newest.term,
 		PrevLogEntry: newest.index, PrevLogTerm: newest.term, LeaderCommitIndex: newest.index,
 	}
-	// The message bypasses the replication stream and may overtake the entry, in which case it is
-	// rejected. That follower learns of the commit the usual way.
+	// The message bypasses the replication stream and may overtake the entry, in which case the
+	// follower rejects it. Retry until the commit timeout, after which normal replication delivers
+	// the commit index.
 	for wait := time.Millisecond; wait < c.conf.Timing.Commit; wait *= 2 {
 		resp := &raft.AppendEntriesResponse{}
 		if err := r.trans.AppendEntries(s.ID, s.Address, req, resp); err != nil || resp.Success || resp.Term > newest.term {

@@ -58,11 +58,11 @@ func (c *Consensus) peer(id string) (Peer, error) {
 		}
 	}
 	return Peer{}, problem.New(problem.NotFound, "server_id", "no server in the Raft configuration has the ID %q", id).
-		WithRemedy("berth operator raft lists them")
+		WithRemedy("run berth operator raft to list the servers")
 }
 
-// AddPeer adds a server that is not in gossip as a nonvoter. It is promoted once it appears there
-// and has caught up. Leader only.
+// AddPeer adds a server that is not in gossip as a nonvoter. The server is promoted once it
+// appears in gossip and has caught up. Leader only.
 func (c *Consensus) AddPeer(ctx context.Context, id, address string) error {
 	return c.apply(ctx, change{kind: addServer, server: raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}})
 }
@@ -98,7 +98,7 @@ func (c *Consensus) TransferLeadership(ctx context.Context, id string) error {
 		case id == c.conf.ID:
 			return nil
 		case !p.Voter:
-			return problem.New(problem.Conflict, "server_id", "server %s has no vote yet", id).WithRemedy("wait until it has caught up")
+			return problem.New(problem.Conflict, "server_id", "server %s is not a voter yet", id).WithRemedy("wait until it has caught up")
 		}
 		return c.await(ctx, "transferring leadership to "+id, func(r *running) raft.Future {
 			return r.raft.LeadershipTransferToServer(raft.ServerID(id), raft.ServerAddress(p.Address))
@@ -152,7 +152,7 @@ func (c *Consensus) Leave(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			// The remaining servers remove it as soon as they can.
+			// The remaining servers remove this server as soon as they can.
 			c.logger.Warn("leaving without having been removed from the Raft configuration", "error", ctx.Err())
 			short, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.conf.Timing.Drain)
 			defer cancel()

@@ -25,7 +25,8 @@ type progress struct {
 type trackingTransport struct {
 	raft.Transport
 	resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
-	// silence is how long a server may be unresponsive before entries wait for it.
+	// silence is how long a server may be unresponsive before AppendEntries waits for it to
+	// respond again.
 	silence time.Duration
 	// responseTimeout is how long a follower may take to respond.
 	responseTimeout time.Duration
@@ -76,7 +77,8 @@ func (w *trackingTransport) recordResponse(id raft.ServerID, seq uint64, resp *r
 	}
 }
 
-// maxFollowerWait limits how long entries wait for a server. One that stays dead is removed.
+// maxFollowerWait limits how long AppendEntries waits for an unresponsive server. A server that
+// stays dead is removed from the Raft configuration.
 const maxFollowerWait = time.Minute
 
 // await waits until a silent server responds. It returns false if the server was not silent or did

@@ -130,7 +130,7 @@ func (c *Consensus) convertError(err error) error {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return c.notLeader()
 	case errors.Is(err, raft.ErrRaftShutdown):
-		return problem.New(problem.Unavailable, "", "%w: it is stopping", ErrNotLeader).WithRemedy("use another server")
+		return problem.New(problem.Unavailable, "", "%w: the server is stopping", ErrNotLeader).WithRemedy("use another server")
 	case errors.Is(err, raft.ErrEnqueueTimeout):
 		return problem.New(problem.Unavailable, "", "the leader is too busy: %w", err).WithRemedy("try again")
 	}
@@ -147,7 +147,7 @@ func (c *Consensus) notLeader() error {
 	case l.ID == c.conf.ID:
 		return problem.New(problem.Unavailable, "", "%w: leadership is being transferred", ErrNotLeader).WithRemedy("try again")
 	}
-	return problem.New(problem.Unavailable, "", "%w; %s is", ErrNotLeader, displayName(l)).WithRemedy("contact it at %s", l.GRPCAddress)
+	return problem.New(problem.Unavailable, "", "%w; the leader is %s", ErrNotLeader, displayName(l)).WithRemedy("contact it at %s", l.GRPCAddress)
 }
 
 // displayName returns a member's name, or its ID if it has none.

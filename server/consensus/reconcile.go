@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxPromotionLag is the maximum lag, in entries, at which a nonvoter is promoted. It catches up in
-// well under a heartbeat.
+// maxPromotionLag is the maximum lag, in entries, at which a nonvoter is promoted. A server
+// replicates this many entries in much less than a heartbeat timeout.
 const maxPromotionLag = 512
 
 // view is the leader's input to decide.
@@ -59,25 +59,25 @@ func decide(v view) change {
 		}
 		if address := v.uniqueAddress(m); address != p.Address {
 			moved := raft.Server{ID: p.ID, Address: address, Suffrage: p.Suffrage}
-			return change{moveServer, moved, fmt.Sprintf("it was at %s", p.Address)}
+			return change{moveServer, moved, fmt.Sprintf("previous address was %s", p.Address)}
 		}
 		behind, responsive := v.behind[string(p.ID)]
 		if p.Suffrage != raft.Voter && responsive && behind <= maxPromotionLag {
-			return change{promote, p, "it has caught up"}
+			return change{promote, p, "caught up with the leader"}
 		}
 	}
 	var next change
 	for id, m := range v.members {
 		if !isPeer[id] && v.isEligible(m) && (next.kind == noChange || id < string(next.server.ID)) {
-			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "it joined the gossip pool"}
+			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "joined the gossip pool"}
 		}
 	}
 	return next
 }
 
 // uniqueAddress returns the address to configure for a peer. Raft rejects duplicate addresses, so
-// servers that swapped theirs could never be updated one at a time. While another peer is configured
-// with the address, it is prefixed with the server ID.
+// servers that swapped addresses could never be updated one at a time. While another peer is
+// configured with the same address, the result is prefixed with the server ID.
 func (v view) uniqueAddress(m Member) raft.ServerAddress {
 	id, address := raft.ServerID(m.ID), raft.ServerAddress(m.RaftAddress)
 	if slices.ContainsFunc(v.peers, func(p raft.Server) bool { return p.ID != id && p.Address == address }) {
@@ -86,7 +86,8 @@ func (v view) uniqueAddress(m Member) raft.ServerAddress {
 	return address
 }
 
-// isEligible reports whether a member is staying, and is either new or part of this Raft cluster.
+// isEligible reports whether a member is alive, is not leaving, and is either new or part of this
+// Raft cluster.
 func (v view) isEligible(m Member) bool {
 	return m.State == Alive && !m.Leaving && m.RaftAddress != "" && (m.Set == "" || m.Set == v.set)
 }
@@ -100,13 +101,13 @@ func (v view) decideRemoval() change {
 		switch {
 		case string(p.ID) == v.self:
 		case inGossip && m.Leaving:
-			reason = "it is leaving"
+			reason = "leaving the cluster"
 		case inGossip && m.State == Left:
-			reason = "it left"
+			reason = "left the cluster"
 		case isGone && gone >= v.grace:
-			reason = fmt.Sprintf("it has been dead for %v", gone.Round(time.Second))
+			reason = fmt.Sprintf("dead for %v", gone.Round(time.Second))
 		case isGone && v.isReplaced(p):
-			reason = fmt.Sprintf("another server is at its address, %s", p.Address)
+			reason = fmt.Sprintf("replaced by another server at %s", p.Address)
 		}
 		if reason != "" && v.quorumWithout(p.ID) {
 			return change{remove, p, reason}
@@ -115,8 +116,8 @@ func (v view) decideRemoval() change {
 	return change{}
 }
 
-// isReplaced reports whether a new server has taken a peer's address, as after the loss of the host's
-// data. Another peer at that address has only moved.
+// isReplaced reports whether a new server has taken a peer's address, as after the loss of the
+// host's data. An existing peer that has moved to that address does not count as a replacement.
 func (v view) isReplaced(p raft.Server) bool {
 	for id, m := range v.members {
 		isPeer := slices.ContainsFunc(v.peers, func(s raft.Server) bool { return string(s.ID) == id })
@@ -156,7 +157,7 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)
 		if next := decide(v); next.kind != noChange {
-			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "why", next.reason)
+			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "reason", next.reason)
 			err := c.apply(ctx, next)
 			if err == nil {
 				continue

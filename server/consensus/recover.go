@@ -19,7 +19,8 @@ import (
 const (
 	// stagingDir, under the data directory, holds the recovered stores until they are complete.
 	stagingDir = "raft.recovering"
-	// backupPrefix starts the name under which recovery keeps the previous stores.
+	// backupPrefix is the name prefix of the directory in which recovery keeps the previous
+	// stores.
 	backupPrefix = "raft.before-recovery-"
 	// recoveryGap is how many indexes recovery skips. The lost servers may have been ahead of the
 	// survivor, and revisions that agents and clients have seen must not be reused.

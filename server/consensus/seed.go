@@ -44,7 +44,8 @@ func Seed(dataDir string, file io.Reader, fsm raft.FSM) error {
 	return syncDir(dataDir)
 }
 
-// inheritOwner gives the tree dir/name to the owner of dir, if the process runs as root.
+// inheritOwner changes the owner of the tree dir/name to the owner of dir, if the process runs as
+// root.
 func inheritOwner(dir, name string) error {
 	var owner syscall.Stat_t
 	if err := syscall.Stat(dir, &owner); err != nil || os.Geteuid() != 0 {

@@ -43,7 +43,7 @@ type SnapshotInfo struct {
 // errSnapshot returns the problem for an unusable file.
 func errSnapshot(format string, args ...any) error {
 	return problem.New(problem.Invalid, "snapshot", format, args...).
-		WithRemedy("nothing was changed; take another copy of the file, or an older snapshot")
+		WithRemedy("nothing was changed; use another copy of the file, or an older snapshot")
 }
 
 // SaveSnapshot writes this server's state as one file. Any server can do so. Without a leader, the
@@ -121,11 +121,11 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 		return SnapshotInfo{}, shortSnapshot(err)
 	}
 	if string(head[:len(snapshotMagic)]) != snapshotMagic {
-		return SnapshotInfo{}, errSnapshot("it is not a Berth snapshot")
+		return SnapshotInfo{}, errSnapshot("the file is not a Berth snapshot")
 	}
 	n := binary.LittleEndian.Uint32(head[len(snapshotMagic):])
 	if n > maxInfo {
-		return SnapshotInfo{}, errSnapshot("its header is damaged")
+		return SnapshotInfo{}, errSnapshot("the file's header is damaged")
 	}
 	header := make([]byte, n)
 	if _, err := io.ReadFull(hashed, header); err != nil {
@@ -133,13 +133,13 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 	}
 	var info SnapshotInfo
 	if err := json.Unmarshal(header, &info); err != nil || info.Size < 0 {
-		return SnapshotInfo{}, errSnapshot("its header is damaged")
+		return SnapshotInfo{}, errSnapshot("the file's header is damaged")
 	}
 	if info.Format != snapshotFormat {
-		return SnapshotInfo{}, problem.New(problem.Unsupported, "snapshot", "it has format %d, and this server reads %d", info.Format, snapshotFormat).
+		return SnapshotInfo{}, problem.New(problem.Unsupported, "snapshot", "the file has format %d, but this server reads format %d", info.Format, snapshotFormat).
 			WithRemedy("restore it with the Berth version that wrote it, %s", info.Version)
 	}
-	// Read errors come from r and write errors from w. The missing byte count distinguishes them.
+	// io.CopyN returns io.EOF only if the file is truncated. Other errors come from r or w.
 	copied, err := io.CopyN(w, hashed, info.Size)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return info, fmt.Errorf("reading the snapshot after %d bytes of state: %w", copied, err)
@@ -152,11 +152,11 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 		return info, shortSnapshot(err)
 	}
 	if !bytes.Equal(trailer, sum.Sum(nil)) {
-		return info, errSnapshot("its checksum does not match: it is damaged")
+		return info, errSnapshot("the file is damaged: its checksum does not match")
 	}
 	switch _, err := in.ReadByte(); {
 	case err == nil:
-		return info, errSnapshot("it has trailing data: it is damaged")
+		return info, errSnapshot("the file is damaged: it has trailing data")
 	case !errors.Is(err, io.EOF):
 		return info, fmt.Errorf("reading the snapshot: %w", err)
 	}
@@ -165,7 +165,7 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 
 func shortSnapshot(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errSnapshot("it is truncated")
+		return errSnapshot("the file is truncated")
 	}
 	return fmt.Errorf("reading the snapshot: %w", err)
 }
@@ -205,7 +205,8 @@ func (c *Consensus) RestoreSnapshot(ctx context.Context, file io.Reader) (Snapsh
 	return info, nil
 }
 
-// amend returns the state to restore. An amended one is appended to the size bytes in spool.
+// amend returns the state to restore. The original state is in the first size bytes of spool, and
+// an amended state is written after it.
 func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error) {
 	original := io.NewSectionReader(spool, 0, size)
 	if c.conf.AmendSnapshot == nil {

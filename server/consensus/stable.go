@@ -29,10 +29,10 @@ var (
 )
 
 // errDamaged is wrapped by every error about a store's content.
-var errDamaged = errors.New("its content is damaged")
+var errDamaged = errors.New("the content is damaged")
 
-// stableStore is a raft.StableStore and a raft-wal MetaStore in one bbolt file, whose lock also
-// keeps other processes off the data directory.
+// stableStore is a raft.StableStore and a raft-wal MetaStore in one bbolt file. The file's lock
+// also prevents other processes from using the data directory.
 type stableStore struct {
 	db *bbolt.DB
 	// last is the last log entry that is known to be durable (see markedLog). Every write stores
@@ -77,8 +77,9 @@ func openStable(dir string) (*stableStore, error) {
 	return s, nil
 }
 
-// checkNew detects a log or snapshots without a stable store. They are created after it, so a
-// crash cannot cause this, and raft-wal would delete segments that it does not know.
+// checkNew returns an error if dir has a log or snapshots but no stable store. The stable store is
+// created first, so a crash cannot cause this. Opening such a log would make raft-wal delete the
+// segments that it does not know.
 func checkNew(dir string) error {
 	for _, pattern := range []string{filepath.Join(walDir, "*.wal"), filepath.Join(snapshotsDir, "*")} {
 		found, err := filepath.Glob(filepath.Join(dir, pattern))
@@ -86,7 +87,7 @@ func checkNew(dir string) error {
 			return err
 		}
 		if len(found) > 0 {
-			return fmt.Errorf("it is missing, but %s exists: %w", found[0], errDamaged)
+			return fmt.Errorf("the stable store is missing, but %s exists: %w", found[0], errDamaged)
 		}
 	}
 	return nil
@@ -129,7 +130,7 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// verify reads everything once.
+// verify checks the checksum of every stored value.
 func (s *stableStore) verify() error {
 	return s.db.View(func(tx *bbolt.Tx) error {
 		for _, name := range [][]byte{stableBucket, walBucket} {
@@ -285,8 +286,8 @@ func (s *stableStore) GetStable(key []byte) ([]byte, error) { return s.Get(key) 
 // SetStable implements types.MetaStore.
 func (s *stableStore) SetStable(key, value []byte) error { return s.Set(key, value) }
 
-// Close implements types.MetaStore. After a clean shutdown the mark is exact. A lower one is
-// harmless.
+// Close implements types.MetaStore. It stores the exact mark. A failure to do so is harmless,
+// because the mark is only a lower bound.
 func (s *stableStore) Close() error {
 	_ = s.db.Update(s.mark)
 	return s.db.Close()

@@ -19,7 +19,7 @@ import (
 const (
 	raftDir      = "raft"      // under the data directory
 	walDir       = "log"       // under raftDir
-	snapshotsDir = "snapshots" // under raftDir; the name is hashicorp/raft's
+	snapshotsDir = "snapshots" // under raftDir; hashicorp/raft defines this name
 	// keepSnapshots is the number of snapshots on disk: the latest and a fallback.
 	keepSnapshots = 2
 	// cachedEntries is the number of recent entries that are cached for followers, at most
@@ -35,7 +35,7 @@ type Stores struct {
 	// Close releases the stores. It may be nil.
 	Close func() error
 
-	dir string // for messages; empty in memory
+	dir string // used in messages; empty for in-memory stores
 }
 
 // openStores opens or creates the stores under dataDir.
@@ -83,7 +83,8 @@ func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
 	if err := guard(func() error { return s.dropSupersededLog(logger) }); err != nil {
 		return nil, storeProblem(dir, walDir, err)
 	}
-	// Raft panics if its first write fails, which would report a full disk as damage.
+	// Test a write now. Raft panics if its first write fails, and a full disk would then be
+	// reported as damage.
 	if err := guard(func() error { return stable.db.Update(stable.mark) }); err != nil {
 		return nil, storeProblem(dir, stableFile, err)
 	}

@@ -253,7 +253,7 @@ func TestLostStableStoreIsDetected(t *testing.T) {
 	}
 	for range 2 {
 		_, err := openStores(dir, silent)
-		if p := problem.From(err); p == nil || p.Kind != problem.Internal || p.Field != stable || !strings.Contains(p.Reason, "it is missing") {
+		if p := problem.From(err); p == nil || p.Kind != problem.Internal || p.Field != stable || !strings.Contains(p.Reason, "the stable store is missing") {
 			t.Fatalf("got %v", err)
 		}
 	}

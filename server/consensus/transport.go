@@ -56,9 +56,10 @@ func (a advertised) String() string { return string(a) }
 // Addr implements net.Listener, and returns the advertised address.
 func (s *streamLayer) Addr() net.Addr { return advertised(s.advertise) }
 
-// Each connection starts, inside TLS, with the ID of its target server: a version byte, a length
-// byte and the ID. Raft's messages do not name their recipient, and an empty server at the address
-// of one that lost its data must not vote or acknowledge in its name.
+// preambleVersion is the first byte of every connection, inside TLS. It is followed by a length
+// byte and the ID of the target server. Raft's messages do not name their recipient, and an empty
+// server that replaced a server at the same address must not vote or acknowledge entries as that
+// server.
 const preambleVersion = 1
 
 // target combines a server's ID and address into the argument of Dial.
@@ -142,7 +143,7 @@ type acceptedConn struct {
 }
 
 // Read implements net.Conn. The first call performs the TLS handshake and reads the preamble in
-// the connection's own goroutine, so a silent peer blocks no other.
+// the connection's own goroutine, so a silent peer does not block other connections.
 func (c *acceptedConn) Read(b []byte) (int, error) {
 	if err := c.preambleOnce(); err != nil {
 		return 0, err

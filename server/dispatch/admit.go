@@ -11,7 +11,7 @@ import (
 
 // A node has one agent, and an agent closes its session before it dials again. If the node's
 // current session still answers a probe, a second hello therefore comes from a clone. The session
-// of an agent that crashed or rebooted cannot answer, so its successor is always admitted.
+// of an agent that crashed or rebooted cannot answer, so the restarted agent is always admitted.
 
 // maxClaims bounds how often one admission retries when competing agents replace the holder.
 const maxClaims = 3
@@ -19,8 +19,8 @@ const maxClaims = 3
 // probeOrder has no effect, and every agent version answers it.
 var probeOrder = &berthv1.StreamOrder{Order: &berthv1.StreamOrder_StatFile{StatFile: &berthv1.StatFileRequest{}}}
 
-// probeTimeout is short enough that a node stays ready during the probe, and that its new agent is
-// welcomed within the 10 s that agents wait.
+// probeTimeout returns the timeout of a probe. It is short enough that the node stays ready during
+// the probe, and that the new agent receives its Welcome within the 10 s that agents wait.
 func (d *Dispatcher) probeTimeout() time.Duration { return min(d.cfg.Timing.TTL/2, 3*time.Second) }
 
 // admit registers the node and attaches the session, unless another agent runs the node.
@@ -134,7 +134,8 @@ func (d *Dispatcher) answersRemotely(ctx context.Context, serverID, nodeID strin
 	return errors.Join(err, stream.Close()) == nil
 }
 
-// refuseClone returns the error for a cloned agent. Agents exit on the kind Exists.
+// refuseClone returns the error for a cloned agent. An agent exits when it receives an error of
+// kind Exists.
 func (d *Dispatcher) refuseClone(clone *berthv1.Node) error {
 	running := d.cfg.Store.NodesOf([]string{clone.GetId()})[0]
 	d.log.Warn("refused an agent with a duplicate node id", "node_id", clone.GetId(), "name", clone.GetName(), "address", clone.GetAddress())
@@ -152,7 +153,8 @@ func (d *Dispatcher) ClaimNode(ctx context.Context, req *berthv1.ClaimNodeReques
 		return nil, problem.Wire(problem.New(problem.Unavailable, "", "this server is not the leader"))
 	}
 	if raft, ok := d.cfg.Cluster.(barrier); ok && req.GetRevision() > d.cfg.Store.Revision() {
-		// Either the cluster was restored or this leader is stale. Only a quorum can tell.
+		// Either the cluster was restored or this leader is stale. A barrier succeeds only in the
+		// first case.
 		if err := raft.Barrier(ctx); err != nil {
 			return nil, problem.Wire(err)
 		}

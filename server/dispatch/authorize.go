@@ -37,7 +37,7 @@ func checkNode(ctx context.Context, nodeID string) error {
 const idTextSize = 36
 
 // ownUpdates removes the updates for other nodes' allocations from an encoded StatusReport. It
-// decodes the report only if there are any.
+// fully decodes the report only if it contains such updates.
 func (s *session) ownUpdates(encoded []byte) ([]byte, error) {
 	ids := make([]state.AllocID, 0, len(encoded)/idTextSize)
 	_, err := readReport(encoded, func(update []byte) error {
@@ -89,8 +89,9 @@ func tasksOn(view *state.View, nodeID string) iter.Seq2[string, *berthv1.Task] {
 }
 
 // checkImage returns an error unless a task on the calling node references the image by this name
-// or digest. Persistent disks can be based on an image that the job no longer references, so a node
-// with such disks may fetch any digest that it knows. So may a conductor during a deployment.
+// or digest. Persistent disks can be based on an image that the job no longer references, so a
+// node with such disks may fetch any image by digest. A conductor may also fetch any image by
+// digest while it deploys a machine.
 func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool) error {
 	id, certified := callingNode(ctx)
 	if !certified {

@@ -11,8 +11,9 @@ import (
 // anyVariable stands for all variables of a namespace.
 const anyVariable = ""
 
-// variableCall matches every call of var or tryVar in a template, and captures its argument if that
-// is a plain string. A match outside an action only widens the access.
+// variableCall matches every call of var or tryVar in a template, and captures the argument if it
+// is a plain string. A false match outside a template action can only grant more access, never
+// less.
 var variableCall = regexp.MustCompile(`[{(|=\s](?:var|tryVar)\b(?:\s*"([^"\\$]+)")?`)
 
 // variablesOf returns the names of the variables that a task may read.
@@ -33,8 +34,8 @@ func variablesOf(task *berthv1.Task) (names []string) {
 
 func isVariable(t *berthv1.Topic) bool { return t.GetVariable() != nil }
 
-// permittedTopics removes the variables that no task on the node reads. They get no answer, because an
-// agent would cache "does not exist" and use it for the next allocation.
+// permittedTopics removes the variables that no task on the node reads. The agent gets no response
+// for them, because it would cache "does not exist" and use that result for the next allocation.
 func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
 	if !s.certified || !slices.ContainsFunc(topics, isVariable) {
 		return topics

@@ -14,7 +14,7 @@ import (
 // run.
 type allocUpdate struct {
 	row      state.AllocRow
-	revision uint64 // of the change
+	revision uint64 // revision of the change
 	deleted  bool   // the allocation was deleted
 	created  bool   // newly placed, so no older update exists
 	job      *berthv1.Job
@@ -33,9 +33,9 @@ func putUpdateList(list *[]allocUpdate) {
 // typicalUpdateSize is the typical encoded size of an allocation with a small job.
 const typicalUpdateSize = 384
 
-// appendAssignments appends an encoded Assignments after wireHead bytes: the complete set, the changes,
-// or nothing. The feed may lag behind a complete set, so updates that it already included are
-// skipped.
+// appendAssignments appends wireHead reserved bytes and an encoded Assignments, which holds either
+// the complete set or the changes. It appends nothing if there are no changes. The feed may lag
+// behind a complete set, so updates that the last complete set included are skipped.
 func (s *session) appendAssignments(b []byte, complete bool, updates []allocUpdate) []byte {
 	var appliesTo, resultsIn uint64
 	if !complete {
@@ -103,8 +103,8 @@ func keepNewest(updates []allocUpdate) []allocUpdate {
 	return kept
 }
 
-// maxSentJobs limits the jobs that a session remembers having sent, because sessions last for
-// months. Beyond it, the set is cleared, and jobs are resent with their next update.
+// maxSentJobs limits the number of jobs that a session records as sent, because sessions last for
+// months. Above the limit, the record is cleared, and each job is resent with its next update.
 const maxSentJobs = 64
 
 // needsJob reports whether the agent may lack a job, and records it as sent. It compares pointers,

@@ -12,9 +12,9 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// FetchDisk implements berthv1.AgentServiceServer. It relays an instance's disks to the node of its
-// new allocation frame by frame, so the slower side sets the pace and nothing is buffered here.
-// NotFound permits the allocation to start with empty disks.
+// FetchDisk implements berthv1.AgentServiceServer. It relays an instance's disks to the node of
+// its new allocation frame by frame, so the slower side sets the pace and nothing is buffered
+// here. A NotFound error permits the allocation to start with empty disks.
 func (d *Dispatcher) FetchDisk(req *berthv1.FetchDiskRequest, to grpc.ServerStreamingServer[berthv1.FileChunk]) error {
 	if err := checkNode(to.Context(), req.GetNodeId()); err != nil {
 		return problem.Wire(err)
@@ -58,7 +58,8 @@ func (d *Dispatcher) authorizeFetch(view *state.View, req *berthv1.FetchDiskRequ
 	return a, nil
 }
 
-// relayDisk orders a node to send disks. Only the agent's own answer can be NotFound.
+// relayDisk orders a node to send disks. It returns NotFound only if the agent itself reported
+// NotFound.
 func (d *Dispatcher) relayDisk(ctx context.Context, node *berthv1.Node, disk *berthv1.SendDiskOrder, send func(*berthv1.FileChunk) error) error {
 	order := &berthv1.StreamOrder_SendDisk{SendDisk: disk}
 	from, err := d.Open(ctx, node.GetId(), &berthv1.StreamOrder{Order: order})

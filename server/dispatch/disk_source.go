@@ -13,9 +13,10 @@ import (
 type diskSearch struct {
 	view  *state.View
 	alloc *berthv1.Alloc
-	// relay asks a node to send disks. NotFound and Denied mean that it has no current ones.
+	// relay asks a node to send disks. NotFound and Denied mean that the node has no current disks
+	// for the instance.
 	relay func(node *berthv1.Node, order *berthv1.SendDiskOrder) error
-	// visited is alloc, followed by the predecessors that were passed over.
+	// visited holds the ID of alloc, followed by the IDs of the predecessors that were skipped.
 	visited []string
 }
 
@@ -60,8 +61,8 @@ func isUnreachable(n *berthv1.Node) bool {
 	return n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected
 }
 
-// relayFrom relays the disks of predecessor p. If its node is down, a stateful instance waits
-// indefinitely, and any other for its grace period.
+// relayFrom relays the disks of predecessor p. If p's node is down, a stateful instance waits
+// indefinitely, and any other instance waits for its grace period.
 func (s *diskSearch) relayFrom(p *berthv1.Alloc, node *berthv1.Node, persistent bool) error {
 	g := s.job(s.alloc).GroupNamed(s.alloc.GetGroup())
 	switch {
@@ -94,8 +95,8 @@ func (s *diskSearch) errMissing(id string) error {
 		WithRemedy("restore them from berth recycle list, or run berth alloc start-empty %s", s.alloc.GetId())
 }
 
-// relayOrphan relays the disks of a successor of a whose record was lost in a snapshot restore. If
-// no node reports any, it returns fallback.
+// relayOrphan relays the disks of an allocation that replaced allocation a, but whose record was
+// lost in a snapshot restore. If no node reports such disks, it returns fallback.
 func (s *diskSearch) relayOrphan(a *berthv1.Alloc, fallback error) error {
 	d := berthv1.NewestOrphan(lineage.Retained(s.view), a, s.visited)
 	if d == nil {
@@ -108,8 +109,9 @@ func (s *diskSearch) relayOrphan(a *berthv1.Alloc, fallback error) error {
 	return err
 }
 
-// relayRetained relays a disk that an operator restores from the recycle bin. An allocation that asks
-// for its own id was assigned again by a snapshot restore, after it had handed its disks on.
+// relayRetained relays a disk that an operator restores from the recycle bin. An allocation
+// requests its own ID if a snapshot restore assigned it again after its disks had been transferred
+// to a successor.
 func (s *diskSearch) relayRetained(id string) error {
 	if id == s.alloc.GetId() {
 		s.visited = []string{id}

@@ -11,13 +11,14 @@ import (
 const (
 	// feedBatch is the number of changes that the feed reads at a time.
 	feedBatch = 4096
-	// maxUnbatchedChanges is the maximum number of a job's assignments that an entry may change to bypass batching,
-	// as for a small job or a single stop.
+	// maxUnbatchedChanges is the size limit for updates that bypass batching. An entry qualifies
+	// if it changes at most this many allocations of a job, as for a small job or a single stop.
 	maxUnbatchedChanges = 16
 )
 
-// feed marks and wakes the sessions whose assignments have changed: immediately, or under load as
-// the pacer allows. Small updates are delayed only if they are very frequent too.
+// feed marks and wakes the sessions whose assignments have changed. Sessions are woken
+// immediately, or at the pacer's rate under load. Small updates bypass the pacer unless they are
+// also very frequent.
 func (d *Dispatcher) feed(ctx context.Context) error {
 	seen := d.startRevision
 	var all []allocUpdate

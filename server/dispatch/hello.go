@@ -76,10 +76,11 @@ func (d *Dispatcher) checkDowngrade(node *berthv1.Node) error {
 	return nil
 }
 
-// confirmCluster keeps a protocol 1 agent of another cluster from being registered. Such an agent
-// does not name its cluster, but disconnects when it is welcomed to the wrong one. An unknown node
-// that holds assignments is therefore welcomed first and registered only if it replies. The reply
-// is returned for the session to handle; it is nil if no confirmation was needed.
+// confirmCluster prevents the registration of a protocol 1 agent that belongs to another cluster.
+// Such an agent does not name its cluster, but disconnects if the Welcome names a different one.
+// An unknown node that has assignments is therefore sent the Welcome first, and is registered only
+// if it replies. The reply is returned for the session to handle; it is nil if no confirmation was
+// needed.
 func (s *session) confirmCluster(hello *berthv1.Hello, stream grpc.ServerStream) (reply mem.Buffer, err error) {
 	if s.protocol >= identityProtocol || hello.GetRevision() == 0 || s.storedNode() != nil {
 		return nil, nil

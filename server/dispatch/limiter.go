@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// batchLimiter is a fixed-window limiter that admits a number of batches per period and delays the rest.
-// Delayed work is batched with later arrivals, because messages and entries cost more than their
-// content.
+// batchLimiter is a fixed-window limiter that admits a number of batches per period and delays the
+// rest. Delayed work is batched with later arrivals, because the fixed cost of a message or log
+// entry exceeds the cost of its content.
 type batchLimiter struct {
 	limit       int
 	period      time.Duration
 	windowStart time.Time // start of the period
-	admitted    int       // batches admitted in it
+	admitted    int       // batches admitted in the current period
 }
 
 // delay returns how long pending work must wait, or 0 to proceed.

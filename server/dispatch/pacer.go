@@ -10,8 +10,9 @@ const (
 	// burst is left, all sessions with updates are woken immediately.
 	paceBurst = 100
 	paceRate  = 500
-	// paceMaxDelay bounds the delay to within a tick; the rate rises with the backlog. At one
-	// second, messages use so much CPU that a job on 10,000 nodes starts later, not sooner.
+	// paceMaxDelay is the maximum delay of an update, plus at most one tick. The wake-up rate
+	// rises with the backlog to meet it. With a limit of one second, the extra messages use so
+	// much CPU that a job on 10,000 nodes starts later.
 	paceMaxDelay = 3 * time.Second
 	// After paceIdle without updates, all waiting sessions are woken.
 	paceIdle = 100 * time.Millisecond

@@ -14,8 +14,9 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// reports batches and commits the reports of this server's agents. A batch holds what arrived
-// while the previous one was in flight, and under load a little more.
+// reports batches and commits the reports of this server's agents. A batch holds the reports that
+// arrived while the previous batch was in flight. Under load, a limiter delays batches to make
+// them larger.
 type reports struct {
 	propose func(context.Context, []byte) error
 	writer  rows.ReportWriter // used by flush; otherwise empty
@@ -100,8 +101,8 @@ func (r *reports) flush(ctx context.Context, batch []report) {
 	}
 }
 
-// maxReportBytes limits an entry's rows in bytes, leaving room for the envelope within fsm.MaxEntry.
-// maxReportRows limits their number, because applying an entry blocks all other writes.
+// maxReportBytes limits the size of an entry's rows, so that the whole entry fits in fsm.MaxEntry.
+// maxReportRows limits the number of rows, because applying an entry blocks all other writes.
 const (
 	maxReportBytes = fsm.MaxEntry - 1024
 	maxReportRows  = 2048

@@ -7,12 +7,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// An agent refuses assignments with a lower revision than it holds, because a lagging server would
-// make it stop new work. Restoring a snapshot lowers the revision legitimately. A session whose
-// server is known to be current therefore never labels assignments below the agent's revision.
+// An agent refuses assignments with a lower revision than it already has, because a lagging server
+// would make it stop new work. Restoring a snapshot lowers the revision legitimately. Once a
+// server is known to be up to date, its session therefore never sends a revision lower than the
+// agent's.
 
-// resumeAt waits until this server is as current as the agent or the leader. Without the leader's
-// revision (0) it does nothing, and the agent's own check applies.
+// resumeAt waits until this server has reached the agent's or the leader's revision, whichever is
+// lower. If the leader's revision is unknown (0), it does nothing, and the agent's own check
+// applies.
 func (s *session) resumeAt(ctx context.Context, agentRevision, leaderRevision uint64) error {
 	if leaderRevision == 0 {
 		return nil

@@ -29,8 +29,8 @@ func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 	return err == nil
 }
 
-// nextRenewal drops the tokens that are no longer sent, and returns a channel that fires when one
-// of the others is due for renewal.
+// nextRenewal drops the tokens that are no longer sent, and returns a channel that fires when a
+// remaining token is due for renewal.
 func (f *follower) nextRenewal(sent map[string]*berthv1.Known) <-chan time.Time {
 	maps.DeleteFunc(f.tokens, func(key string, _ keyring.Token) bool { return sent[key].GetIdentityToken() == "" })
 	if len(f.tokens) == 0 {

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// mark adds an update to the next delta. If it returns true, the caller must release it. Otherwise
-// it is sent with older updates.
+// mark adds an update to the next delta. It returns true for the first update of a delta, in which
+// case the caller must arrange to call release. Later updates are sent with the first.
 func (s *session) mark(n allocUpdate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,7 +30,7 @@ func (s *session) release() {
 	s.signal()
 }
 
-// releaseUrgent is like release, but bypasses the sessions that are queued.
+// releaseUrgent is like release, but the session does not wait for an encoding slot.
 func (s *session) releaseUrgent() {
 	s.mu.Lock()
 	if s.released = s.updates != nil; s.released && len(s.urgent) < cap(s.urgent) {
@@ -129,7 +129,7 @@ func (s *session) takeDue(ctx context.Context) ([]*berthv1.ServerMessage, mem.Bu
 	}
 	s.outbox, s.complete, s.released = nil, false, false
 	select {
-	case <-s.urgent: // it applied only to these updates
+	case <-s.urgent: // the urgent signal applied only to these updates
 	default:
 	}
 	s.mu.Unlock()

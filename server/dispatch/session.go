@@ -38,7 +38,7 @@ type session struct {
 	released bool           // the updates may be sent; until then they accumulate
 	outbox   []*berthv1.ServerMessage
 	wake     chan struct{} // capacity 1; signals pending messages
-	urgent   chan struct{} // capacity 1; lets the updates bypass the queue
+	urgent   chan struct{} // capacity 1; lets the sender skip the wait for an encoding slot
 
 	// Only the sender uses these. synced is set once the complete assignments were sent.
 	synced                         bool
@@ -119,7 +119,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 
 // end closes the session, and the agent reconnects.
 func (s *session) end(reason string) {
-	s.cancel(problem.New(problem.Unavailable, "", "the session has ended: %s", reason).WithRemedy("dial again"))
+	s.cancel(problem.New(problem.Unavailable, "", "the session was closed: %s", reason).WithRemedy("dial again"))
 }
 
 func (s *session) markSeen() {
@@ -206,8 +206,8 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 	}
 }
 
-// report adds an encoded report to the batch. Once it is committed, it is acknowledged and its
-// buffer is freed.
+// report adds an encoded report to the batch. Once the batch is committed, the report is
+// acknowledged and its buffer is freed.
 func (s *session) report(encoded []byte, in mem.Buffer) {
 	sequence, err := readReport(encoded, nil)
 	if err == nil && s.certified {

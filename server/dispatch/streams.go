@@ -81,7 +81,7 @@ func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.S
 	case <-s.done:
 		return nil, errNoSession(s.nodeID)
 	case <-timeout.C:
-		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "its agent did not respond within %s", openTimeout).
+		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "the node's agent did not respond within %s", openTimeout).
 			WithRemedy("check the agent's log")
 	}
 }
@@ -142,7 +142,7 @@ func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order
 }
 
 func errNoSession(nodeID string) error {
-	return problem.New(problem.Unavailable, "node "+nodeID, "its agent has no session with any server").
+	return problem.New(problem.Unavailable, "node "+nodeID, "the node's agent has no session with any server").
 		WithRemedy("check that the agent is running and can reach the servers")
 }
 

@@ -38,8 +38,8 @@ const (
 // wireHead is the space reserved for the tag and length of the assignments.
 const wireHead = 1 + binary.MaxVarintLen64
 
-// wireBuffers pools buffers for assignments, which gRPC returns after sending if they exceed 1 KiB, and
-// for messages that span several frames.
+// wireBuffers pools the buffers of outgoing assignments and of incoming messages that span several
+// frames. After sending, gRPC returns a buffer to the pool only if it is larger than 1 KiB.
 var wireBuffers = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 1536); return &b }}}
 
 // wirePool implements mem.BufferPool.
@@ -104,7 +104,7 @@ func (e *encodedJobs) get(job *berthv1.Job) []byte {
 	defer e.mu.Unlock()
 	b, ok := e.jobs[job]
 	if !ok {
-		b, _ = proto.Marshal(job) // it was decoded from valid UTF-8
+		b, _ = proto.Marshal(job) // cannot fail, because the job was decoded from a valid message
 		if e.jobs == nil || len(e.jobs) >= maxEncodedJobs {
 			e.jobs = map[*berthv1.Job][]byte{}
 		}

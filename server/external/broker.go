@@ -26,7 +26,8 @@ const (
 	minTTL     = time.Second
 	maxTTL     = 10 * time.Minute
 	maxWait    = 45 * time.Second
-	// Overdue is how long an evaluation can stay unclaimed before its job reports that.
+	// Overdue is how long an evaluation can stay unclaimed before the delay is reported in its
+	// job's status.
 	Overdue = 10 * time.Second
 	// sweepInterval is the interval between checks for expired leases.
 	sweepInterval = 250 * time.Millisecond
@@ -71,7 +72,7 @@ type registration struct {
 	info    *berthv1.Scheduler
 	ttl     time.Duration
 	expires time.Time
-	waiting int // blocked Claim calls, which keep it from expiring
+	waiting int // number of blocked Claim calls; the registration does not expire while there are any
 	claims  map[*item]struct{}
 	queue   *queue
 }
@@ -83,7 +84,7 @@ type item struct {
 	job      jobKey // immutable
 	seq      uint64
 	since    time.Time // when it became claimable
-	queued   bool      // it is in its queue's heap
+	queued   bool      // the item is in its queue's heap
 	deferred bool
 	retryAt  time.Time // when to retry; if zero, on the next relevant change
 	holder   *registration
@@ -138,8 +139,8 @@ func (d *Desk) close() {
 // errClosed is returned for calls after the term has ended.
 func errClosed() error { return fmt.Errorf("the leader's term has ended: %w", consensus.ErrNotLeader) }
 
-// explain asks the loop to record why an evaluation is waiting. It is harmless if the evaluation is
-// gone.
+// explain asks the loop to record why an evaluation is waiting. It is safe to call for an
+// evaluation that no longer exists.
 func (d *Desk) explain(ctx context.Context, i *item, reason *plan.Reason) {
 	d.mu.Lock()
 	loop := d.loop
@@ -178,7 +179,7 @@ func (d *Desk) sweep(now time.Time) (overdue []overdueItem) {
 	for i := range d.claimed {
 		if !now.Before(i.expires) {
 			d.log.Warn("a claim was not renewed", "scheduler", i.holder.info.GetName(), "evaluation", i.id(), "job", i.job.name)
-			d.unclaim(i, "its lease expired at "+formatTime(i.expires), now)
+			d.unclaim(i, "the lease expired at "+formatTime(i.expires), now)
 		}
 	}
 	for i := range d.deferred {
@@ -220,7 +221,8 @@ func (d *Desk) unclaim(i *item, reason string, now time.Time) {
 	d.reopen(i, now)
 }
 
-// endClaim ends a claim and records the reason for its holder.
+// endClaim removes a claim, and records the reason so that it can be reported to the former
+// holder.
 func (d *Desk) endClaim(i *item, reason string) {
 	delete(d.claimed, i)
 	if i.holder != nil {
@@ -247,7 +249,8 @@ func (d *Desk) queue(name string) *queue {
 	return q
 }
 
-// maxQueues limits the unused queues that are kept for their last claim time.
+// maxQueues is the number of queues above which unused ones are deleted. Below it, they are kept
+// to preserve their last claim time.
 const maxQueues = 1024
 
 // pruneQueue removes an unused queue if there are more than maxQueues.

@@ -215,7 +215,7 @@ func TestReleased(t *testing.T) {
 		if got := fmt.Sprint(b.loop.reasons()); got != "[web: scheduler mine: no rack is cool enough]" {
 			t.Fatal(got)
 		}
-		b.wantError(release(&berthv1.ReleaseEvaluationRequest{}), problem.Conflict, "was released")
+		b.wantError(release(&berthv1.ReleaseEvaluationRequest{}), problem.Conflict, "the scheduler released it")
 		time.Sleep(time.Minute / 2)
 		b.wantClaim(lease, 1, "")
 		b.Stirred() // capacity was freed

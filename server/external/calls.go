@@ -96,7 +96,7 @@ func (d *Desk) lostClaimReason(r *registration, evalID string) string {
 	case i == nil:
 		return fmt.Sprintf("evaluation %q is not waiting for placement", evalID)
 	case i.holder == r:
-		return fmt.Sprintf("the claim on evaluation %q is lost: its lease expired at %s", evalID, formatTime(i.expires))
+		return fmt.Sprintf("the claim on evaluation %q is lost: the lease expired at %s", evalID, formatTime(i.expires))
 	}
 	return fmt.Sprintf("evaluation %q is not claimed by this scheduler", evalID)
 }
@@ -141,7 +141,8 @@ func (d *Desk) Renew(q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse,
 	return out, nil
 }
 
-// message returns an item as it is sent to its holder. Its parts are immutable.
+// message returns an item in the form that is sent to its holder. The result shares immutable
+// messages with the item.
 func (i *item) message() *berthv1.ClaimedEvaluation {
 	e := i.Evaluation
 	return &berthv1.ClaimedEvaluation{EvaluationId: e.GetEvaluationId(), Job: e.GetJob(), Revision: e.GetRevision(), Wanted: e.GetWanted(),
@@ -210,7 +211,7 @@ func (d *Desk) take(r *registration, n int) (out []*berthv1.ClaimedEvaluation) {
 func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
 	switch {
 	case len(q.GetReason()) > maxText || len(strings.Join(q.GetRemedies(), "")) > maxText || len(q.GetRemedies()) > maxList:
-		return nil, problem.New(problem.Invalid, "reason", "the reason, and up to %d remedies together, must each be at most %d characters", maxList, maxText)
+		return nil, problem.New(problem.Invalid, "reason", "at most %d remedies are allowed, and the reason and the combined remedies must each be at most %d characters", maxList, maxText)
 	case q.GetReason() == "" && (len(q.GetRemedies()) > 0 || q.GetRetryAfter() != nil):
 		return nil, problem.New(problem.Invalid, "reason", "remedies and retry_after require a reason")
 	}
@@ -222,11 +223,11 @@ func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest)
 	}
 	name := i.holder.info.GetName()
 	if q.GetReason() == "" {
-		d.unclaim(i, "it was released", time.Now())
+		d.unclaim(i, "the scheduler released it", time.Now())
 		d.mu.Unlock()
 		return &berthv1.ReleaseEvaluationResponse{}, nil
 	}
-	d.endClaim(i, "it was released")
+	d.endClaim(i, "the scheduler released it")
 	i.deferred, i.retryAt = true, time.Time{}
 	if after := q.GetRetryAfter().AsDuration(); after > 0 {
 		i.retryAt = time.Now().Add(after)

@@ -15,7 +15,7 @@ func (d *Desk) Offer(o plan.Offer) {
 	key := jobKey{o.Evaluation.GetJob().GetNamespace(), o.Evaluation.GetJob().GetName()}
 	i := d.jobs[key]
 	if i != nil && (i.id() != o.Evaluation.GetEvaluationId() || i.Scheduler != o.Scheduler) {
-		d.remove(i, "it was superseded by evaluation "+o.Evaluation.GetEvaluationId())
+		d.remove(i, "the evaluation was superseded by evaluation "+o.Evaluation.GetEvaluationId())
 		i = nil
 	}
 	if i != nil {

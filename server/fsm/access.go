@@ -55,7 +55,8 @@ func (a *applier) revokeToken(id string) error {
 	return nil
 }
 
-// deletePolicy refuses to delete a policy in use: its tokens would inherit a later policy of that name.
+// deletePolicy deletes a policy, unless an active token uses it. Such a token would inherit any
+// later policy with the same name.
 func (a *applier) deletePolicy(name string) error {
 	if a.Policy(name) == nil {
 		return problem.New(problem.NotFound, "name", "policy %q not found", name)

@@ -141,8 +141,8 @@ func (a *applier) refuse(alloc *berthv1.Alloc, err error) {
 	a.refused = append(a.refused, Refusal{AllocID: alloc.GetId(), Reason: err})
 }
 
-// reserve checks that an allocation can be placed. On success, it takes the grant and makes the
-// allocation share its strings with its job and node.
+// reserve checks that an allocation can be placed. On success, it takes the allocation's grant and
+// sets its node name.
 func (a *applier) reserve(alloc *berthv1.Alloc) error {
 	id, ok := rows.ParseID(alloc.GetId())
 	if !ok {
@@ -200,7 +200,8 @@ func (a *applier) placeableNode(id string) (*berthv1.Node, error) {
 	return node, nil
 }
 
-// place stores an allocation that passed reserve. The entry owns it, so it is not copied.
+// place stores an allocation that passed reserve. The allocation belongs to the log entry, so it
+// is not copied.
 func (a *applier) place(n *berthv1.Alloc) {
 	n.CreateRevision, n.ModifyRevision, n.AssignRevision = a.Revision(), a.Revision(), a.Revision()
 	n.CreateTime = a.timestamp
@@ -286,7 +287,7 @@ func (a *applier) collect(cmd *berthv1.Collected) {
 	}
 	for _, id := range cmd.GetNodeIds() {
 		if node := a.Node(id); node.GetStatus() == berthv1.Node_down {
-			_ = a.removeNodes([]string{id}, false) // kept while allocations are on it
+			_ = a.removeNodes([]string{id}, false) // fails, and keeps the node, while allocations are on it
 		}
 	}
 }
@@ -294,7 +295,7 @@ func (a *applier) collect(cmd *berthv1.Collected) {
 func (a *applier) collectJob(ref *berthv1.JobRef) {
 	for alloc := range a.AllocRowsByJob(ref.GetNamespace(), ref.GetJob()) {
 		if ref.GetVersion() == 0 || alloc.JobVersion() == ref.GetVersion() {
-			return // it still has dependents
+			return // an allocation still refers to the job or version
 		}
 	}
 	job := a.Job(ref.GetNamespace(), ref.GetJob())

@@ -36,8 +36,8 @@ func Audit(view *state.View) []error {
 	return errs
 }
 
-// healthyUsage returns an empty usage with all devices healthy, because a grant outlasts a device's
-// failure.
+// healthyUsage returns an empty usage with all devices healthy, because a grant remains valid
+// after its device fails.
 func healthyUsage(node *berthv1.Node) (*topology.Usage, error) {
 	hardware, err := scheduler.MachineOf(node)
 	if err != nil {

@@ -9,8 +9,9 @@ import (
 
 // Scheduled and parameterized jobs have no allocations. Each run is a child job.
 
-// scheduleRun launches or skips a scheduled time, or launches a manual run. It ignores a time that
-// is not after the last one, so a leader can safely repeat an entry whose outcome is unknown.
+// scheduleRun launches or skips a scheduled run, or launches a manual run. It ignores a scheduled
+// time that is not after the last recorded one, so a leader can safely repeat an entry whose
+// outcome is unknown.
 func (a *applier) scheduleRun(cmd *berthv1.ScheduleRun) error {
 	parent := a.Job(cmd.GetNamespace(), cmd.GetJob())
 	if parent == nil {
@@ -74,8 +75,9 @@ func (a *applier) checkParent(cmd *berthv1.JobRegistered) error {
 	return nil
 }
 
-// putVersion stores a new job version. stored is the previous version, or nil. The parent never
-// changes, and the schedule continues from its last time unless the job was stopped.
+// putVersion stores a new job version. stored is the previous version, or nil. The job's parent
+// never changes, and its schedule continues from the last scheduled time unless the job was
+// stopped.
 func (a *applier) putVersion(job, stored *berthv1.Job) {
 	a.PutJob(cloneWith(job, func(j *berthv1.Job) {
 		j.CreateRevision, j.Status = a.Revision(), berthv1.Job_pending

@@ -60,7 +60,7 @@ func (a *applier) applyDeploymentAction(cmd *berthv1.DeploymentChanged) error {
 		return problem.New(problem.NotFound, "deployment_id", "deployment %q not found", cmd.GetDeploymentId()).WithRemedy("list the deployments with berth deployment list")
 	}
 	if !d.Active() {
-		return problem.New(problem.Conflict, "deployment_id", "the deployment of version %d of %s has ended: it is %s", d.GetJobVersion(), d.GetJob(), d.GetStatus()).
+		return problem.New(problem.Conflict, "deployment_id", "the deployment of version %d of %s is no longer active: its status is %s", d.GetJobVersion(), d.GetJob(), d.GetStatus()).
 			WithRemedy("use berth job revert %s to return to an older version, or berth job run to start a new deployment", d.GetJob())
 	}
 	var set func(*berthv1.Deployment)
@@ -72,7 +72,7 @@ func (a *applier) applyDeploymentAction(cmd *berthv1.DeploymentChanged) error {
 		}
 		set = func(d *berthv1.Deployment) {
 			if d.GetStatus() == berthv1.Deployment_running {
-				d.StatusReason = "" // it no longer waits for promotion
+				d.StatusReason = "" // the deployment no longer waits for promotion
 			}
 			for _, name := range groups {
 				g := d.GroupNamed(name)
@@ -155,12 +155,12 @@ func (a *applier) setAllocHealth(cmd *berthv1.AllocHealthSet) error {
 			return problem.New(problem.NotFound, "alloc_id", "allocation %q not found", id)
 		}
 		if row.Terminal() || !row.Wanted() {
-			return problem.New(problem.Conflict, "alloc_id", "allocation %s has ended or is stopping", id)
+			return problem.New(problem.Conflict, "alloc_id", "allocation %s has terminated or is stopping", id)
 		}
 		group := a.JobVersion(row.Namespace(), row.Job(), row.JobVersion()).GroupNamed(row.Group())
 		if group.GetUpdate().GetHealth() != "manual" {
 			return problem.New(problem.Conflict, "alloc_id", "group %q does not use manual health", row.Group()).
-				WithRemedy(`write health = "manual" in its update strategy`)
+				WithRemedy(`set health = "manual" in the group's update strategy`)
 		}
 	}
 	for _, id := range cmd.GetAllocIds() {
@@ -188,8 +188,8 @@ func (a *applier) setJobVersion(n *berthv1.Alloc, version uint64) {
 	n.JobVersion, n.AssignRevision = version, a.Revision()
 }
 
-// canDeleteVersion reports whether an old job version can be deleted. The revert target of a deployment
-// cannot.
+// canDeleteVersion reports whether a job version can be deleted. The current version and the
+// latest stable version before it, which a failed deployment reverts to, must be kept.
 func (a *applier) canDeleteVersion(job *berthv1.Job, version uint64) bool {
 	return version != job.GetVersion() && version != a.StableBelow(job.GetNamespace(), job.GetName(), job.GetVersion()).GetVersion()
 }

@@ -178,8 +178,8 @@ func TestDeploymentsArePausedResumedAndFailed(t *testing.T) {
 	if err := r.act(fail); err != nil || r.get(2).GetStatus() != berthv1.Deployment_failed {
 		t.Errorf("failed: %v %v", err, r.get(2))
 	}
-	r.refused(r.act(pause), "has ended: it is failed")
-	r.refused(r.act(0), "has ended")
+	r.refused(r.act(pause), "is no longer active: its status is failed")
+	r.refused(r.act(0), "is no longer active")
 }
 
 func TestNewerVersionOrStoppingCancels(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 )
 
 // applyDrain applies a change to a node's drain. A draining node is ineligible, and making a node
-// eligible cancels its drain. Completion applies only to the same drain, because an operator may
-// have changed or canceled it in the meantime.
+// eligible cancels its drain. A drain is marked complete only if it still equals the stored drain,
+// because an operator may have changed or canceled it in the meantime.
 func applyDrain(n *berthv1.Node, cmd *berthv1.NodesChanged) {
 	d := cmd.GetDrain()
 	switch {

@@ -14,9 +14,14 @@ func LargeJobRequirement() berthv1.Requirement {
 	return berthv1.Requirement{Level: 2, Feature: fmt.Sprintf("a job larger than %d KiB", MaxEntry>>10)}
 }
 
-// SizeLimit returns the maximum encoded size of the entry in bytes. Plans and reports are split at
-// MaxEntry, but a single item may exceed it because it repeats parts of a large job. Encryption
-// enlarges a variable that may already fill an entry. A machine can have a large inventory.
+// SizeLimit returns the maximum encoded size of the entry in bytes. It is MaxEntry, except for:
+//
+//   - jobs, which cannot be split;
+//   - plans and reports, which are split at MaxEntry, but in which a single item may repeat parts
+//     of a large job;
+//   - re-encrypted variables, because encryption enlarges a variable that may already fill an
+//     entry;
+//   - machines, which can have a large inventory.
 func SizeLimit(e *berthv1.LogEntry) int {
 	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil || e.GetMachineChanged() != nil {
 		return consensus.MaxLargeEntry

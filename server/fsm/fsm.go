@@ -4,8 +4,8 @@
 // state.
 //
 // The FSM also tracks the grants on each node (grants.go) and refuses a placement whose cores,
-// devices, ports or memory are taken. This guards against external schedulers; it never happens
-// with the built-in one.
+// devices, ports or memory are taken. This check guards against external schedulers. The built-in
+// scheduler never proposes such a placement.
 //
 // Package consensus calls Apply, Snapshot and Restore from one goroutine at a time.
 package fsm
@@ -53,8 +53,8 @@ type FSM struct {
 	grants *grants
 	placer rowPlacer
 	fatal  func(error)
-	// halted is set by an entry that this server is too old for. Later entries and snapshots are
-	// refused, so that an upgraded server resumes at that entry.
+	// halted is set when this server is too old to apply an entry. Later entries are not applied
+	// and no snapshots are taken, so that the server resumes at that entry after an upgrade.
 	halted error
 }
 
@@ -173,7 +173,7 @@ type applier struct {
 	*state.Tx
 	grants    *grants
 	placer    *rowPlacer
-	timestamp *timestamppb.Timestamp // the entry's, shared by everything it writes
+	timestamp *timestamppb.Timestamp // time of the entry, shared by all objects that it writes
 	refused   []Refusal
 	reserved  map[string]*berthv1.Reservation // by node; nil until first needed
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// applyGang applies a plan atomically: all of its placements and changes, or none. A gang that spans
-// entries is staged until all of them have arrived, in any order. It is refused if a grant that it
-// needs has been taken by then.
+// applyGang applies a plan atomically: all of its placements and changes, or none. A gang that
+// spans several entries is staged until all of them have arrived, in any order. The gang is
+// refused if a grant that it needs has been taken by then.
 func (a *applier) applyGang(p *berthv1.Plan) error {
 	placements, changes := p.GetPlacements(), p.GetChanges()
 	if len(p.GetRows()) > 0 {

@@ -16,7 +16,7 @@ const DefaultNamespace = "default"
 
 func (a *applier) createCluster(cmd *berthv1.ClusterCreated) error {
 	if a.ClusterID() != "" {
-		return nil // an earlier leader did it
+		return nil // an earlier leader already created the cluster
 	}
 	a.SetClusterID(cmd.GetClusterId())
 	if cmd.GetFairShare() {
@@ -25,8 +25,9 @@ func (a *applier) createCluster(cmd *berthv1.ClusterCreated) error {
 	return a.setNamespace(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
 }
 
-// placedVersion is the format of entries that both register and place a job, or that name the job
-// version they refer to. An older server stops rather than ignore those fields.
+// placedVersion is the log format version that added entries that both register and place a job,
+// and references to a job's spec revision. An older server stops at such an entry instead of
+// ignoring the new fields.
 const placedVersion = 4
 
 func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
@@ -89,7 +90,7 @@ func checkUnprotected(job *berthv1.Job) error {
 		return nil
 	}
 	return problem.New(problem.Denied, "job", "job %q is protected: it cannot be stopped or purged", job.GetName()).
-		WithRemedy("remove protected = true from its spec and submit that first")
+		WithRemedy("remove protected = true from the job spec and submit the job first")
 }
 
 func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
@@ -103,10 +104,10 @@ func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
 
 func revisionConflict(object string, expected, stored uint64) error {
 	if stored == 0 {
-		return problem.New(problem.Conflict, object, "expected revision %d, but it does not exist", expected).
+		return problem.New(problem.Conflict, object, "expected revision %d, but the object does not exist", expected).
 			WithRemedy("use revision 0 to create it")
 	}
-	return problem.New(problem.Conflict, object, "expected revision %d, but it is at %d", expected, stored).
+	return problem.New(problem.Conflict, object, "expected revision %d, but the current revision is %d", expected, stored).
 		WithRemedy("read it again and review the changes")
 }
 
@@ -133,7 +134,7 @@ func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 	stored := a.Evaluation(eval.GetId())
 	a.PutEvaluation(cloneWith(eval, func(e *berthv1.Evaluation) {
 		e.CreateRevision, e.CreateTime = a.Revision(), a.timestamp
-		if stored != nil { // its job and creation never change
+		if stored != nil { // an evaluation's job and creation time never change
 			e.Namespace, e.Job = stored.GetNamespace(), stored.GetJob()
 			e.CreateRevision, e.CreateTime = stored.GetCreateRevision(), stored.GetCreateTime()
 		}
@@ -178,16 +179,16 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetName())
 	}
 	for job := range a.Jobs(cmd.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "it still has jobs, including %q", job.GetName()).
-			WithRemedy("berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
+		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has jobs, including %q", job.GetName()).
+			WithRemedy("run berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
 	}
 	for v := range a.Variables(cmd.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "it still has variables, including %q", v.GetName()).
-			WithRemedy("berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
+		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has variables, including %q", v.GetName()).
+			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
 	for v := range a.Volumes(cmd.GetName()) {
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
-			WithRemedy("berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
+			WithRemedy("run berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
 	a.DeleteNamespace(cmd.GetName())
 	a.grants.quotas.Open(cmd.GetName(), nil, nil)

@@ -5,8 +5,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The preconditions in this file maintain one invariant, whatever a leader proposes: the keyring
-// has the key of every encrypted variable. Every snapshot therefore has the keys that it needs.
+// The preconditions in this file maintain one invariant, regardless of what a leader proposes: the
+// keyring has the key of every encrypted variable. Every snapshot therefore has the keys that it
+// needs.
 
 func (a *applier) setKeyring(next *berthv1.Keyring) error {
 	stored := a.Keyring()

@@ -103,8 +103,8 @@ func (a *applier) registerAgent(cmd *berthv1.NodeRegistered) error {
 	return a.registerNode(cmd)
 }
 
-// discardMachines marks a job's machines for cleaning. The purged job may be gone before the
-// controller sees it.
+// discardMachines marks a job's machines for cleaning. The FSM does this, because the purged job
+// may be deleted before the machine controller sees it.
 func (a *applier) discardMachines(job *berthv1.Job) {
 	for _, m := range slices.Collect(a.Machines("")) {
 		if owner := m.GetOwner(); owner.GetNamespace() == job.GetNamespace() && owner.GetJob() == job.GetName() {

@@ -62,13 +62,13 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 }
 
 // removeNodes deletes nodes, and revokes their certificates if revoke is set. Garbage collection
-// leaves it unset, so that the nodes can return.
+// does not set revoke, so that the nodes can rejoin.
 func (a *applier) removeNodes(ids []string, revoke bool) error {
 	for _, id := range ids {
 		for alloc := range a.AllocRowsByNode(id) {
 			if alloc.HoldsGrant() && alloc.Status() != berthv1.Alloc_lost && alloc.Status() != berthv1.Alloc_unknown {
-				return problem.New(problem.Conflict, "node "+id, "allocation %s of job %q is still on it", alloc.ID(), alloc.Job()).
-					WithRemedy("wait until it is lost or stopped, or stop the agent and wait until the node is down")
+				return problem.New(problem.Conflict, "node "+id, "allocation %s of job %q is still on the node", alloc.ID(), alloc.Job()).
+					WithRemedy("wait until the allocation is lost or stopped, or stop the agent and wait until the node is down")
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func (g *grants) heldIn(view allocSource, namespace string) iter.Seq2[string, *b
 	}
 }
 
-// checkQuota returns an error if a use would exceed a namespace's quota.
+// checkQuota returns an error if the additional resources in use would exceed a namespace's quota.
 func (g *grants) checkQuota(namespace string, use *scheduler.Use) error {
 	if over := g.quotas.OverUse(namespace, use); over != "" {
 		return problem.New(problem.Exhausted, "quota", "%s", over)

@@ -13,7 +13,7 @@ func (a *applier) createReservation(r *berthv1.Reservation) error {
 		return problem.New(problem.Invalid, "reservation", "the reservation has no name or no nodes")
 	case a.Reservation(r.GetName()) != nil:
 		return problem.New(problem.Exists, "reservation.name", "reservation %q already exists", r.GetName()).
-			WithRemedy("choose another name, or berth reservation delete %s", r.GetName())
+			WithRemedy("choose another name, or run berth reservation delete %s", r.GetName())
 	case scheduler.ReservationOver(r, a.Time()):
 		return problem.New(problem.Invalid, "reservation.end_time", "the reservation ends in the past")
 	}
@@ -28,7 +28,7 @@ func (a *applier) createReservation(r *berthv1.Reservation) error {
 		}
 		if id, overlap := scheduler.ReservationsOverlap(r, other); overlap {
 			return problem.New(problem.Conflict, "reservation.node_ids", "node %s is reserved by %q during that time", a.Node(id).GetName(), other.GetName()).
-				WithRemedy("choose other nodes or another time, or berth reservation delete %s", other.GetName())
+				WithRemedy("choose other nodes or another time, or run berth reservation delete %s", other.GetName())
 		}
 	}
 	a.PutReservation(cloneWith(r, func(n *berthv1.Reservation) { n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision() }))

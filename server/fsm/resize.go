@@ -6,14 +6,14 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// resizeVersion is the format of entries that change grants or record why a scheduled time was
-// skipped. An older server stops rather than ignore those fields.
+// resizeVersion is the log format version that added grant changes and the reason for a skipped
+// scheduled run. An older server stops at such an entry instead of ignoring the new fields.
 const resizeVersion = 3
 
 // resize replaces an allocation's grant on its node with the grant for its new job version.
 func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if !stored.Wanted() || stored.Terminal() {
-		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the allocation has ended or is stopping")
+		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the allocation has terminated or is stopping")
 	}
 	if _, err := a.placeableJob(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion()); err != nil {
 		return err

@@ -11,12 +11,12 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// rowVersion is the format of entries with compact rows. An older server stops rather than skip
-// them.
+// rowVersion is the log format version that added compact rows. An older server stops at such an
+// entry instead of skipping it.
 const rowVersion = 2
 
-// sequentialIDVersion is the format of entries whose placements have sequential IDs (rows.IDs). An
-// older server stops rather than refuse them.
+// sequentialIDVersion is the log format version that added placements with sequential IDs
+// (rows.IDs). An older server stops at such an entry instead of refusing its placements.
 const sequentialIDVersion = 5
 
 // versionOf returns the oldest format that can represent an entry.

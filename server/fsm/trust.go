@@ -12,7 +12,7 @@ import (
 func (a *applier) changeTrust(cmd *berthv1.TrustChanged) error {
 	switch c := cmd.GetPutCertificate(); {
 	case c == nil:
-	case c.GetRevoked(): // unconditional, so that a node cannot outrun it by renewing
+	case c.GetRevoked(): // unconditional, so that a node cannot evade revocation by renewing its certificate
 		a.revokeCertificate(c.GetNodeId())
 	case !proto.Equal(a.NodeCertificate(c.GetNodeId()), cmd.GetPreviousCertificate()):
 		return problem.New(problem.Conflict, "", "the certificate of node %s was changed concurrently", c.GetNodeId()).WithRemedy("try again")

@@ -8,8 +8,9 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// A node's disk decides which volumes exist, and the volume table follows the node's reports.
-// No state here makes an agent delete data, so restoring an old snapshot cannot lose a volume.
+// Each node's disk is the source of truth for its volumes, and the volume table follows the node's
+// reports. No state here makes an agent delete data, so restoring an old snapshot cannot lose a
+// volume.
 
 func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	stored := a.Volume(cmd.GetNamespace(), cmd.GetName(), cmd.GetNodeId())
@@ -39,8 +40,8 @@ func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	return nil
 }
 
-// reserveVolume reserves a name. Repeating it resumes an interrupted creation, cancels an
-// interrupted deletion, or selects the last remaining copy after a conflict.
+// reserveVolume reserves a volume name. Repeating the call resumes an interrupted creation,
+// cancels an interrupted deletion, or selects the last remaining copy after a conflict.
 func (a *applier) reserveVolume(cmd *berthv1.VolumeChanged, stored *berthv1.Volume) error {
 	node := a.Node(cmd.GetNodeId())
 	if cmd.GetName() == "" || node == nil || a.Namespace(cmd.GetNamespace()) == nil {

@@ -39,7 +39,8 @@ type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
 
-	// Downloads use ctx and hold copying for reading, so that none writes after Run has returned.
+	// Downloads use ctx and hold a read lock on copying, so that no download writes after Run has
+	// returned.
 	ctx     context.Context
 	stop    context.CancelFunc
 	copying sync.RWMutex
@@ -87,7 +88,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// referenced returns a function that reports whether an image in the state has a digest.
+// referenced returns a function that reports whether any image in the state has the given digest.
 func (k *Keeper) referenced() func(string) bool {
 	digests := map[string]bool{}
 	for i := range k.cfg.State.View().Images("") {
@@ -156,7 +157,7 @@ func (k *Keeper) fetchFromAny(ctx context.Context, digest string) error {
 	if lastErr != nil {
 		p = problem.New(problem.Unavailable, "digest", "no server has the contents of image %s: %w", digest, lastErr)
 	}
-	return p.WithRemedy("import it again: berth image import NAME FILE")
+	return p.WithRemedy("run berth image import NAME FILE to import the image again")
 }
 
 func (k *Keeper) fetchFrom(ctx context.Context, conn grpc.ClientConnInterface, digest string) error {
@@ -185,7 +186,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, conn grpc.ClientConnInterface, d
 		}
 	}
 	if got := in.Digest(); got != digest {
-		return fmt.Errorf("another server returned %s for %s", got, digest)
+		return fmt.Errorf("another server sent content with digest %s, expected %s", got, digest)
 	}
 	return in.Commit()
 }

@@ -31,8 +31,8 @@ import (
 const (
 	// minFreeBytes is the disk space to leave free, because the Raft log shares the disk.
 	minFreeBytes = 1 << 30
-	// pruneGrace is the minimum age of an unreferenced file before it is removed. An import writes the
-	// file before the image exists.
+	// pruneGrace is the minimum age of an unreferenced file before it is removed. An import writes
+	// the file before it adds the image to the state.
 	pruneGrace = time.Hour
 )
 
@@ -81,7 +81,7 @@ func (s *Store) Open(digest string, offset int64) (io.ReadCloser, error) {
 	return f, nil
 }
 
-// Keep removes the files that wanted rejects, except recent ones.
+// Keep removes the files for which wanted returns false, except those newer than pruneGrace.
 func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, "sha256"))
 	if err != nil {

@@ -69,8 +69,8 @@ func (p *Pool) Conn(address string) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// Ready returns an established connection. Unlike the error of a call, its error guarantees that
-// nothing was sent.
+// Ready returns an established connection. If Ready fails, the caller knows that no request was
+// sent, which a failed call does not guarantee.
 func (p *Pool) Ready(ctx context.Context, address string) (*grpc.ClientConn, error) {
 	conn, err := p.Conn(address)
 	if err != nil {

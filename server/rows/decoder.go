@@ -91,7 +91,7 @@ func appendBytes[T string | []byte](b []byte, v T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
 }
 
-// version reads the first byte.
+// version reads the format version, and fails if it is 0 or above newest.
 func (r *decoder) version(newest byte) byte {
 	v := r.byte()
 	if r.err == nil && (v == 0 || v > newest) {

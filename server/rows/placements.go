@@ -97,8 +97,8 @@ func (w *PlacementWriter) Cohort(c Cohort) {
 	w.buf = binary.AppendUvarint(w.buf, c.JobVersion)
 }
 
-// Add appends an allocation and returns its ID. extra may be nil. Only its fields that the row
-// lacks are written.
+// Add appends an allocation and returns its ID. extra holds the allocation's fields that a row
+// does not have, and may be nil.
 func (w *PlacementWriter) Add(nodeID string, index uint32, grant *berthv1.Assignment, extra *berthv1.Alloc) ID {
 	node, number := w.node(nodeID), w.grant(grant)
 	id := w.ids.At(w.rows)

@@ -28,7 +28,7 @@ type Placements interface {
 // concurrent use.
 type PlacementReader struct {
 	grants map[string]decodedGrant // by encoding
-	size   int                     // of the encodings, in bytes
+	size   int                     // total size of the cached encodings, in bytes
 }
 
 type decodedGrant struct {

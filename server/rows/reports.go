@@ -39,7 +39,7 @@ type ReportWriter struct {
 // Rows returns the number of updates added since the last call of Bytes.
 func (w *ReportWriter) Rows() int { return w.rows }
 
-// Size returns their encoded size.
+// Size returns the encoded size of the updates added since the last call of Bytes.
 func (w *ReportWriter) Size() int { return len(w.buf) }
 
 // Add appends an update, as a full message if it has more than a status.
@@ -50,7 +50,7 @@ func (w *ReportWriter) Add(u *berthv1.AllocStatusUpdate) {
 		u.GetHealth() == berthv1.Alloc_undecided && !u.GetHasServices() && at != nil && at.IsValid() && max(at.GetSeconds(), -at.GetSeconds()) < MaxSeconds
 	if !plain {
 		w.begin()
-		b, _ := proto.Marshal(u) // it was decoded from valid UTF-8
+		b, _ := proto.Marshal(u) // cannot fail, because u was decoded from a valid message
 		w.buf = appendBytes(append(w.buf, recordUpdate), b)
 		return
 	}

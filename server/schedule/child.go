@@ -49,7 +49,7 @@ func newChild(parent *berthv1.Job, name string) *berthv1.Job {
 	child.LastSkipped, child.Protected = nil, false
 	child.Version, child.Status, child.StatusReason = 1, berthv1.Job_pending, ""
 	child.CreateRevision, child.ModifyRevision, child.SpecRevision, child.RevertedTo = 0, 0, 0, 0
-	child.Source = nil // it belongs to the parent
+	child.Source = nil // only the parent stores the source
 	return child
 }
 

@@ -1,10 +1,10 @@
 // Package schedule launches scheduled jobs on the leader. Each scheduled time registers a child
 // job.
 //
-// Each time runs exactly once, regardless of leader and clock changes. One log entry both creates
-// the child and records the time, and the FSM ignores it unless the time is after the job's
-// last_scheduled. A Runner therefore has no state of its own. It is created when the server
-// becomes the leader and discarded afterwards.
+// Each scheduled time runs exactly once, regardless of leader and clock changes. One log entry
+// both creates the child and records the time, and the FSM ignores the entry unless the time is
+// after the job's last_scheduled. A Runner therefore has no durable state. It is created when the
+// server becomes the leader and discarded when the server loses leadership.
 //
 // child.go also builds the commands with which the API forces, dispatches and stops children.
 package schedule
@@ -51,7 +51,7 @@ type Runner struct {
 
 type jobKey struct{ namespace, name string }
 
-// scheduledJob is a scheduled job and its next time, or zero.
+// scheduledJob is a scheduled job and its next run time, which is zero if there is none.
 type scheduledJob struct {
 	job   *berthv1.Job
 	times *cron.Schedule // nil if the schedule is invalid

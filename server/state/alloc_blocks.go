@@ -11,8 +11,8 @@ import (
 
 // Snapshots store allocations in blocks of rows, at about 30 bytes and a fraction of a microsecond
 // per allocation. A block is a format byte followed by cohorts, each with its keys, grants and
-// rows. A node's names are written at its first use in the snapshot, and its number afterwards.
-// Rows are ordered by cohort, index and ID, so equal states have equal blocks.
+// rows. A node's ID and name are written at its first use in the snapshot, and later rows refer to
+// it by number. Rows are ordered by cohort, index and ID, so equal states have equal blocks.
 
 // blockVersion is the newest block format. In format 1, each cohort has its own node table and
 // rows have no flags.
@@ -24,7 +24,7 @@ const (
 	blockBytes = 1 << 20
 )
 
-// blocks iterates over the blocks of a table. Each block is valid until the next.
+// blocks iterates over the blocks of a table. Each block is valid only until the next iteration.
 func (t *allocTable) blocks() iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		w := blockWriter{t: t}
@@ -56,7 +56,7 @@ func (t *allocTable) byCohort() [][]uint32 {
 	slices.SortFunc(cohorts, func(a, b *cohort) int { return cmp.Or(a.compare(b), cmp.Compare(a.number, b.number)) })
 	var out [][]uint32
 	for i, c := range cohorts {
-		if i > 0 && c.compare(cohorts[i-1]) == 0 { // indistinguishable, so merge them
+		if i > 0 && c.compare(cohorts[i-1]) == 0 { // the cohorts have equal fields, so merge them
 			out[len(out)-1] = append(out[len(out)-1], lists[c]...)
 		} else {
 			out = append(out, lists[c])
@@ -127,7 +127,7 @@ func (w *blockWriter) writeCohort(slots []uint32) int {
 	return n
 }
 
-// writeNode writes a node's number, and its names on first use.
+// writeNode writes a node's number, and on first use its ID and name.
 func (w *blockWriter) writeNode(n *allocNode) {
 	if missing := int(n.number) + 1 - len(w.nodes); missing > 0 {
 		w.nodes = append(w.nodes, make([]uint64, missing)...)

@@ -50,7 +50,8 @@ func (r *blockReader) take(n uint64) []byte {
 
 func (r *blockReader) string() string { return string(r.take(r.uint())) }
 
-// pairs reads a table of nodes, or of grants, whose second string is empty.
+// pairs reads a table of string pairs: the ID and name of each node, or the encoding of each grant
+// and an empty string.
 func (r *blockReader) pairs() (out [][2]string) {
 	for n := r.uint(); n > 0 && !r.failed; n-- {
 		out = append(out, [2]string{r.string(), r.string()})

@@ -83,7 +83,7 @@ type cohort struct {
 type allocJob struct {
 	namespace, name string
 	number          uint32
-	allocs, unswept uint32        // live entries and unswept removed entries in its list; writer only
+	allocs, unswept uint32        // number of live and of removed but unswept entries in the job's slot list; writer only
 	revised         atomic.Uint64 // revision of the last change to its allocations
 }
 
@@ -162,7 +162,7 @@ func (r *AllocRow) AssignRevision() uint64 { return r.hot.assignRevision }
 // ModifyTime returns the time of the last change, or zero if it is unknown.
 func (r *AllocRow) ModifyTime() time.Time { return timeOf(r.hot.modifyTime) }
 
-// Ended reports whether the agent has reported that the allocation ended.
+// Ended reports whether the allocation has terminated, with the status complete or failed.
 func (r *AllocRow) Ended() bool {
 	return r.Status() == berthv1.Alloc_complete || r.Status() == berthv1.Alloc_failed
 }

@@ -248,7 +248,8 @@ func (t *allocTable) remove(key allocKey) (r AllocRow) {
 	return r
 }
 
-// sweep drops removed slots from a list. A slot that is in no list can be reused.
+// sweep drops removed slots from a list, and frees each slot that is no longer in the other list
+// either.
 func (t *allocTable) sweep(lists, other *slotLists, number uint32) {
 	lists.sweep(number, func(slot uint32) bool {
 		removed := !t.occupied(slot)

@@ -9,8 +9,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AppendWire appends the same bytes as proto.Marshal of Alloc. Sessions send every allocation, and
-// building a message costs more than placing it, so plain rows are encoded directly.
+// AppendWire appends the same bytes as proto.Marshal(r.Alloc()). Sessions send every allocation,
+// and building a message costs more than placing the allocation, so plain rows are encoded
+// directly.
 func (r *AllocRow) AppendWire(b []byte) []byte {
 	if r.cold != "" {
 		return appendMessage(b, r.Alloc())
@@ -75,7 +76,7 @@ func appendTime(b []byte, field protowire.Number, ns int64) []byte {
 		return b
 	}
 	seconds, nanos := splitNanos(ns)
-	b = append(appendTag(b, field, protowire.BytesType), 0) // a one-byte length follows
+	b = append(appendTag(b, field, protowire.BytesType), 0) // placeholder for the one-byte length
 	begin := len(b)
 	b = appendUint(b, 1, uint64(seconds))
 	b = appendUint(b, 2, uint64(nanos))

@@ -45,8 +45,9 @@ func (c *Cohort) Grant(a *berthv1.Assignment, wire string) int {
 	return len(c.c.grants) - 1
 }
 
-// Place stores a new pending allocation, or returns false if the ID is taken. extra may be nil,
-// and only its fields that the row lacks are kept. grant is a number returned by Grant.
+// Place stores a new pending allocation, or returns false if the ID is taken. extra holds the
+// allocation's fields that a row does not have, and may be nil. grant is a number returned by
+// Grant.
 func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *berthv1.Alloc) bool {
 	t, tx := &c.tx.allocs, c.tx
 	node := on.resolve(t)

@@ -23,7 +23,7 @@ func (t *tables) AllocRow(id string) (r AllocRow) {
 	return r
 }
 
-// AllocRowOf is AllocRow for a binary ID.
+// AllocRowOf is like AllocRow for a binary ID.
 func (t *tables) AllocRowOf(id AllocID) AllocRow { return t.allocs.find(keyOf(id)) }
 
 // Allocs iterates over all allocations by ID, from start.
@@ -72,13 +72,13 @@ func (t *tables) AllocRows() iter.Seq[*AllocRow] { return t.rows(t.allocs.from(a
 // than AllocRows.
 func (t *tables) AllocRowsAsStored() iter.Seq[*AllocRow] { return t.rows(t.allocs.all()) }
 
-// AllocRowsByJob iterates over a job's allocations in unspecified order. Each row is valid until
-// the next.
+// AllocRowsByJob iterates over a job's allocations in unspecified order. Each row is valid only
+// until the next iteration.
 func (t *tables) AllocRowsByJob(namespace, job string) iter.Seq[*AllocRow] {
 	return t.rows(t.allocs.slotsByJob(namespace, job))
 }
 
-// AllocRowsByNode is AllocRowsByJob for a node.
+// AllocRowsByNode is like AllocRowsByJob for a node's allocations.
 func (t *tables) AllocRowsByNode(nodeID string) iter.Seq[*AllocRow] {
 	return t.rows(t.allocs.slotsByNode(nodeID))
 }
@@ -146,7 +146,7 @@ func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 	if before.Exists() && (before.cohort.job != row.cohort.job || before.node != row.node) {
 		tx.markRevised(before)
 	}
-	// Build it in place: a change is large, and would otherwise be copied twice.
+	// Build the Change in place, because it is large and would otherwise be copied twice.
 	c := tx.store.history.next()
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
 	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
@@ -166,7 +166,7 @@ func (tx *Tx) markRevised(r *AllocRow) {
 	}
 }
 
-// PlacedElsewhere returns those of the allocations that exist on a node other than nodeID.
+// PlacedElsewhere returns the IDs in ids whose allocations exist on a node other than nodeID.
 func (s *Store) PlacedElsewhere(nodeID string, ids []AllocID) (foreign map[AllocID]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

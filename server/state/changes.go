@@ -76,7 +76,7 @@ type change struct {
 	table     Table
 	namespace string
 	key       string
-	job       string // for an evaluation or deployment; for a service instance, its service
+	job       string // job of an evaluation or deployment, or service name of a service instance
 	before    proto.Message
 	after     proto.Message
 }
@@ -109,9 +109,9 @@ func kindOf(before, after bool) Kind {
 	return Updated
 }
 
-// Changes returns the changes after a revision, oldest first. It returns about limit of them, but
-// never part of a revision. If it returns false, the history is too short: read a new View and
-// continue from its Revision.
+// Changes returns the changes after a revision, oldest first. It returns about limit changes, and
+// never splits a revision. If it returns false, the history no longer reaches back to that
+// revision: read a new View and continue from its Revision.
 func (s *Store) Changes(after uint64, limit int) ([]Change, bool) {
 	var changes []Change
 	ok := s.EachChange(after, limit, func(c *Change) { changes = append(changes, *c) })

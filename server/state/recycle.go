@@ -6,9 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DiskUntil returns how long an allocation's disk is retained, under stateful.recycle of the
-// version that it ran. It returns the zero time if the disk is not retained, for example because a
-// successor has taken it over.
+// DiskUntil returns the time until which an allocation's disk is retained, according to
+// stateful.recycle in the job version that it ran. It returns the zero time if the disk is not
+// retained, for example because a successor has taken it over.
 func (t *tables) DiskUntil(a *berthv1.Alloc) time.Time {
 	if !a.Ended() {
 		return time.Time{}

@@ -42,7 +42,8 @@ type codec struct {
 	restore func(tx *Tx, v protoreflect.Value) error
 }
 
-// Lookups into registry. They are filled in init, because schemas refer to functions that use them.
+// Lookup tables for registry. They are filled in init to avoid an initialization cycle, because
+// schemas refer to functions that use them.
 var (
 	schemaByTable  = [tableCount]*schema{TableAny: {topic: "any"}}
 	schemaByRecord = map[protoreflect.FieldDescriptor]*schema{}
@@ -94,7 +95,7 @@ func revisedItem[T revisioned](get func(*tables, string) T) func(*tables, string
 	}
 }
 
-// revisedInNamespace is revisedItem for a table with a namespaced key.
+// revisedInNamespace is like revisedItem for a table with a namespaced key.
 func revisedInNamespace[T revisioned](get func(*tables, string, string) T) func(*tables, string) (uint64, bool) {
 	return revisedItem(func(t *tables, key string) T {
 		namespace, name, _ := strings.Cut(key, "/")

@@ -11,8 +11,9 @@ import (
 )
 
 // The service table holds the service instances that agents report. An instance is ready if its
-// agent reports so and the servers want the allocation to serve. Readiness is updated in the same
-// revision as the allocation, and instances are deleted with it.
+// agent reports it as ready, and its allocation is not stopping, disconnected or an unpromoted
+// canary. Readiness is updated in the same revision as the allocation, and instances are deleted
+// with the allocation.
 var (
 	servicesByName  = newIndex(compareServices)
 	servicesByAlloc = newIndex(func(a, b *berthv1.ServiceInstance) int {

@@ -6,12 +6,14 @@ import "slices"
 // need few chunks.
 const slabRows = 64
 
-// slabPage is the number of chunks per page, chosen likewise. page.owned has one bit for each.
+// slabPage is the number of chunks per page. It is small for the same reason as slabRows, and
+// because page.owned has one bit per chunk.
 const slabPage = 64
 
-// slab is a copy-on-write array, stored in pages of chunks. The original copies a shared chunk and
-// its page before modifying a row. Numerous rows should be pointer-free, so that the garbage
-// collector does not scan them. One goroutine modifies the original, and copies are read-only.
+// slab is a copy-on-write array, stored in pages of chunks. Before the original slab modifies a
+// row, it copies the row's chunk and page if they are shared. In a large slab, T should be
+// pointer-free, so that the garbage collector does not scan the rows. One goroutine modifies the
+// original, and copies are read-only.
 type slab[T any] struct {
 	pages []*page[T]
 	// epoch counts the copies. Pages, their chunks and the page list are shared if they are from
@@ -21,7 +23,7 @@ type slab[T any] struct {
 
 type page[T any] struct {
 	epoch  uint64
-	owned  uint64 // the chunks created in that epoch
+	owned  uint64 // bitmap of the chunks created in the page's epoch
 	chunks [slabPage]*slabChunk[T]
 }
 
@@ -59,8 +61,8 @@ func (s *slab[T]) mutable(i uint32) *T {
 	return &p.chunks[k][i%slabRows]
 }
 
-// unshared returns a row for writing without copying its chunk. No copy may have been made while the
-// row was in use.
+// unshared returns a row for writing without copying its chunk. The row must not be in use in any
+// copy of the slab.
 func (s *slab[T]) unshared(i uint32) *T {
 	if row := s.at(i); row != nil {
 		return row

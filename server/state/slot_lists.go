@@ -65,6 +65,6 @@ func (l *slotLists) sweep(number uint32, removed func(slot uint32) bool) {
 // contains reports whether a slot is in a list.
 func (l *slotLists) contains(slot uint32) bool { return *l.next.at(slot) != unlisted }
 
-// sweepDue reports whether a list with these live and removed counts should be swept. Each removal
-// amortizes five visits.
+// sweepDue reports whether a list with these numbers of live and removed slots should be swept.
+// The threshold limits the amortized cost to five visited slots per removal.
 func sweepDue(live, removed uint32) bool { return 4*removed >= live }

@@ -33,8 +33,9 @@ type record struct {
 	data   []byte
 }
 
-// The batch size in bytes, and how many batches a loader can lag. Allocations come after all nodes
-// in a snapshot, so the loaders overlap only if the queue is long.
+// batchBytes is the size of a batch of records, and maxQueuedBatches is how many batches a loader
+// can lag behind. Allocations come after all nodes in a snapshot, so the loaders run in parallel
+// only if the queue is long.
 const (
 	batchBytes       = 256 << 10
 	maxQueuedBatches = 1024
@@ -44,7 +45,7 @@ const (
 type loader struct {
 	records chan []record
 	batch   []record
-	size    int // of batch, in bytes
+	size    int // size of batch, in bytes
 }
 
 // Read builds a store from a snapshot. A truncated, corrupt or newer snapshot is an error and has
@@ -120,7 +121,7 @@ func (sr *snapshotReader) readHeader() (uint32, error) {
 	}
 	h := first.GetHeader()
 	if h == nil {
-		return 0, errors.New("reading the snapshot: it has no header")
+		return 0, errors.New("reading the snapshot: the header is missing")
 	}
 	if v := h.GetVersion(); v == 0 || v > leveledSnapshotVersion {
 		return 0, fmt.Errorf("the snapshot has format %d, this server reads up to %d: use a newer server", v, leveledSnapshotVersion)
@@ -184,7 +185,7 @@ func (sr *snapshotReader) finish(data []byte) error {
 		return fmt.Errorf("reading the snapshot: expected %d records, found %d", end.GetRecords(), sr.sum.n)
 	}
 	if !bytes.Equal(sr.sum.h.Sum(nil), last.GetEnd().GetHash()) {
-		return errors.New("reading the snapshot: its hash does not match, it is damaged")
+		return errors.New("reading the snapshot: the data is damaged: its hash does not match")
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (r *sortedRuns[E]) sorted() [][]E {
 	return sealed
 }
 
-// adopt reuses a copy's sorted runs, unless it is still sorting.
+// adopt reuses the runs that a copy has sorted. It does nothing while a copy is still sorting.
 func (r *sortedRuns[E]) adopt() {
 	if r.cache == nil || !r.cache.mu.TryLock() {
 		return
@@ -150,7 +150,7 @@ func bucketSort[E runEntry[E]](written []E) []E {
 	}
 	for i := range 1 << width {
 		if bucket := out[starts[i]:starts[i+1]]; len(bucket) > 1 {
-			slices.SortStableFunc(bucket, compare) // short, so an insertion sort
+			slices.SortStableFunc(bucket, compare) // buckets are short, so this is an insertion sort
 		}
 	}
 	return out
@@ -228,7 +228,7 @@ func search[E runEntry[E]](run []E, key E) int {
 	return sort.Search(len(run), func(i int) bool { return !run[i].before(key) })
 }
 
-// from iterates in order, starting at the first that is not before key.
+// from iterates in order, starting at the first entry that is not before key.
 func (r *sortedRuns[E]) from(key E) iter.Seq[E] {
 	return func(yield func(E) bool) {
 		sealed := r.sorted()

@@ -136,8 +136,8 @@ func (s *Store) Update(revision uint64, at time.Time, fn func(tx *Tx)) {
 }
 
 // Replace takes over the state of a restored store that nothing else uses, and wakes every
-// watcher. Changes then fails until a revision exceeds those of both states, so followers must
-// read a new View.
+// watcher. Changes then fails for every revision of the old and the restored state, so its callers
+// must read a new View.
 func (s *Store) Replace(other *Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

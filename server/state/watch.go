@@ -74,8 +74,8 @@ var closedChan = func() chan struct{} {
 	return c
 }()
 
-// wakeReached wakes the waiters up to the current revision. Few wait for later ones, because they wait
-// only for committed entries.
+// wakeReached wakes the waiters for revisions up to the current one. Scanning all waiters is
+// cheap: they wait only for committed entries, so few remain for later revisions.
 func (s *Store) wakeReached() {
 	for revision, c := range s.revisionWaiters {
 		if revision <= s.live.revision {
@@ -234,9 +234,9 @@ func (tx *Tx) markAllocsRevised() {
 	tx.revised.mu.Unlock()
 }
 
-// Revised returns the revision of the last change to a topic, at most the view's. If that is not
-// tracked per item or the item is deleted, it returns the table's revision. It is never too early,
-// so a waiter never misses a change.
+// Revised returns the revision of the last change to a topic, capped at the view's revision. If
+// changes are not tracked per item or the item is deleted, it returns the table's revision. The
+// result is never earlier than the last change, so a waiter never misses one.
 func (t *tables) Revised(topic Topic) uint64 {
 	if topic.Key != "" {
 		if r, ok := t.revisedKey(topic); ok {

@@ -85,8 +85,8 @@ func (n *Network) Transport(id string, address raft.ServerAddress) raft.Transpor
 
 var errLost = errors.New("the message was lost")
 
-// deliver calls send, subject to faults. As in production, a server that has left the address does
-// not reply.
+// deliver calls send, subject to faults. As in production, a message is not delivered if the
+// target server is no longer at the address.
 func (n *Network) deliver(from string, id raft.ServerID, to raft.ServerAddress, send func() error) error {
 	n.mu.Lock()
 	owner := n.owners[to]

@@ -21,13 +21,15 @@ type Need struct {
 	Field      string
 }
 
-// setting requires a capability for a config key, unless its value is empty or safe.
+// setting is the capability that a config key requires, unless the key's value is empty or in
+// safe.
 type setting struct {
 	capability Capability
 	safe       []any
 }
 
-// driverRule describes the settings with which a driver's tasks leave their sandbox.
+// driverRule describes the settings that let a driver's tasks access resources outside their
+// sandbox.
 type driverRule struct {
 	// settings is keyed by the path in the canonical config.
 	settings map[string]setting
@@ -41,7 +43,7 @@ var safeCapabilities = []any{"net_bind_service", "NET_BIND_SERVICE", "CAP_NET_BI
 // interpret its config.
 var driverRules = map[string]driverRule{
 	"mock": {},
-	// An installed system is root on hardware with access to its BMC and the provisioning network.
+	// An installed OS has root access to the hardware, its BMC and the provisioning network.
 	"metal": {settings: map[string]setting{"image": {capability: Privileged}, "netboot": {capability: Privileged}}},
 	"qemu":  {settings: map[string]setting{"nics.bridge": {capability: Privileged}}},
 	"exec": {hostUsers: true, settings: map[string]setting{
@@ -63,7 +65,8 @@ var driverRules = map[string]driverRule{
 	}},
 }
 
-// GroupNeeds returns what a group of a canonical job requires in addition to Submit.
+// GroupNeeds returns the capabilities that a group of a canonical job requires in addition to
+// Submit.
 func GroupNeeds(g *berthv1.Group) (needs []Need) {
 	group := "job.groups[" + g.GetName() + "]"
 	for _, v := range g.GetVolumes() {

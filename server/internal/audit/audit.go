@@ -73,7 +73,8 @@ func (l *Log) Write(r Record) {
 	}
 }
 
-// Sample is Write at a bounded rate, so that a flood of requests cannot rotate the history away.
+// Sample is like Write, but rate-limited, so that a flood of requests cannot push older records
+// out through log rotation.
 func (l *Log) Sample(r Record) {
 	if !l.sampler.Allow() {
 		l.suppressed.Add(1)

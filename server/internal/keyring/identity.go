@@ -35,8 +35,9 @@ type claims struct {
 	NodeID    string `json:"berth_node_id"`
 }
 
-// Identity returns the token of a task, which is previous if that is still current. It returns the
-// zero Token unless the task requests an identity and its allocation is live on the node.
+// Identity returns a task's identity token. It reuses previous if that token is still current. It
+// returns the zero Token unless the task requests an identity and its allocation is live on the
+// node.
 func (k *Keyring) Identity(view *state.View, nodeID string, name *berthv1.IdentityName, previous Token) (Token, error) {
 	alloc, ring, now := view.Alloc(name.GetAllocId()), view.Keyring(), time.Now()
 	if alloc == nil || alloc.GetNodeId() != nodeID || alloc.Terminal() || ring.Active() == nil {
@@ -52,7 +53,8 @@ func (k *Keyring) Identity(view *state.View, nodeID string, name *berthv1.Identi
 	}
 	ttl := min(max(spec.GetTtl().AsDuration(), berthv1.MinIdentityTTL), berthv1.MaxIdentityTTL)
 	c := claims{
-		// Scheduled and dispatched jobs have generated names, which no policy could match.
+		// Use the parent's name, because child jobs have generated names that no policy could
+		// match.
 		Namespace: alloc.GetNamespace(), Job: cmp.Or(job.GetParent(), job.GetName()), Group: alloc.GetGroup(), Task: name.GetTask(),
 		AllocID: alloc.GetId(), NodeID: nodeID,
 	}

@@ -59,7 +59,7 @@ func (k *Keyring) Fingerprint() string { return k.fingerprint }
 // CheckRestore returns an error unless this server can decrypt every variable of a snapshot.
 func (k *Keyring) CheckRestore(snapshot *state.View) error {
 	if k.CheckSecret(snapshot.Keyring()) != nil {
-		return problem.New(problem.Invalid, "snapshot", "its variables are encrypted with a different cluster secret").
+		return problem.New(problem.Invalid, "snapshot", "the snapshot's variables are encrypted with a different cluster secret").
 			WithRemedy("nothing was changed; on a new server, run `berth cluster init -from-backup FILE` with the passphrase or the original key file")
 	}
 	for v := range snapshot.VariablesFrom("", "") {

@@ -29,7 +29,7 @@ func (k *Keyring) SealBMCPassword(view *state.View, m *berthv1.Machine, password
 	return &berthv1.Ciphertext{KeyId: id, Data: data}, err
 }
 
-// BMCPassword returns the password of a machine of view.
+// BMCPassword returns a machine's BMC password, decrypted with the keyring in view.
 func (k *Keyring) BMCPassword(view *state.View, m *berthv1.Machine) (string, error) {
 	c, ring := m.GetCredential(), view.Keyring()
 	if c.GetKeyId() == "" {

@@ -59,8 +59,9 @@ func (k *Keyring) PrepareJob(ctx context.Context, job *berthv1.Job) error {
 	})
 }
 
-// Rotate activates a new key and re-encrypts all variables. If it is interrupted, Run completes
-// it. With revoke, tokens of earlier keys can no longer be verified. It runs on the leader.
+// Rotate activates a new key and re-encrypts all variables. If the rotation is interrupted, Run
+// completes it. With revoke, tokens signed by earlier keys can no longer be verified. Rotate runs
+// on the leader.
 func (k *Keyring) Rotate(ctx context.Context, revoke bool) error {
 	err := k.update(ctx, func(ring *berthv1.Keyring) error {
 		if previous := ring.Active(); previous != nil {

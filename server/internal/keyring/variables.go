@@ -53,7 +53,8 @@ func (k *Keyring) encrypt(ring *berthv1.Keyring, v *berthv1.Variable) (*berthv1.
 	return stored, nil
 }
 
-// Decrypt returns a variable of view with its items. It returns nil for nil.
+// Decrypt returns a stored variable with its items, decrypted with the keyring in view. It returns
+// nil if stored is nil.
 func (k *Keyring) Decrypt(view *state.View, stored *berthv1.Variable) (*berthv1.Variable, error) {
 	c, ring := stored.GetEncrypted(), view.Keyring()
 	if c == nil {

@@ -33,8 +33,9 @@ func Later(a, b *berthv1.Alloc) *berthv1.Alloc {
 	return b
 }
 
-// rank orders allocations by creation. One that was kept in favour of its replacement is an
-// exception: it still names a successor, but it outlived that successor.
+// rank returns a sort key that orders allocations by creation. The exception is an allocation that
+// was kept in favour of its replacement: it still names a successor, but it outlived that
+// successor and ranks by when it last changed.
 func rank(a *berthv1.Alloc) []uint64 {
 	switch {
 	case a.GetNextAlloc() == "":
@@ -51,17 +52,17 @@ type Claim struct {
 	Head *berthv1.Alloc
 	// Wanted is true if the job wants the instance to run.
 	Wanted bool
-	// Until is when the claim lapses; zero if it does not.
+	// Until is when the claim expires, or zero if it never does.
 	Until time.Time
 }
 
-// Holds reports whether c is a claim that has not lapsed.
+// Holds reports whether c is a claim that has not expired.
 func (c Claim) Holds(now time.Time) bool {
 	return c.Head != nil && (c.Until.IsZero() || now.Before(c.Until))
 }
 
-// Claims returns the claims of a job's instances by allocation id. An instance claims its latest
-// allocation, and that one's predecessors back to the last that ran.
+// Claims returns the claims of a job's instances by allocation ID. An instance claims its latest
+// allocation, and the predecessors of that allocation back to the last one that ran.
 func Claims(view *state.View, job *berthv1.Job) map[string]Claim {
 	claims := map[string]Claim{}
 	for _, head := range heads(view, job) {
@@ -139,7 +140,8 @@ func (x *Index) Claim(a *berthv1.Alloc) Claim {
 	return x.jobs[job][a.GetId()]
 }
 
-// Awaited returns the ended allocations on a node whose disks an instance needs in order to start.
+// Awaited returns the terminated allocations on a node whose disks an instance needs in order to
+// start.
 func (x *Index) Awaited(node string) (awaited []*berthv1.Alloc) {
 	for a := range x.view.AllocsByNode(node) {
 		if a.Ended() && x.Claim(a).Wanted && x.everRan(a) && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {

@@ -30,7 +30,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 			if !owned || d.GetDisk() != "" || d.GetCopiedTo() != "" || existing[instance{d.GetGroup(), d.GetIndex()}] {
 				continue
 			}
-			w := "starts with empty disks; to get its earlier ones back, run berth recycle restore " + d.GetId()
+			w := "starts with empty disks; to restore its earlier disks, run berth recycle restore " + d.GetId()
 			if next.GroupNamed(d.GetGroup()).Leased() {
 				w = "reuses its earlier disks on shared storage"
 			}

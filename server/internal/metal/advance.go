@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// advance brings the machine in line with its allocations, and starts the operation that is due.
-// It is idempotent.
+// advance reconciles the machine with its allocations, and starts the operation that is due. It is
+// idempotent.
 func (c *change) advance() {
 	m := c.m
 	if a := c.alloc(); m.GetAllocId() != "" && (a == nil || !a.Wanted() || a.Terminal()) {
@@ -30,7 +30,8 @@ func (c *change) advance() {
 // halted reports whether the machine waits for an operator.
 func halted(m *berthv1.Machine) bool { return m.GetQuarantine() != nil || m.GetMaintenance() != "" }
 
-// awaitsJob reports whether the machine runs an adopted system that no job has taken over.
+// awaitsJob reports whether the machine was adopted with its installed OS, and no job has taken it
+// over.
 func awaitsJob(m *berthv1.Machine) bool {
 	return m.GetInstallation().GetAdopted() && m.GetInstallation().GetImage() == ""
 }
@@ -56,7 +57,7 @@ func (c *change) startNext() {
 	}
 }
 
-// run boots the allocation's system, and installs it first unless the root disk already has it.
+// run boots the allocation's OS, and installs it first unless the root disk already has it.
 func (c *change) run() {
 	config, err := c.task().MetalConfig()
 	installed := c.m.GetInstallation()
@@ -105,8 +106,9 @@ func (c *change) release(a *berthv1.Alloc) {
 	if m.GetQuarantine().GetStage() == stagePlan || m.GetQuarantine() == nil && !stopping {
 		c.powerOff("its allocation was stopped")
 	}
-	// An operator may never intervene, so the allocation ends without the power-off. The exception
-	// is a stateful instance, whose successor must not start while it may be running.
+	// An operator may never intervene, so the allocation is terminated without the power-off. The
+	// exception is a stateful instance, whose successor must not start while the machine may still
+	// be running.
 	mayRun := m.GetInstallation() != nil && m.GetPower() != berthv1.Machine_off
 	if halted(m) && (!mayRun || c.group().GetStateful() == nil) {
 		c.endAlloc(a, berthv1.Alloc_complete, "machine "+m.GetName()+" waits for an operator and was not powered off")
@@ -127,7 +129,7 @@ var cleanActions = map[string]berthv1.MachineDiskAction_Action{
 	"secure-erase": berthv1.MachineDiskAction_secure_erase,
 }
 
-// clean erases disks with a valid method, or with the machine's default if method is empty.
+// clean starts erasing disks. method must be valid, or empty to use the machine's default.
 func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 	op := c.start(berthv1.Machine_cleaning, berthv1.MachineOperation_clean, reason)
 	action := cleanActions[cmp.Or(method, c.m.GetSpec().GetCleanMethod(), "metadata")]

@@ -28,7 +28,8 @@ func (c *change) groupOf(a *berthv1.Alloc) *berthv1.Group {
 
 func (c *change) task() *berthv1.Task { return c.group().MetalTask() }
 
-// taskState returns a copy of the allocation's task state with an event appended, unless it is the last one.
+// taskState returns a copy of the allocation's task state with an event appended, unless the event
+// repeats the last one.
 func (c *change) taskState(a *berthv1.Alloc, event, message string) *berthv1.TaskState {
 	t := &berthv1.TaskState{Task: c.groupOf(a).MetalTask().GetName()}
 	if len(a.GetTasks()) > 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Stages at which the servers themselves quarantine a machine. They are stored.
+// Stages at which the servers themselves quarantine a machine. The values are stored in the state.
 const (
 	stagePlan      = "plan"
 	stageRestore   = "snapshot restore"
@@ -51,7 +51,7 @@ func (c *change) start(phase berthv1.Machine_Phase, kind berthv1.MachineOperatio
 	c.setPhase(phase)
 	c.m.Quarantine = nil
 	c.m.Operation = &berthv1.MachineOperation{Id: uuid.NewString(), Kind: kind, CreateTime: c.timestamp(), Reason: reason}
-	// Rescue is for systems that are broken, so it does not wait for a shutdown.
+	// Rescue is for a broken OS, so it does not wait for a shutdown.
 	if running && (kind == berthv1.MachineOperation_deploy || kind == berthv1.MachineOperation_inspect) {
 		c.m.Operation.Grace = cmp.Or(c.task().GetKillTimeout(), durationpb.New(berthv1.DefaultVMShutdownTimeout))
 	}
@@ -62,7 +62,7 @@ func (c *change) quarantine(stage string, err error) {
 	c.m.Quarantine = &berthv1.MachineFailure{Stage: stage, Problem: problem.From(err).Proto(), Time: c.timestamp()}
 }
 
-// assign gives the machine to a conductor, or to none.
+// assign assigns the machine to a conductor. A nil holder unassigns it.
 func (c *change) assign(holder *berthv1.MachineLease) {
 	if !proto.Equal(holder, c.m.GetConductor()) {
 		c.m.Conductor = holder

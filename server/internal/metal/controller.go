@@ -1,6 +1,6 @@
-// Package metal is the servers' side of bare metal. It decides which operation each machine needs
-// and which disks that operation may write, assigns machines to conductors, derives nodes and
-// allocation status from machines, and fences lost hosts.
+// Package metal is the server side of bare-metal management. It decides which operation each
+// machine needs and which disks that operation may write, assigns machines to conductors, derives
+// nodes and allocation status from machines, and fences lost hosts.
 //
 // Every decision is a change to one machine, computed from one view and committed with
 // check-and-set. Only conductor liveness is kept outside the replicated state. Package server runs
@@ -23,7 +23,7 @@ import (
 
 const (
 	passInterval = time.Second            // detects expired leases, lost hosts and health deadlines
-	passGap      = 100 * time.Millisecond // between passes that allocations trigger
+	passGap      = 100 * time.Millisecond // minimum delay between passes
 	maxInFlight  = 32                     // concurrent changes, which share log syncs
 	maxConflicts = 16                     // retries of a change that lost a race
 )
@@ -34,13 +34,14 @@ type Config struct {
 	Keyring *keyring.Keyring
 	Log     *slog.Logger
 	Propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
-	// VerifyLeader returns an error unless a quorum confirms that this server leads.
+	// VerifyLeader returns an error unless a quorum confirms that this server is the leader.
 	VerifyLeader func(context.Context) error
 	// JoinToken returns the credentials with which an installed machine joins the cluster.
 	JoinToken func(context.Context) (*berthv1.IssueMachineTokenResponse, error)
 }
 
-// Controller manages machines. Its methods are for the leader, and are safe for concurrent use.
+// Controller manages machines. Its methods must be called on the leader, and are safe for
+// concurrent use.
 type Controller struct {
 	cfg    Config
 	leases *leases
@@ -79,7 +80,8 @@ func (c *Controller) Run(ctx context.Context) {
 	}
 }
 
-// topics returns what triggers the next pass. A cluster without machines has no timer.
+// topics returns the topics and the timer that trigger the next pass. The timer is nil if the
+// cluster has no machines.
 func (c *Controller) topics() (topics []state.Topic, timeout <-chan time.Time) {
 	for m := range c.cfg.Store.View().Machines("") {
 		topics = append(topics, state.Topic{Table: state.TableAllocs, Key: state.NodeKey(m.GetId())})
@@ -119,8 +121,8 @@ func (c *Controller) reconcileAll(ctx context.Context, since time.Time) {
 	_ = group.Wait()
 }
 
-// update applies edit and everything that follows from it to a machine, and returns the result.
-// edit may be called again if the machine changed concurrently.
+// update applies edit to a machine, advances the machine, commits the change and returns the
+// result. edit may be called again if the machine changed concurrently.
 func (c *Controller) update(ctx context.Context, id string, edit func(*change) error) (*berthv1.Machine, error) {
 	for attempt := 0; ; attempt++ {
 		view := c.cfg.Store.View()

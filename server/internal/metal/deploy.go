@@ -35,8 +35,8 @@ func (c *change) deploy(reason string) {
 	}
 }
 
-// planDisks returns the writes of an installation, the root disk first. A netboot has none, because
-// the installer chooses its disks.
+// planDisks returns the disk writes of an installation, starting with the root disk. A netboot has
+// none, because the installer chooses its disks.
 func planDisks(m *berthv1.Machine, config *berthv1.MetalConfig, image *berthv1.Image) ([]*berthv1.MachineDiskAction, error) {
 	if config.GetImage() == "" {
 		return nil, nil
@@ -94,7 +94,8 @@ func diskList(disks []*berthv1.MachineDisk) string {
 	return strings.Join(labels, ", ")
 }
 
-// Warnings describes what registering a job, whose images are resolved, would do to machines.
+// Warnings describes what registering a job would do to machines. The job's images must be
+// resolved.
 func Warnings(view *state.View, job *berthv1.Job) (warnings []string) {
 	for m := range view.Machines("") {
 		owner := m.GetOwner()
@@ -103,7 +104,7 @@ func Warnings(view *state.View, job *berthv1.Job) (warnings []string) {
 		}
 		g := job.GroupNamed(owner.GetGroup())
 		if m.GetAllocId() != "" && (g.MetalTask() == nil || g.Count != nil && owner.GetIndex() >= g.GetCount()) {
-			warnings = append(warnings, fmt.Sprintf("machine %s is powered off; its disks are kept until berth machine clean", m.GetName()))
+			warnings = append(warnings, fmt.Sprintf("machine %s is powered off; its disks are kept until you run berth machine clean", m.GetName()))
 		} else if w := installWarning(view, m, g.MetalTask()); w != "" {
 			warnings = append(warnings, fmt.Sprintf("machine %s (%s) %s", m.GetName(), owner.Instance(), w))
 		}

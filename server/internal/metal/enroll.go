@@ -128,7 +128,7 @@ func canonicalBMC(address string) (canonical, reason string) {
 	case !ok:
 		return "", "unknown scheme"
 	case u.User != nil:
-		return "", "it contains credentials, which would be shown to every reader"
+		return "", "the address contains credentials, which would be shown to every reader"
 	case err != nil || port == 0:
 		return "", "the port is out of range"
 	case u.RawQuery != "" || u.Fragment != "" || u.Scheme == "ipmi" && u.Path != "":
@@ -144,7 +144,7 @@ func (c *Controller) Delete(ctx context.Context, id string, force bool) error {
 		switch m := ch.m; {
 		case force:
 		case m.GetAllocId() != "":
-			return errInUse(m).WithRemedy("stop its job first, or pass -force, which leaves the machine running")
+			return errInUse(m).WithRemedy("stop the machine's job first, or pass -force, which leaves the machine running")
 		case m.Busy() && m.GetOperation().Destructive() && m.GetConductor() != nil:
 			return errBusy(m).WithRemedy("wait for it, or pass -force to interrupt it")
 		}

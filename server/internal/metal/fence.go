@@ -29,7 +29,8 @@ func Policy(view *state.View) *berthv1.FencingPolicy {
 	return p
 }
 
-// SetPolicy replaces the fencing policy. The budget that is already spent stays spent.
+// SetPolicy replaces the fencing policy. Recent fence operations still count against the new
+// budget.
 func (c *Controller) SetPolicy(ctx context.Context, p *berthv1.FencingPolicy) error {
 	if p == nil || p.GetDelay().AsDuration() < 0 || p.GetWindow() != nil && p.GetWindow().AsDuration() <= 0 || p.GetBudget() > maxBudget || p.GetMaxLostPercent() > 100 {
 		return problem.New(problem.Invalid, "policy", "invalid fencing policy").
@@ -46,10 +47,10 @@ func (c *Controller) SetPolicy(ctx context.Context, p *berthv1.FencingPolicy) er
 // hosts describes the agents at the start of a pass.
 type hosts struct {
 	// byName has one node per name: a ready one, or else the newest. A reinstalled machine joins
-	// under its old name, and the node that it leaves behind must not get it fenced.
+	// under its old name, and its previous node, which is down, must not cause it to be fenced.
 	byName map[string]*berthv1.Node
-	claims map[string]int // machines by host name
-	lost   int            // not counting fenced hosts
+	claims map[string]int // number of machines by host name
+	lost   int            // number of lost hosts, excluding fenced ones
 	since  time.Time      // when this server became the leader
 }
 
@@ -90,7 +91,7 @@ func isLost(n *berthv1.Node) bool {
 	return n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected
 }
 
-// fenced reports whether the machine was verified off after its host was lost.
+// fenced reports whether the machine was confirmed to be powered off after its host was lost.
 func fenced(m *berthv1.Machine, host *berthv1.Node) bool {
 	return isLost(host) && m.GetFenceTime() != nil && !m.GetFenceTime().AsTime().Before(host.GetStatusTime().AsTime())
 }
@@ -104,7 +105,7 @@ func (c *change) fence(h *hosts) {
 	}
 	lostAt := host.GetStatusTime().AsTime()
 	running := m.GetPhase() == berthv1.Machine_active || m.GetPhase() == berthv1.Machine_adopted
-	// A host that was lost before the machine last booted is one that Berth itself shut down.
+	// If the host was lost before the machine last booted, Berth itself shut it down.
 	if !isLost(host) || !running || m.Busy() || fenced(m, host) || lostAt.Before(m.GetPhaseTime().AsTime()) {
 		return
 	}
@@ -116,7 +117,7 @@ func (c *change) fence(h *hosts) {
 	switch {
 	case halted(m):
 		m.FenceBlocked = "the machine " + unavailable(m)
-	case h.claims[host.GetName()] > 1: // powering off the wrong one would release allocations that still run
+	case h.claims[host.GetName()] > 1: // powering off the wrong machine would release allocations that are still running
 		m.FenceBlocked = "several machines name host " + host.GetName()
 	case h.lost > 1 && h.lost*100 > len(h.byName)*int(p.GetMaxLostPercent()):
 		m.FenceBlocked = fmt.Sprintf("%d of %d hosts are lost, which suggests a network partition", h.lost, len(h.byName))
@@ -131,8 +132,8 @@ func (c *change) fence(h *hosts) {
 	}
 }
 
-// releaseHost ends the allocations of a fenced host, so that they are replaced immediately. Those
-// with disks on the host keep waiting for it.
+// releaseHost terminates the allocations of a fenced host, so that they are replaced immediately.
+// Allocations with disks on the host keep waiting for it to return.
 func (c *Controller) releaseHost(ctx context.Context, m *berthv1.Machine, h *hosts) error {
 	view := c.cfg.Store.View()
 	host := h.hostOf(view, m)

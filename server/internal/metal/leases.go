@@ -15,8 +15,8 @@ import (
 const (
 	// leaseDuration is how long a conductor may act after it has sent a sync request.
 	leaseDuration = 15 * time.Second
-	// takeoverAfter is how long the leader waits after a sync before it reassigns machines. The
-	// difference covers clock rates and BMC commands in flight.
+	// takeoverAfter is how long the leader waits after a conductor's last sync before it reassigns
+	// machines. The margin over leaseDuration covers clock drift and BMC commands in flight.
 	takeoverAfter = 20 * time.Second
 )
 
@@ -27,14 +27,15 @@ func keyOf(l *berthv1.MachineLease) holderKey { return holderKey{l.GetNodeId(), 
 // conductor is the leader's record of a conductor process.
 type conductor struct {
 	lease    *berthv1.MachineLease
-	zone     string // empty: it has not synced with this leader
+	zone     string // empty until the conductor syncs with this leader
 	lastSync time.Time
-	// expired is final while a machine names the conductor, because a reassignment may be in flight.
+	// expired is never cleared while a machine is assigned to the conductor, because a
+	// reassignment may be in flight.
 	expired bool
 }
 
-// leases tracks conductors on the leader. A holder that the leader does not know, as after an
-// election, counts as just seen.
+// leases tracks conductors on the leader. If a machine is assigned to a conductor that the leader
+// does not know, as after an election, that conductor is treated as if it had just synced.
 type leases struct {
 	mu  sync.Mutex
 	all map[holderKey]*conductor
@@ -67,7 +68,8 @@ func (l *leases) release(lease *berthv1.MachineLease) {
 	l.all[keyOf(lease)] = &conductor{lease: lease, expired: true}
 }
 
-// expire marks silent conductors, and deletes the marked ones that hold no machine.
+// expire marks conductors that have not synced within takeoverAfter as expired, and deletes
+// expired conductors that hold no machine.
 func (l *leases) expire(view *state.View, now time.Time) {
 	holders := map[holderKey]bool{}
 	for m := range view.Machines("") {
@@ -89,7 +91,7 @@ func (l *leases) expire(view *state.View, now time.Time) {
 	}
 }
 
-// holderOf returns the conductor that should hold a machine, or nil. A machine changes hands only
+// holderOf returns the conductor that should hold a machine, or nil. A machine is reassigned only
 // after its holder's lease has expired.
 func (l *leases) holderOf(m *berthv1.Machine) *berthv1.MachineLease {
 	l.mu.Lock()
@@ -103,7 +105,7 @@ func (l *leases) holderOf(m *berthv1.Machine) *berthv1.MachineLease {
 			return holder
 		}
 	}
-	// Rendezvous hashing spreads machines over conductors without counting.
+	// Rendezvous hashing spreads machines over conductors without tracking their load.
 	var best *berthv1.MachineLease
 	var highest [sha256.Size]byte
 	for key, c := range l.all {
@@ -122,8 +124,9 @@ func (c *conductor) serves(m *berthv1.Machine) bool {
 		(len(allowed) == 0 || slices.Contains(allowed, c.lease.GetNodeId()) || slices.Contains(allowed, c.lease.GetNodeName()))
 }
 
-// revokedLease returns a holder that never syncs. It takes a machine from its conductor immediately, and
-// keeps the next one waiting until the lease must have expired.
+// revokedLease returns a placeholder holder that never syncs. Assigning it removes the machine
+// from its conductor immediately, and delays the next assignment until the old lease has certainly
+// expired.
 func revokedLease(m *berthv1.Machine) *berthv1.MachineLease {
 	return &berthv1.MachineLease{InstanceId: fmt.Sprintf("revoked/%s/%d", m.GetId(), m.GetEpoch())}
 }

@@ -38,7 +38,8 @@ func nodeOf(m *berthv1.Machine) *berthv1.Node {
 	return n
 }
 
-// sameNode reports whether a stored node differs from a derived one only in what servers set.
+// sameNode reports whether a stored node is ready and equals a derived node, ignoring server-set
+// fields.
 func sameNode(stored, n *berthv1.Node) bool {
 	return stored.GetStatus() == berthv1.Node_ready && proto.Equal(n, &berthv1.Node{
 		Id: stored.GetId(), Name: stored.GetName(), Pool: stored.GetPool(), Arch: stored.GetArch(), Meta: stored.GetMeta(), Address: stored.GetAddress(),
@@ -55,7 +56,7 @@ func hardwareOf(inventory *berthv1.MachineInventory) *berthv1.Hardware {
 		cell.ReservedCpus, cell.ReservedMemoryMib = "", 0
 	}
 	for _, d := range hw.GetDevices() {
-		d.Healthy, d.HealthReason = true, "" // the ramdisk has no GPU drivers; the installed system brings them
+		d.Healthy, d.HealthReason = true, "" // the ramdisk has no GPU drivers, but the installed OS does
 	}
 	hw.DiskMib = 0
 	for _, d := range inventory.GetDisks() {
@@ -94,7 +95,8 @@ func attributesOf(m *berthv1.Machine) map[string]string {
 	for i, d := range inventory.GetDisks() {
 		attributes[berthv1.MachineDiskTypeAttribute(i)] = d.GetType()
 	}
-	// A machine keeps satisfying its allocation. Otherwise a job update would move the instance.
+	// Mark only unallocated machines as unavailable. Otherwise a job update would move the
+	// instance to another machine.
 	if m.GetAllocId() == "" {
 		attributes[berthv1.MachineUnavailableAttribute] = unavailable(m)
 	}
@@ -102,7 +104,8 @@ func attributesOf(m *berthv1.Machine) map[string]string {
 	return attributes
 }
 
-// unavailable returns why the machine cannot take an allocation, not even its owner's, or "".
+// unavailable returns why the machine cannot accept any allocation, even one of its owner, or ""
+// if it can.
 func unavailable(m *berthv1.Machine) string {
 	switch {
 	case m.GetQuarantine() != nil:

@@ -19,9 +19,9 @@ const (
 // action is an operator's command for a machine.
 type action struct {
 	apply func(*change, *berthv1.OperateMachineRequest) error
-	// anytime allows it during an operation and in maintenance.
+	// anytime is true if the action is allowed during an operation and in maintenance.
 	anytime bool
-	// netboots is true if it needs a boot MAC address.
+	// netboots is true if the action needs a boot MAC address.
 	netboots bool
 }
 
@@ -73,7 +73,7 @@ func (c *change) cleanAction(q *berthv1.OperateMachineRequest) error {
 	case q.GetMethod() != "" && !ok:
 		return problem.New(problem.Invalid, "method", "unknown cleaning method %q", q.GetMethod()).WithRemedy("use metadata, discard or secure-erase")
 	case m.GetAllocId() != "" && (m.GetQuarantine() == nil || len(q.GetDisks()) == 0):
-		return errInUse(m).WithRemedy("stop its job first")
+		return errInUse(m).WithRemedy("stop the machine's job first")
 	case m.GetInventory() == nil:
 		return errNotInspected(m)
 	}
@@ -136,7 +136,7 @@ func (c *change) adoptAction(q *berthv1.OperateMachineRequest) error {
 	m, owner := c.m, q.GetOwner()
 	switch {
 	case m.GetAllocId() != "":
-		return errInUse(m).WithRemedy("stop its job first")
+		return errInUse(m).WithRemedy("stop the machine's job first")
 	case m.GetPhase() == berthv1.Machine_rescue:
 		return problem.New(problem.Conflict, "machine", "machine %s is in rescue mode", m.GetName()).WithRemedy("run berth machine rescue -exit %s", m.GetName())
 	case owner != nil && !(namePattern.MatchString(owner.GetJob()) && namePattern.MatchString(owner.GetGroup())):
@@ -156,7 +156,8 @@ func (c *change) retryAction(*berthv1.OperateMachineRequest) error {
 	if m.GetQuarantine() == nil && !m.GetRestored() {
 		return problem.New(problem.Conflict, "machine", "machine %s is not quarantined", m.GetName())
 	}
-	// The operator has seen the restore unless another failure hides it.
+	// A retry confirms a snapshot restore, unless the machine is quarantined for another reason,
+	// in which case the operator has not seen the restore warning yet.
 	m.Restored = m.GetRestored() && m.GetQuarantine() != nil && m.GetQuarantine().GetStage() != stageRestore
 	c.restart()
 	return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// Limits of what conductors report, in bytes.
+// Size limits for conductor reports, in bytes.
 const (
 	maxConsole   = 32 << 10
 	maxProgress  = 32 << 10
@@ -133,7 +133,7 @@ func (c *change) recordInspection(inventory *berthv1.MachineInventory) error {
 	switch found := holdsData(inventory); {
 	case m.GetInstallation() != nil, m.GetOwner() != nil && m.GetDirty():
 		c.markDirty()
-	case found: // not written by the owner, so the owner must not overwrite it
+	case found: // the owner did not write this data, so it must not overwrite it
 		c.endAlloc(c.alloc(), berthv1.Alloc_failed, "machine "+m.GetName()+" holds unknown data")
 		m.Dirty, m.Owner, m.AllocId = true, nil, ""
 	default:
@@ -142,7 +142,7 @@ func (c *change) recordInspection(inventory *berthv1.MachineInventory) error {
 	return nil
 }
 
-// setInventory stores an inventory that the scheduler can use, or changes nothing.
+// setInventory validates and stores an inventory. On error, the machine is unchanged.
 func (c *change) setInventory(inventory *berthv1.MachineInventory) error {
 	if hw := inventory.GetHardware(); hw != nil {
 		hw.Pci, hw.Disks, hw.Nics = nil, nil, nil

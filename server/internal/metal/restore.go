@@ -11,9 +11,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Distrust marks the machines of a snapshot before it becomes the cluster's state, and reports
-// whether there are any. A machine that was free or being deployed when the snapshot was saved may
-// hold data by now, so none is rebooted or erased automatically until an operator confirms it.
+// Distrust marks the machines of a snapshot as restored before the snapshot becomes the cluster's
+// state, and reports whether there are any. A machine that was free or being deployed when the
+// snapshot was saved may hold data by now, so no machine is rebooted or erased automatically until
+// an operator confirms it.
 func Distrust(store *state.Store) bool {
 	view, now := store.View(), time.Now()
 	if !view.HasMachines() {

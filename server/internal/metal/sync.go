@@ -16,12 +16,13 @@ import (
 
 const (
 	defaultZone = "default"
-	// maxSyncBytes ends a response early. The conductor's next request fetches the rest.
+	// maxSyncBytes is the size at which a response is truncated. The conductor's next request
+	// fetches the rest.
 	maxSyncBytes = 2 << 20
-	syncGap      = 20 * time.Millisecond // between two scans for one request
+	syncGap      = 20 * time.Millisecond // delay between two scans for one request
 )
 
-// Sync renews a conductor's lease, and returns the changes to its machines once there are any.
+// Sync renews a conductor's lease, and waits for changes to the conductor's machines or a timeout.
 func (c *Controller) Sync(ctx context.Context, q *berthv1.SyncMachinesRequest) (*berthv1.SyncMachinesResponse, error) {
 	lease, err := c.renew(ctx, q)
 	if err != nil || q.GetRelease() {

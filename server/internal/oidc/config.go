@@ -42,7 +42,7 @@ func (c Config) check() error {
 	for _, address := range c.ConsoleURLs {
 		if u, err := url.Parse(address); err != nil || u.Scheme != "https" || u.Host == "" || u.Path != "/ui/" {
 			return problem.New(problem.Invalid, "auth.oidc.console_urls", "invalid console URL %q", address).
-				WithRemedy(`write it like "https://berth.example.org:7460/ui/"`)
+				WithRemedy(`use a URL such as "https://berth.example.org:7460/ui/"`)
 		}
 	}
 	return nil

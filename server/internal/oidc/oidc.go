@@ -40,7 +40,8 @@ type User struct {
 	TTL           time.Duration
 }
 
-// New returns a client. The provider is first contacted by a login, so servers start without it.
+// New returns a client. The provider is not contacted until the first login, so servers can start
+// while it is unreachable.
 func New(c Config) (*Client, error) {
 	if err := c.check(); err != nil {
 		return nil, err
@@ -126,7 +127,7 @@ func (c *Client) exchange(ctx context.Context, p *gooidc.Provider, q *berthv1.Lo
 	}
 	token, err := c.oauth(p, q.GetRedirectUri()).Exchange(gooidc.ClientContext(ctx, c.http), q.GetCode(), oauth2.VerifierOption(q.GetCodeVerifier()))
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		// The provider's description may quote the client secret.
+		// Omit the provider's error description, which may quote the client secret.
 		return "", problem.New(problem.Unauthenticated, "", "the OIDC provider rejected the authorization code: %s", cmp.Or(refused.ErrorCode, refused.Response.Status)).
 			WithRemedy("log in again, or check the client settings in auth.oidc")
 	}

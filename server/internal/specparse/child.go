@@ -29,7 +29,7 @@ func init() {
 	if len(os.Args) != 1 || os.Args[0] != childName {
 		return
 	}
-	debug.SetMemoryLimit(maxMemory * 2 / 3) // collect garbage well before the watchdog counts it
+	debug.SetMemoryLimit(maxMemory * 2 / 3) // collect garbage well before the watchdog's limit is reached
 	time.AfterFunc(timeout, func() { os.Exit(exitTimeout) })
 	go watchMemory()
 	os.Exit(parseStdin())

@@ -64,7 +64,7 @@ func command(ctx context.Context, q *berthv1.ParseJobRequest) (*exec.Cmd, error)
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, "/proc/self/exe") // still this version after a package upgrade
+	cmd := exec.CommandContext(ctx, "/proc/self/exe") // runs this version even after the package was upgraded
 	cmd.Args = []string{childName}
 	cmd.Env = []string{"GOMAXPROCS=2"} // the parser and its watchdog
 	cmd.Stdin = bytes.NewReader(request)

@@ -61,7 +61,8 @@ func (s *Service) ListCertificates(ctx context.Context, _ *berthv1.ListCertifica
 	return &berthv1.ListCertificatesResponse{Certificates: certificates(s.Store.View())}, nil
 }
 
-// certificates returns all records by node name, with an empty one for each node that has none.
+// certificates returns all certificate records, sorted by node name. It adds an empty record for
+// each node that has no certificate.
 func certificates(view *state.View) []*berthv1.NodeCertificate {
 	all := slices.Collect(view.NodeCertificates())
 	for node := range view.Nodes("") {

@@ -16,7 +16,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ServerOptions secures a gRPC server. They must precede options that add interceptors.
+// ServerOptions returns the options that secure a gRPC server. They must precede other options
+// that add interceptors.
 func (t *Transport) ServerOptions() []grpc.ServerOption {
 	config := t.serverTLS(tls.RequestClientCert)
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return t.legacyFor(hello.ServerName), nil }

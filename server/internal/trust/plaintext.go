@@ -17,7 +17,7 @@ func (t *Transport) AcceptsPlaintext() bool { return t.Permissive && t.Legacy ==
 // sniff reports whether a connection starts with TLS. The returned connection replays the byte read.
 func sniff(conn net.Conn) (net.Conn, bool) {
 	first := make([]byte, 1)
-	n, _ := conn.Read(first) // the next read fails too
+	n, _ := conn.Read(first) // on error, the caller's next read fails too
 	return &replayConn{conn, io.MultiReader(bytes.NewReader(first[:n]), conn)}, first[0] == tlsHandshake
 }
 

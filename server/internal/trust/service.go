@@ -50,8 +50,9 @@ func (s *Service) commit(ctx context.Context, change *berthv1.TrustChanged) erro
 	return result.Err
 }
 
-// currentCA returns the CA. It first commits the one from the key file if the state lacks it: in a
-// new cluster, or after restoring a snapshot that is older than the CA or from another cluster.
+// currentCA returns the CA. If the state lacks the CA in the key file, it commits that CA first.
+// This happens in a new cluster, and after restoring a snapshot that is older than the CA or from
+// another cluster.
 func (s *Service) currentCA(ctx context.Context) (*pki.CA, error) {
 	s.changingCA.Lock()
 	defer s.changingCA.Unlock()

@@ -25,7 +25,8 @@ const (
 	retryInterval = 5 * time.Second
 )
 
-// Transport authenticates a server's connections. Set the exported fields before the first one.
+// Transport authenticates a server's connections. Set the exported fields before it accepts or
+// dials any connection.
 type Transport struct {
 	Keys  *pki.ServerKeys
 	Store *state.Store
@@ -33,8 +34,9 @@ type Transport struct {
 	// ID, Name and Hosts go into the server's certificate.
 	ID, Name string
 	Hosts    []string
-	// Permissive also serves clients and agents as before the cluster was secured: with Legacy,
-	// or in plaintext if that is nil. It does not apply to Raft.
+	// Permissive also serves clients and agents that do not use the cluster's CA yet. They are
+	// served with the Legacy TLS configuration, or in plaintext if Legacy is nil. Permissive does
+	// not apply to Raft.
 	Permissive bool
 	Legacy     *tls.Config
 
@@ -82,8 +84,9 @@ func (t *Transport) VerifyPeer(p identity.Principal) error {
 	return checkRevocation(p, t.Store.NodeCertificate(p.ID))
 }
 
-// checkRevocation accepts a certificate that is newer than its record or has none: this server may
-// lag behind the leader, or the state may come from an older snapshot.
+// checkRevocation returns an error if a node's certificate was revoked or replaced. It accepts a
+// certificate that is newer than its record or has no record, because this server may lag behind
+// the leader, or the state may come from an older snapshot.
 func checkRevocation(p identity.Principal, record *berthv1.NodeCertificate) error {
 	cause := "was revoked"
 	switch order := pki.JoinTime(p.Certificate).Compare(record.GetJoinTime().AsTime()); {
@@ -99,7 +102,7 @@ func checkRevocation(p identity.Principal, record *berthv1.NodeCertificate) erro
 func (t *Transport) admit(conn *peerConn, chain []*x509.Certificate) ([][]*x509.Certificate, error) {
 	p := identity.FromCertificate(chain[0])
 	if p.Kind != identity.Anonymous {
-		t.peers.Store(conn, p) // first, so that a concurrent revocation finds the connection
+		t.peers.Store(conn, p) // store before verifying, so that a concurrent revocation finds the connection
 	}
 	verified, err := t.Keys.CA().VerifyClient(chain)
 	if err == nil {
@@ -127,7 +130,7 @@ func (t *Transport) closeUntrusted() {
 		if t.VerifyPeer(p) != nil {
 			_ = conn.Close()
 		} else if !t.Keys.CA().TrustsIssuer(p.Certificate) {
-			conn.closeSoon() // it may be carrying the call that retired the CA
+			conn.closeSoon() // the connection may be carrying the call that retired the CA
 		}
 	}
 }

@@ -15,8 +15,8 @@ var (
 	failingMetric = prometheus.NewDesc("berth_jobs_failing", "Jobs with failed or unreachable instances that have not been replaced.", nil, nil)
 )
 
-// Collector is a prometheus.Collector for the report that the function returns. On followers it
-// returns nil, so that each series has one source.
+// Collector is a prometheus.Collector for the report that the function returns. The function
+// returns nil on followers, so that only the leader exports these series.
 type Collector func() *Report
 
 // Describe implements prometheus.Collector.

@@ -5,7 +5,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// capacityOf returns what a node can grant.
+// capacityOf returns the total resources that a node can grant.
 func capacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
 	t := &berthv1.ResourceTotals{}
 	for _, cell := range hw.GetCells() {
@@ -22,7 +22,7 @@ func capacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
 	return t
 }
 
-// totalsOf returns what an allocation was granted.
+// totalsOf returns the total resources that an allocation was granted.
 func totalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
 	t := &berthv1.ResourceTotals{}
 	for _, task := range a.GetTasks() {
@@ -37,7 +37,8 @@ func totalsOf(a *berthv1.Assignment) *berthv1.ResourceTotals {
 	return t
 }
 
-// parseCPUs parses a CPU list. An invalid list is empty: the scheduler grants nothing from it either.
+// parseCPUs parses a CPU list. It returns an empty set for an invalid list, from which the
+// scheduler grants nothing either.
 func parseCPUs(list string) topology.CPUSet {
 	set, _ := topology.ParseCPUSet(list)
 	return set

@@ -32,7 +32,7 @@ func (b *body) Close() error { return nil }
 // readBody reads a request body within the size and time limits.
 func readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
+	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // some ResponseWriters do not support this
 	limit := int64(MaxBody)
 	if strings.HasPrefix(r.URL.Path, "/v1/jobs") {
 		limit = MaxRequest

@@ -32,7 +32,7 @@ func writeProblemAs(w http.ResponseWriter, status int, p *problem.Error) {
 	_, _ = w.Write(problemJSON(p.Proto())) // fails only if the client disconnected
 }
 
-// problemJSON is {"error": {...}}.
+// problemJSON encodes a problem as {"error": {...}}.
 func problemJSON(p *berthv1.Problem) []byte {
 	data, err := toJSON(toValidUTF8(p))
 	if err != nil {

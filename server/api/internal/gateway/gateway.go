@@ -185,7 +185,7 @@ func (g *Gateway) hint(path string) string {
 		slices.Sort(paths)
 		return "use " + OrList(paths)
 	}
-	return "/v1/openapi.json describes every path"
+	return "see /v1/openapi.json for all paths"
 }
 
 // Routes returns all routes, such as "GET /v1/jobs", sorted.

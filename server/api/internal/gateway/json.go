@@ -27,7 +27,8 @@ var (
 	fromJSON   = protojson.UnmarshalOptions{RecursionLimit: 2 * MaxNesting}
 )
 
-// toJSON encodes a message deterministically. protojson alone varies its white space.
+// toJSON encodes a message deterministically. It compacts the output, because protojson varies its
+// white space.
 func toJSON(m proto.Message) ([]byte, error) {
 	data, err := schemaJSON.Marshal(m)
 	if err != nil {

@@ -153,7 +153,7 @@ func (g *Gateway) streamResponse(w http.ResponseWriter, r *http.Request, content
 		if _, err := w.Write(c.data); err != nil {
 			return // the client disconnected
 		}
-		_ = http.NewResponseController(w).Flush() // unsupported by some writers, as in tests
+		_ = http.NewResponseController(w).Flush() // some ResponseWriters do not support this
 	}
 	if errors.Is(c.err, io.EOF) {
 		return
@@ -207,11 +207,11 @@ func sendBody(w http.ResponseWriter, r *http.Request, stream grpc.ClientStreamin
 	defer func() { _ = control.SetReadDeadline(time.Time{}) }()
 	buffer := make([]byte, uploadChunk)
 	for {
-		_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
+		_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // some ResponseWriters do not support this
 		n, err := r.Body.Read(buffer)
 		if n > 0 {
 			if err := stream.Send(&berthv1.SnapshotChunk{Data: buffer[:n]}); err != nil {
-				return nil // the call has ended, and its response has the error
+				return nil // the stream is closed, and CloseAndRecv returns the error
 			}
 		}
 		switch {

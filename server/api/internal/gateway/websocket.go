@@ -14,13 +14,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Exec, attach and console sessions over WebSockets. Every message is a JSON frame. The first is start,
-// whose alloc_id comes from the path. A failed session ends with {"error": {...}} and a close.
+// Exec, attach and console sessions over WebSockets. Every message is a JSON frame. The first must
+// be a start frame, whose alloc_id is taken from the path. If a session fails, the server sends
+// {"error": {...}} and closes the connection.
 
 // maxFrame is the largest message of a session, in bytes.
 const maxFrame = 1 << 20
 
-// pingPeriod keeps idle sessions alive through proxies.
+// pingPeriod is the interval between pings, which keep idle sessions alive through proxies.
 const pingPeriod = 30 * time.Second
 
 func (g *Gateway) exec(w http.ResponseWriter, r *http.Request) {
@@ -127,7 +128,7 @@ func relayFrames[F proto.Message](ctx context.Context, cancel context.CancelFunc
 				return
 			}
 			if stream.Send(frame) != nil {
-				return // the call has ended, and Recv returns the error
+				return // the stream is closed, and Recv returns the error
 			}
 		}
 	})

@@ -154,7 +154,8 @@ func errorResponse() object {
 	return object{"description": "The location, cause and remedy of the error.", "content": content("application/json", ref("Error"))}
 }
 
-// snakeNames maps the lower camel case names that the plugin writes to the schema's.
+// snakeNames maps the lower camel case names that the plugin writes to the field names in the
+// schema.
 func snakeNames() map[string]string {
 	names := map[string]string{}
 	var add func(protoreflect.MessageDescriptors)

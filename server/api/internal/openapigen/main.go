@@ -38,8 +38,8 @@ func generate(root string) error {
 	return os.WriteFile(filepath.Join(root, "server", "api", "openapi.json"), finished, 0o644)
 }
 
-// rawDocument runs the plugin in a temporary directory and merges its documents, of which there is
-// one per file with services.
+// rawDocument runs the plugin in a temporary directory and merges its output. The plugin writes
+// one document per proto file that has services.
 func rawDocument(root string) (object, error) {
 	temp, err := os.MkdirTemp("", "openapigen")
 	if err != nil {
@@ -70,8 +70,8 @@ func rawDocument(root string) (object, error) {
 	return merged, nil
 }
 
-// merge merges another document. Tag lists are concatenated. A member that both have, such as a
-// shared message, is identical in both.
+// merge merges the document other into the document into. Tag lists are concatenated. Any other
+// member that is in both documents, such as a shared message, is assumed to be identical.
 func merge(into, other map[string]any) {
 	for name, incoming := range other {
 		switch existing := into[name].(type) {
