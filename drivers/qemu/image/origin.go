@@ -82,7 +82,14 @@ func (o *clusterOrigin) fetch(ctx context.Context, d *download) error {
 	if err != nil {
 		return err
 	}
-	return retry(ctx, d, func() error { return o.cluster.Fetch(ctx, digest, d.size, d) })
+	if err := retry(ctx, d, func() error { return o.cluster.Fetch(ctx, digest, d.size, d) }); err != nil {
+		return err
+	}
+	// The store may not know this digest: it falls back to its cache when a name cannot be resolved.
+	if d.digest() != digest {
+		return problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", d.digest(), digest)
+	}
+	return nil
 }
 
 // fileOrigin is a file whose path must not escape root.

@@ -378,9 +378,14 @@ type cluster struct {
 	names map[string]string
 	blobs map[string][]byte
 	cut   int
+	down  bool // fails the next Resolve
 }
 
 func (c *cluster) Resolve(_ context.Context, name string) (string, error) {
+	if c.down {
+		c.down = false
+		return "", problem.New(problem.Unavailable, "", "no server")
+	}
 	if d, ok := c.names[name]; ok {
 		return d, nil
 	}
@@ -413,6 +418,18 @@ func TestCluster(t *testing.T) {
 	}
 	if _, _, err := s.Ensure(t.Context(), Source{Ref: "x@" + sum256(nil)}, nil); !problem.Is(err, problem.Unavailable) {
 		t.Errorf("content that does not match the digest: %v", err)
+	}
+}
+
+// The name cannot be resolved at first, and the cached copy has been evicted.
+func TestClusterImageIsVerifiedAfterOutage(t *testing.T) {
+	b := disk(1)
+	c := &cluster{names: map[string]string{"debian-12": sum256(b)}, blobs: map[string][]byte{sum256(b): b}}
+	s := newStore(t, func(cfg *Config) { cfg.Cluster = c })
+	_ = os.Remove(ensure(t, s, Source{Ref: "debian-12"}).Path)
+	c.down, c.blobs[sum256(b)] = true, b[:len(b)-512]
+	if _, _, err := s.Ensure(t.Context(), Source{Ref: "debian-12"}, nil); !problem.Is(err, problem.Unavailable) {
+		t.Errorf("a truncated image: %v", err)
 	}
 }
 
