@@ -25,15 +25,15 @@ type liveness struct {
 
 type lastHeartbeat struct {
 	at       time.Time
-	server   string // holds the session; empty if the session has ended
+	server   string // ID of the server with the session; empty if the session has ended
 	instance string // identifies the agent process; empty if unknown
 	// switches counts how often the reporting server changed since the last claim.
 	switches int
 }
 
-// maxSwitches is the count at which two servers are taken to hold sessions for the same node.
-// That happens if a clone connects during an election. The count is odd, which selects the
-// server that reported the node second.
+// maxSwitches is how often a node's heartbeats may alternate between servers before the leader
+// concludes that both hold a session for it. That happens if a cloned agent connects during an
+// election. The count is odd, so the session that was reported second is the one that is closed.
 const maxSwitches = 5
 
 func newLiveness() *liveness { return &liveness{nodes: map[string]lastHeartbeat{}} }
