@@ -86,7 +86,7 @@ func newResolver(addresses []string, config *tls.Config) resolver.Builder {
 	for _, a := range addresses {
 		name := a
 		if config != nil && config.ServerName != "" {
-			name = config.ServerName // gRPC prefers the name of the address to that of the TLS configuration
+			name = config.ServerName // gRPC prefers the address's ServerName to the one in tls.Config
 		}
 		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: a, ServerName: name}}})
 	}

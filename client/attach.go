@@ -10,10 +10,11 @@ import (
 )
 
 // Attach connects in and out to a task's console or display. It returns nil when the task side
-// closes the session, and an error if out fails or ctx is cancelled. EOF on in does not end the
-// session; in may be nil.
+// closes the session, and an error if writing to out fails or ctx is cancelled. The reader in may
+// be nil, and reaching its EOF does not close the session.
 //
-// The goroutine that reads in may outlive the call if Read blocks. It then uses nothing but in.
+// If in.Read blocks, the goroutine that called it may outlive Attach. After Attach has returned,
+// that goroutine accesses nothing except the reader.
 func (c *Client) Attach(ctx context.Context, start *berthv1.AttachStart, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

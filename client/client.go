@@ -30,7 +30,7 @@ import (
 const DefaultAddress = "127.0.0.1:7461"
 
 // DefaultRetryFor is how long reads are retried while the cluster has no leader. An election takes
-// one to two seconds, and two in a row are common.
+// one to two seconds, and two consecutive elections are common.
 const DefaultRetryFor = 5 * time.Second
 
 // maxMessage limits the message size in both directions. API pages are far smaller.

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FollowCopy calls each for every frame of a disk copy until the copy completes. Cancel the
-// stream's context to abort it.
+// FollowCopy calls the function each for every frame of a disk copy until the copy completes.
+// Cancel the stream's context to abort the copy.
 func FollowCopy(stream grpc.ServerStreamingClient[berthv1.CopyFrame], each func(*berthv1.CopyFrame) error) error {
 	return receive(stream.Recv, each)
 }

@@ -24,8 +24,8 @@ type Exec struct {
 
 // Exec runs a command inside a task and returns its exit status. Cancelling ctx kills the command.
 //
-// The goroutine that reads Stdin may outlive the call if Read blocks, as it does on a terminal. It
-// then uses nothing but Stdin.
+// If Stdin.Read blocks, as it does on a terminal, the goroutine that called it may outlive Exec.
+// After Exec has returned, that goroutine accesses nothing except Stdin.
 func (c *Client) Exec(ctx context.Context, e Exec) (*berthv1.ExecExit, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// checkFeatures refuses a request with fields that the server is too old to know. The server
-// would accept the request and ignore them.
+// checkFeatures rejects a request with fields that the server is too old to support. Without this
+// check, the server would accept the request and ignore those fields.
 func checkFeatures(ctx context.Context, conn grpc.ClientConnInterface, req any) error {
 	m, ok := req.(proto.Message)
 	if !ok {

@@ -60,7 +60,7 @@ func (c *interceptor) stream(ctx context.Context, desc *grpc.StreamDesc, conn *g
 	if err != nil {
 		return nil, c.decode(context.Cause(ctx), err)
 	}
-	// Use the caller's context: the stream's own is cancelled whenever the stream ends.
+	// Use the caller's context, because the stream's context is also cancelled on a normal close.
 	return &decodingStream{ClientStream: stream, interceptor: c, cancelCause: func() error { return context.Cause(ctx) }}, nil
 }
 
@@ -122,7 +122,8 @@ func (c *interceptor) isTransient(err error) bool {
 	return fromServer(err) || c.connected.Load()
 }
 
-// isRateLimited reports whether a server refused a call, without effect, for its token's rate limit.
+// isRateLimited reports whether a server rejected a call because the token exceeded its rate
+// limit. Such a call had no effect.
 func isRateLimited(err error) bool {
 	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == "rate_limit"
 }
@@ -150,7 +151,7 @@ func (c *interceptor) decode(cause, err error) error {
 	return convertError(err, c.addresses, c.cfg.TLS != nil)
 }
 
-// sleep waits for d and reports whether it did so before ctx was cancelled.
+// sleep waits for d. It reports false if ctx is cancelled first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -9,7 +9,8 @@ import (
 )
 
 // AttachMachine connects in and out to the serial console of a bare-metal machine, until the
-// console ends or ctx is cancelled. in may be nil. A read from in may outlive the call.
+// console closes or ctx is cancelled. The reader in may be nil. A blocked Read may outlive the
+// call.
 func (c *Client) AttachMachine(ctx context.Context, start *berthv1.MachineConsoleStart, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -18,8 +18,9 @@ const chunkBytes = 64 << 10
 
 func headerInto(header *metadata.MD) grpc.CallOption { return grpc.Header(header) }
 
-// FollowLogs calls each for every frame of a task's output. It returns at the end of the log (with
-// req.Follow, when the task is gone), when ctx is cancelled or when each fails.
+// FollowLogs calls the function each for every frame of a task's output. It returns at the end of
+// the log, when ctx is cancelled or when the function fails. With req.Follow, the log continues
+// until the task is gone.
 func (c *Client) FollowLogs(ctx context.Context, req *berthv1.LogsRequest, each func(*berthv1.LogFrame) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -91,9 +92,9 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 	return stream.CloseAndRecv()
 }
 
-// Events calls each for every event after req.Index, until ctx is cancelled or each fails. After a
-// lost connection it resumes at the last index, on any server, retrying for up to RetryFor.
-// Heartbeats are not delivered.
+// Events calls the function each for every event after req.Index, until ctx is cancelled or the
+// function fails. After a lost connection, Events resumes at the last index on any server,
+// retrying for up to RetryFor. Heartbeats are not delivered.
 func (c *Client) Events(ctx context.Context, req *berthv1.StreamEventsRequest, each func(*berthv1.Event) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -129,7 +130,7 @@ func (c *Client) eventsOnce(ctx context.Context, req *berthv1.StreamEventsReques
 	return receive(stream.Recv, each)
 }
 
-// receive calls each for every message of a stream. It returns nil at EOF.
+// receive calls the function each for every message of a stream. It returns nil at EOF.
 func receive[T any](next func() (T, error), each func(T) error) error {
 	for {
 		m, err := next()

@@ -26,7 +26,7 @@ const blockingQueryWait = time.Minute
 // Freshness describes how current a response is. It is sent in the response header (see
 // grpc.Header).
 type Freshness struct {
-	// Index is the revision of the response. A blocking query waits for a later one.
+	// Index is the revision of the response. A blocking query waits for a later revision.
 	Index uint64
 	// KnownLeader reports whether the responding server knew a leader.
 	KnownLeader bool

@@ -15,9 +15,9 @@ import (
 // Kind is the category of an error. The string values are part of the API.
 type Kind string
 
-// The kinds. The caller must fix Invalid, NotFound, Exists, Denied and Unsupported. After
-// Conflict, read the state again and retry. After Exhausted, request less or retry later.
-// Unavailable and Timeout are transient. Internal indicates a bug in Berth.
+// The kinds of errors. After Invalid, NotFound, Exists, Denied or Unsupported, the caller must fix
+// the request. After Conflict, read the state again and retry. After Exhausted, request less or
+// retry later. Unavailable and Timeout are transient. Internal indicates a bug in Berth.
 const (
 	Invalid     Kind = "invalid"
 	NotFound    Kind = "not_found"
@@ -105,7 +105,8 @@ func From(err error) *Error {
 	return fromForeign(err)
 }
 
-// Join combines causes into one error. It returns nil for no cause and the cause itself for one.
+// Join combines causes into one error. It returns nil if causes is empty, and the cause itself if
+// there is only one.
 func Join(kind Kind, reason string, causes []*Error) error {
 	switch len(causes) {
 	case 0:

@@ -6,8 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// archSpreadWeight makes one excess instance on an architecture outweigh packing and all
-// affinities, so the proportions hold while every architecture has capacity.
+// archSpreadWeight is the weight of the spread over architectures. It is high enough that one
+// excess instance outweighs bin-packing and all affinities, so the requested proportions are kept
+// while every architecture has capacity.
 const archSpreadWeight = 4
 
 // compileArchs turns architecture weights into a spread over node.arch. Architectures without a

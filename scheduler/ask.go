@@ -14,19 +14,20 @@ type Ask struct {
 	// Nodes, if not nil, requests one instance on each of these nodes, as system jobs do. Count
 	// is then ignored.
 	Nodes []string
-	// Penalised nodes are used only if no other fits, because an instance failed on them.
+	// Penalised lists nodes on which an instance failed. They are used only if no other node fits.
 	Penalised []string
 	// Excluded nodes are never used.
 	Excluded []string
-	// Leaving lists the node of each instance that stops once these are placed. The new
-	// instances are spread as if those had already exited.
+	// Leaving lists the node of each old instance that this ask replaces. The new instances are
+	// spread as if the old ones had already exited.
 	Leaving []string
-	// Silent omits the explanation, which visits every node and costs far more than a placement.
+	// Silent skips the explanation of a failed placement. Building an explanation visits every
+	// node and costs far more than placing an instance.
 	Silent bool
 
 	// partial permits placing part of a gang.
 	partial bool
-	// within, if not nil, confines the ask to these slots.
+	// within, if not nil, restricts the ask to the nodes in these slots.
 	within []int32
 }
 
@@ -38,10 +39,10 @@ func (a *Ask) wanted() int {
 	return a.Count
 }
 
-// atomic reports whether all instances must be placed or none.
+// atomic reports whether the ask must be placed completely or not at all.
 func (a *Ask) atomic() bool { return a.Group.Gang && !a.partial }
 
-// asPartial returns a silent copy of the ask that may be placed in part.
+// asPartial returns a copy of the ask that allows partial placement and has Silent set.
 func (a *Ask) asPartial() *Ask {
 	ask := *a
 	ask.partial, ask.Silent = true, true
@@ -70,7 +71,7 @@ func (a *Ask) remaining(ways []Way) *Ask {
 	return &ask
 }
 
-// demandOf returns the least quota usage of all instances of the asks.
+// demandOf returns the minimum total quota usage of the asks' instances.
 func demandOf(asks []*Ask) (demand Use) {
 	for _, ask := range asks {
 		each := ask.Group.LeastUse()
@@ -88,7 +89,7 @@ func minimalAsks(asks []*Ask) []*Ask {
 	return []*Ask{asks[0].first()}
 }
 
-// slotsFor yields the nodes that the ask may use and that pass its static checks.
+// slotsFor yields the slots of the nodes that the ask may use and that pass its static checks.
 func (f *Fleet) slotsFor(ask *Ask) iter.Seq[int32] {
 	return func(yield func(int32) bool) {
 		view, excluded, slots := f.static(&ask.Group.checks), f.slotSet(ask.Excluded), ask.within

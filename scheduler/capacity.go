@@ -14,7 +14,7 @@ type fleetCapacity struct {
 	seen     uint64
 	machines []*topology.Machine // by slot; nil if the node is not counted
 	total    Use
-	// coreThreads is the most threads that a core of any node has had.
+	// coreThreads is the maximum number of threads per core seen on any node so far.
 	coreThreads int
 }
 
@@ -64,8 +64,8 @@ func useOfMachine(m *topology.Machine) Use {
 	return u
 }
 
-// Free returns the resources that are free on a node, in the units of quotas. An instance fits
-// only if they cover its LeastUse. Allocs is 0.
+// Free returns a node's free resources, in the units of quotas. Allocs is 0. An instance fits only
+// if the result covers Group.LeastUse.
 func (f *Fleet) Free(nodeID string) Use {
 	slot, ok := f.slots[nodeID]
 	if !ok {
@@ -102,10 +102,11 @@ func (f *Fleet) CanEverFit(asks []*Ask) bool {
 type emptyFleet struct {
 	*Fleet
 	seen uint64
-	ids  []string // by slot of the original
+	ids  []string // node IDs, by slot in the original fleet
 }
 
-// emptyCopy creates the empty copy of the fleet on first use, and brings it up to date.
+// emptyCopy returns an up-to-date copy of the fleet without allocations. The copy is created on
+// first use.
 func (f *Fleet) emptyCopy() *Fleet {
 	e := &f.empty
 	if e.Fleet == nil {
@@ -118,7 +119,7 @@ func (f *Fleet) emptyCopy() *Fleet {
 			e.RemoveNode(old)
 		}
 		if e.ids[slot] = n.GetId(); n != nil {
-			_, _ = e.UpsertNode(n) // an invalid node has no capacity, as in the original
+			_, _ = e.UpsertNode(n) // an invalid node has no capacity, as in the original fleet
 		}
 	})
 	return e.Fleet

@@ -6,12 +6,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// closedNodeGrant is a grant on a cell that no node has. A node with such a grant accepts no
-// others.
+// closedNodeGrant is a grant on a NUMA cell that does not exist. A node with such a grant rejects
+// all other grants.
 var closedNodeGrant = &berthv1.Assignment{Tasks: []*berthv1.TaskGrant{{Cells: []*berthv1.CellGrant{{Cell: math.MaxUint32}}}}}
 
-// Closing returns a placeholder allocation. While ChangeAlloc has added it, nothing is placed on
-// the node.
+// Closing returns a placeholder allocation. Adding it with ChangeAlloc blocks all placements on
+// the node until it is removed.
 //
 // Deprecated: Use Fleet.HoldCapacity, which holds only the resources that a job needs.
 func Closing(nodeID string) *berthv1.Alloc {

@@ -9,7 +9,7 @@ import (
 type column struct {
 	attribute string
 	seen      uint64
-	values    []string // by number; 0 means that the attribute is unset
+	values    []string // by value number; number 0 means that the attribute is unset
 	number    map[string]int32
 	ofSlot    []int32
 	// nodes counts the nodes with each value. inUse counts the values that at least one node has.
@@ -22,7 +22,7 @@ func (f *Fleet) column(attribute string) *column {
 	if c == nil {
 		if len(f.columns) >= maxViews {
 			clear(f.columns)
-			clear(f.domains) // they refer to the columns' value numbers
+			clear(f.domains) // domains refer to the columns' value numbers
 		}
 		c = &column{attribute: attribute, values: []string{""}, nodes: []int32{0}, number: map[string]int32{}}
 		f.columns[attribute] = c
@@ -53,7 +53,8 @@ func (c *column) refresh(f *Fleet) {
 	})
 }
 
-// numberOf returns the number of a node's value.
+// numberOf returns the interned number of a node's attribute value, or 0 if the attribute is
+// unset.
 func (c *column) numberOf(node *berthv1.Node) int32 {
 	if node == nil {
 		return 0
@@ -73,7 +74,8 @@ func (c *column) numberOf(node *berthv1.Node) int32 {
 // distinct reports whether every node has a unique value.
 func (c *column) distinct(f *Fleet) bool { return c.inUse == f.Len() }
 
-// checkResults caches a check's result for each value of a column, however many nodes share it.
+// checkResults caches a check's result for each value of a column, so that the check runs once per
+// value instead of once per node.
 type checkResults struct {
 	check   *constraint.Check
 	column  *column
@@ -96,7 +98,8 @@ func (c *checkResults) passes(slot int32) bool {
 	return c.byValue[value].met
 }
 
-// passMask is passes for the 64 nodes of one bitmap word.
+// passMask returns a bit for each of the 64 nodes in one bitmap word. The bit is set if the node
+// passes the check.
 func (c *checkResults) passMask(word int32) (met uint64) {
 	values := c.column.ofSlot[word*64:]
 	for i, value := range values[:min(len(values), 64)] {

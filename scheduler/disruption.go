@@ -7,8 +7,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Share parses a number of instances or a percentage of count. A percentage is rounded down, but
-// is at least 1 unless it is 0. The result is at most count. Invalid text yields def.
+// Share parses a number of instances or a percentage of count. A percentage is rounded down, but a
+// non-zero percentage yields at least 1. The result is at most count. Invalid text yields def.
 func Share(text string, count, def int) int {
 	text = strings.TrimSpace(text)
 	number, percent := strings.CutSuffix(text, "%")
@@ -23,7 +23,7 @@ func Share(text string, count, def int) int {
 }
 
 // MaxUnavailable returns how many of a group's count instances the servers may disrupt at a time.
-// Without a valid budget, that is all of them.
+// It returns count if the group has no valid disruption budget.
 func MaxUnavailable(g *berthv1.Group, count int) int {
 	return Share(g.GetDisruption().GetMaxUnavailable(), count, count)
 }

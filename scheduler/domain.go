@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// A domain is a set of eligible nodes that a group scores equally, such as a rack for a group that
-// spreads by rack. Its nodes have the same affinity score and the same value of every attribute
-// that instances are counted by. Only the group's own instances on a node change that node's
-// score. An attribute that is unique to each node, such as node.id, does not divide domains:
-// instances are counted by node instead.
+// A domain is a set of eligible nodes that have the same score for a group, such as a rack for a
+// group that spreads by rack. The nodes of a domain have the same affinity score, and the same
+// value of every attribute by which instances are counted. Their scores differ only by the penalty
+// for the group's own instances on each node. An attribute that is unique to each node, such as
+// node.id, does not split domains. Instances are counted by node instead.
 
-// domains partitions a view's nodes by a list of attributes. Groups with the same view and
-// attributes share it.
+// domains partitions the nodes of a staticView by a list of attributes. Groups with the same view
+// and attributes share a partition.
 type domains struct {
 	seen       uint64
 	names      []string
-	untargeted []bool // by name: no value has a target, so the attribute may be counted by node
+	untargeted []bool // by attribute: it has no spread targets, so it may be counted by node
 	columns    []*column
-	byNode     []bool // by column: counted by node
+	byNode     []bool // by column: instances are counted by node instead of by value
 	number     map[string]int32
 	scratch    []byte
 
@@ -27,9 +27,10 @@ type domains struct {
 	staticScore []int64   // by domain: the score from affinities and avoidance
 	values      [][]int32 // by domain, then column: the value number
 	size        []int32   // by domain: the number of nodes
-	nodes       int       // in the view
-	// withValue and valueNodes are indexed by column, then value: the domains with the value, and
-	// their number of nodes. present counts each column's values in use.
+	nodes       int       // number of nodes in the view
+	// withValue lists the domains that have a value, and valueNodes counts the nodes that have it.
+	// Both are indexed by column, then by value. present is the number of values in use in each
+	// column.
 	withValue  [][][]int32
 	valueNodes [][]int32
 	present    []int
@@ -45,9 +46,9 @@ type partitionKey struct {
 	untargeted []bool
 }
 
-// compileDomains sets the group's two partitions. The first uses only its spreads. The second, for
-// scores that include scorer.valueScores, adds the attributes of same_property constraints and of
-// instance affinities.
+// compileDomains sets the keys of the group's two partitions. The first partition uses only the
+// attributes of spreads. The second also uses the attributes of same_property constraints and
+// instance affinities, and applies when scores include scorer.valueScores.
 func (g *Group) compileDomains() {
 	var names []string
 	var untargeted []bool
@@ -180,12 +181,12 @@ func (d *domains) resize(n, by int32) {
 	}
 }
 
-// has reports whether any node of the view has a value.
+// has reports whether any node of the view has the given value in a column.
 func (d *domains) has(column int, value int32) bool {
 	return int(value) < len(d.valueNodes[column]) && d.valueNodes[column][value] > 0
 }
 
-// domainsWith returns the domains that have a value.
+// domainsWith returns the domains that have the given value in a column.
 func (d *domains) domainsWith(column int, value int32) []int32 {
 	if int(value) >= len(d.withValue[column]) {
 		return nil

@@ -5,28 +5,29 @@ import (
 	"slices"
 )
 
-// domainScores holds a group's score for each domain. It is updated as instances start and stop, so
-// placing one more instance of a large job does not visit the others.
+// domainScores holds a group's score for each domain. It is updated as instances start and stop,
+// so placing one more instance of a large job does not visit the existing instances.
 //
-// A node's score is its domain's, less a penalty for the group's own instances on the node. Nodes
-// of a domain with equally many instances have the same score.
+// A node's score is the score of its domain minus a penalty for the group's own instances on the
+// node. Nodes of a domain with the same number of instances have the same score.
 type domainScores struct {
 	g   *Group
 	d   *domains
 	own *instances // nil if the group has none
-	// The scores are valid for this Fleet.changes, and for this total number of instances.
+	// The scores are valid while changes equals Fleet.changes and the group's total number of
+	// instances equals total.
 	changes uint64
 	total   int
 	// hasValueScores is set if base includes the result of scorer.computeValueScores.
 	hasValueScores bool
 
 	countsOwn   bool    // own instances lower a node's score
-	perInstance int64   // penalty per own instance from spreads by node
+	perInstance int64   // penalty per own instance, from spreads that count by node
 	weights     []int64 // by column: penalty per instance, or 0 if counted by node
 	base        []int64 // by domain: its score, or infeasible
 
-	// nodeCounts counts nodes by domain and level. A node's level is its number of the group's
-	// instances, or 0 unless countsOwn is set. levels is the number of levels per domain.
+	// nodeCounts counts nodes by domain and level. A node's level is the number of the group's
+	// instances on it, or 0 unless countsOwn is set. levels is the number of levels per domain.
 	nodeCounts []int32
 	levels     int
 	// tiers lists the distinct scores of nodes, the highest first.
@@ -42,13 +43,13 @@ const infeasible = math.MinInt64
 // tier is the set of nodes with the same score.
 type tier struct {
 	score int64
-	level int32 // their common number of own instances, or mixedLevels
-	parts int32 // pairs of domain and level that have this score
+	level int32 // number of own instances on each of these nodes, or mixedLevels
+	parts int32 // number of (domain, level) pairs with this score
 }
 
 const mixedLevels = -1
 
-// maxCachedScores limits the groups with cached scores. The oldest is evicted.
+// maxCachedScores limits the number of groups with cached scores. The oldest entry is evicted.
 const maxCachedScores = 256
 
 // scoresOf returns a group's scores for an ask, or nil if all nodes have the same score.
@@ -105,8 +106,8 @@ func (s *domainScores) track(own *instances) {
 	}
 }
 
-// spreadTarget is the target number of instances for a value, in millionths and times the spread's
-// weight.
+// spreadTarget is the target number of instances for an attribute value, in millionths and
+// multiplied by the spread's weight.
 type spreadTarget struct {
 	value   int32
 	desired int64
@@ -138,9 +139,10 @@ func (s *domainScores) fill(f *Fleet, valueScores [][]int64) {
 	}
 }
 
-// addSpreadScores adds a spread's score for each value: how many instances it is below its target, or
-// negative if above. Values without a target share the remainder. Nodes without the attribute have
-// a target of none.
+// addSpreadScores adds the score of spread i to each domain. The score is proportional to the
+// number of instances by which the domain's value is below its target, and is negative above the
+// target. Values without a target share the remaining instances equally. Nodes without the
+// attribute are scored as one instance above their target even when empty.
 func (s *domainScores) addSpreadScores(f *Fleet, i int) {
 	d, spread := s.d, &s.g.spreads[i]
 	weight, total := spread.weight, float64(s.total)
@@ -270,7 +272,7 @@ func (s *domainScores) instancesChanged(slot, before, after int32) {
 	}
 }
 
-// updateTiers adds a domain's levels to the tiers, or removes them.
+// updateTiers adds a domain's levels to the tiers if by is 1, and removes them if by is -1.
 func (s *domainScores) updateTiers(domain, by int32) {
 	for level, n := range s.nodeCounts[int(domain)*s.levels:][:s.levels] {
 		if n > 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Misfit is the reason why an instance cannot have a grant that the caller chose.
+// Misfit is the error for a caller-chosen grant that an instance cannot use.
 type Misfit struct {
 	Why Why
 	// Err is a *problem.Error. For Held, its chain may contain a *topology.Shortfall.
@@ -25,9 +25,13 @@ func (m *Misfit) Unwrap() error { return m.Err }
 // Why is the kind of a Misfit.
 type Why uint8
 
-// The kinds of Misfit. NodeGone: the node is unknown, down or ineligible. NotAllowed: it fails the
-// group's checks. WrongGrant: the grant does not match the group. Held: part of the grant is in
-// use. OverQuota: the namespace's quota would be exceeded.
+// The kinds of Misfit:
+//
+//   - NodeGone: the node is unknown, down or ineligible.
+//   - NotAllowed: the node fails the group's checks.
+//   - WrongGrant: the grant does not match the group.
+//   - Held: part of the grant is in use.
+//   - OverQuota: the namespace's quota would be exceeded.
 const (
 	NodeGone Why = iota
 	NotAllowed
@@ -112,9 +116,9 @@ func (f *Fleet) checkInstanceConstraints(g *Group, slot int32) (m *Misfit) {
 }
 
 // PlaceExact places one instance with a grant that the caller chose, and adds it to the fleet.
-// Undo reverts it. It enforces the same rules as Place: constraints, resources, topology, quota
-// and free capacity. The error is a *Misfit. The placement has a copy of the assignment, with the
-// ports' targets and addresses set.
+// Undo reverts the placement. PlaceExact enforces the same rules as Place: constraints, resources,
+// topology, quota and free capacity. The error is a *Misfit. The placement has a copy of the
+// assignment, with the ports' targets and addresses set.
 func (f *Fleet) PlaceExact(g *Group, nodeID string, a *berthv1.Assignment) (Placement, error) {
 	if err := f.CheckNode(g, nodeID); err != nil {
 		return Placement{}, err

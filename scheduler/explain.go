@@ -7,7 +7,8 @@ import (
 	"github.com/berthd/berth/scheduler/internal/explain"
 )
 
-// checkHeld is the check that a node fails if only a hold keeps the group off it.
+// checkHeld names the check that a node fails if the only obstacle is capacity that is held for
+// another job.
 const checkHeld = "held"
 
 // explain describes why no more instances of the ask fit.
@@ -50,7 +51,7 @@ func (r *nodeFinder) explainNode(slot int32, report *explain.Report, relaxer *re
 }
 
 // failedCheck returns the first check that a node fails because of its current allocations, and
-// what it lacks. The check is empty if an instance fits.
+// the node's shortfalls. The check is empty if an instance fits.
 func (r *nodeFinder) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfall) {
 	u := r.f.nodes[slot].usage
 	fails := func(name, detail string) (explain.Check, []*berthv1.Shortfall) {
@@ -83,8 +84,8 @@ func (r *nodeFinder) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfal
 	return fails(explain.Topology, "free resources span more cells than the topology policy allows")
 }
 
-// NameHolders adds to the shortfalls of an explanation's nearest nodes which allocations hold the
-// missing resources.
+// NameHolders sets HeldBy in the shortfalls of an explanation's nearest nodes. HeldBy lists the
+// allocations that hold the missing resources.
 func NameHolders(f *Fleet, e *berthv1.Explanation, holdersOn func(nodeID string) []Holder) {
 	for _, miss := range e.GetNearest() {
 		slot, ok := f.slots[miss.GetNodeId()]

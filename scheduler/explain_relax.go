@@ -13,7 +13,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// relaxer finds the topology requirement that keeps a group off nodes with enough free resources.
+// relaxer finds the topology requirement that prevents a group from fitting on nodes with enough
+// free resources.
 type relaxer struct {
 	finder      *nodeFinder
 	relaxations []*relaxation // compiled on first use
@@ -22,17 +23,19 @@ type relaxer struct {
 // relaxation is the group without one of its topology requirements.
 type relaxation struct {
 	group *Group
-	// check, if set, replaces the general topology check of the nodes that this group fits.
+	// check, if set, is reported instead of the generic topology check for the nodes that the
+	// relaxed group fits.
 	check explain.Check
 	// change describes the edit to the job spec.
 	change    string
-	nodes     int // that the relaxed group fits
-	instances int // that would fit on them
+	nodes     int // number of nodes that the relaxed group fits
+	instances int // number of instances that would fit on those nodes
 }
 
 func (x *relaxer) unplaced() int { return x.finder.ask.wanted() - x.finder.placed }
 
-// try credits a node to the smallest relaxation that fits it, and refines the node's failed check.
+// try finds the smallest relaxation with which the group fits a node, and counts the node for that
+// relaxation. It returns the node's failed check, made more specific if possible.
 func (x *relaxer) try(slot int32, check explain.Check, short []*berthv1.Shortfall) (explain.Check, []*berthv1.Shortfall) {
 	if x.relaxations == nil {
 		x.relaxations = x.finder.g.relaxations()
@@ -67,7 +70,8 @@ func (x *relaxer) remedies() (remedies []string) {
 	return remedies
 }
 
-// relaxations returns the group with each topology requirement removed, the smallest change first.
+// relaxations returns one variant of the group for each topology requirement that can be removed,
+// the smallest change first.
 func (g *Group) relaxations() []*relaxation {
 	relaxations := []*relaxation{}
 	add := func(check explain.Check, change string, edit func(*berthv1.Group)) {

@@ -7,7 +7,7 @@ import (
 )
 
 // Feasible returns the sorted IDs of the nodes that pass the group's static checks. A system job
-// wants an instance on each.
+// runs one instance on each of them.
 func (f *Fleet) Feasible(g *Group) []string {
 	view := f.static(&g.checks)
 	var ids []string
@@ -21,7 +21,7 @@ func (f *Fleet) Feasible(g *Group) []string {
 }
 
 // Allows reports whether an existing instance may stay on a node. It ignores the static checks
-// that apply only to new placements, such as status, eligibility and others' reservations.
+// that apply only to new placements, such as status, eligibility and reservations for other jobs.
 func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	slot, ok := f.slots[nodeID]
 	if !ok {

@@ -14,16 +14,16 @@ import (
 )
 
 // Fleet holds all nodes and their grants, organised for placement. The caller keeps it current
-// with UpsertNode, RemoveNode and ChangeAlloc. Place adds its own placements. A Fleet is not safe
-// for concurrent use.
+// with UpsertNode, RemoveNode and ChangeAlloc. Place updates the fleet with the placements that it
+// returns. A Fleet is not safe for concurrent use.
 type Fleet struct {
 	nodes     []fleetNode
-	hashes    []uint64 // of the node IDs, by slot; they break ties
+	hashes    []uint64 // hashes of the node IDs by slot, used to break ties
 	slots     map[string]int32
 	freeSlots []int32
 	gpus      slotset.Bitmap // nodes with GPUs or GPU slices
 	groups    map[GroupKey]*instances
-	spare     []*instances // empty, for reuse
+	spare     []*instances // empty counters, kept for reuse
 	// placementGroups maps each group to the placement groups that it is in.
 	placementGroups map[GroupKey][]GroupKey
 
@@ -31,31 +31,31 @@ type Fleet struct {
 	// reserved maps node IDs to their active reservations.
 	reserved map[string]*berthv1.Reservation
 	quotas   Ledger
-	// holds lists the parts of holds by slot.
+	// holds maps a slot to the holds on that node.
 	holds    map[int32][]*nodeHold
 	capacity fleetCapacity
 	empty    emptyFleet
 
-	// changes counts the static changes to nodes, and changeLog has the slots of the recent ones.
-	// Cached views and columns catch up from it.
+	// changes counts the static changes to nodes: all changes other than to their usage. changeLog
+	// lists the slots of the recent changes. Cached views and columns are updated from changeLog.
 	changes    uint64
 	changeLog  []int32
 	views      map[string]*staticView
 	groupCache groupCache
 	columns    map[string]*column
 	domains    map[string]*domains
-	// scoreCache is a ring buffer whose next victim is at oldest.
+	// scoreCache is a ring buffer. oldest is the index of the next entry to evict.
 	scoreCache []*domainScores
 	oldest     int
 
 	usageLog index.Log
-	gpuLog   index.Log       // changes to nodes with free GPU capacity before or after
-	freeGPUs slotset.Bitmap  // nodes with free GPU capacity as of gpuLog
+	gpuLog   index.Log       // changes to nodes that had or now have free GPU capacity
+	freeGPUs slotset.Bitmap  // nodes with free GPU capacity as of the last entry in gpuLog
 	indexes  [3]*index.Index // by ranking; built on first use
 
-	demand  *gpu.Demand            // nil if no GPUs are wanted
+	demand  *gpu.Demand            // nil if no job requests GPUs
 	rated   map[string]*ratedIndex // by shape
-	ratings uint64                 // counts lookups in rated, to evict the least recently used
+	ratings uint64                 // counts lookups in rated, for LRU eviction
 
 	scans, verifies bool
 	mismatches      int
@@ -76,8 +76,8 @@ type scratch struct {
 	grant  topology.Grant
 	fit    fit.Fitter
 	finder nodeFinder
-	order  []int32 // of asks
-	// leaving lists the nodes of the instances that hideLeaving has hidden.
+	order  []int32 // indexes of asks in placement order
+	// leaving lists the slots of the instances that hideLeaving has removed from the counts.
 	leaving []int32
 	marks   []mark // by slot; valid for the nodeFinder with the same stamp
 	stamp   uint64
@@ -92,7 +92,7 @@ func NewFleet() *Fleet {
 	}
 }
 
-// SetStrategy sets the strategy for jobs that do not have their own.
+// SetStrategy sets the default strategy for jobs that do not specify one.
 func (f *Fleet) SetStrategy(s berthv1.SchedulerConfig_Strategy) { f.strategy = s }
 
 // SetAdvice does nothing.
@@ -208,8 +208,8 @@ func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 	f.usageChanged(slot)
 }
 
-// ChangeAlloc applies a change to an allocation. before is nil if it was created, and after if it
-// was deleted. Allocations on unknown nodes are ignored.
+// ChangeAlloc applies a change to an allocation. before is nil if the allocation was created, and
+// after is nil if it was deleted. Allocations on unknown nodes are ignored.
 func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 	alloc := after
 	if alloc == nil {
@@ -245,13 +245,13 @@ func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 
 // Instance describes an allocation for AddAllocs.
 type Instance struct {
-	Slot   int32 // of its node; see Fleet.Slot
-	Holds  bool  // it holds its grant
-	Counts bool  // it is wanted and not terminal
+	Slot   int32 // the node's slot; see Fleet.Slot
+	Holds  bool  // the allocation holds its grant
+	Counts bool  // the allocation is desired to run and is not terminal
 }
 
-// Slot returns a node's index in the fleet, or -1 if it is unknown. It is valid until the node is
-// removed.
+// Slot returns a node's index in the fleet, or -1 if the node is unknown. The index is valid until
+// the node is removed.
 func (f *Fleet) Slot(nodeID string) int32 {
 	if slot, ok := f.slots[nodeID]; ok {
 		return slot
@@ -259,8 +259,8 @@ func (f *Fleet) Slot(nodeID string) int32 {
 	return -1
 }
 
-// AddAllocs is ChangeAlloc for many new allocations of one group with the same assignment, which
-// it parses once.
+// AddAllocs is like ChangeAlloc for many new allocations of one group that have the same
+// assignment. It parses the assignment only once.
 func (f *Fleet) AddAllocs(key GroupKey, a *berthv1.Assignment, all []Instance) {
 	grant := &f.scratch.grant
 	valid, quota := GrantInto(grant, a) == nil, f.quotas.Counts(key.Namespace)
@@ -290,7 +290,8 @@ func groupOf(a *berthv1.Alloc) GroupKey {
 	return GroupKey{a.GetNamespace(), a.GetJob(), a.GetGroup()}
 }
 
-// hold accounts for an existing assignment. It ignores an invalid one, which the FSM never admits.
+// hold adds an existing assignment to a node's usage. It ignores an invalid assignment, which the
+// FSM never admits.
 func (f *Fleet) hold(slot int32, a *berthv1.Assignment) {
 	if grant := &f.scratch.grant; GrantInto(grant, a) == nil {
 		f.nodes[slot].usage.Force(grant)

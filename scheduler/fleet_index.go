@@ -15,7 +15,7 @@ func (f *Fleet) log(change index.Change) {
 	f.usageLog.Add(change, limit)
 	if f.gpus.Has(change.Slot) {
 		hasFree := freeMilliGPUs(f.nodes[change.Slot].usage) > 0
-		if hasFree || change.Static || f.freeGPUs.Has(change.Slot) { // otherwise it still fits no GPU request
+		if hasFree || change.Static || f.freeGPUs.Has(change.Slot) { // otherwise the node still fits no GPU request
 			f.gpuLog.Add(change, limit)
 		}
 		f.freeGPUs.Set(change.Slot, hasFree)
@@ -34,7 +34,7 @@ func (f *Fleet) unindex(slot int32) {
 	}
 }
 
-// indexFor returns the index with the group's order of nodes.
+// indexFor returns the index that orders nodes as the group ranks them.
 func (f *Fleet) indexFor(g *Group) *index.Index {
 	if f.usesGPURatings(g) {
 		return f.ratedIndex(g)
@@ -46,8 +46,9 @@ func (f *Fleet) indexFor(g *Group) *index.Index {
 	return f.indexes[order]
 }
 
-// CatchUp applies pending usage changes to the indexes, so that the next ask does not pay for
-// them. It affects only latency. The indexes of GPU shapes, which may be many, are updated on use.
+// CatchUp applies pending usage changes to the indexes, so that the next ask does not have to. It
+// affects only latency. The per-shape GPU indexes are updated on use instead, because there may be
+// many of them.
 func (f *Fleet) CatchUp() {
 	for _, x := range f.indexes {
 		if x != nil {
@@ -68,8 +69,8 @@ func (f *Fleet) nodeIndex() *index.Index {
 	return f.indexes[order]
 }
 
-// indexSource presents the fleet to an index, in the order of a ranking or, if rated is set, of
-// that group's GPU ratings.
+// indexSource implements index.Source for the fleet. If rated is set, nodes are ordered by their
+// GPU ratings for that group. Otherwise they are ordered by ranking.
 type indexSource struct {
 	f       *Fleet
 	ranking ranking
@@ -79,7 +80,7 @@ type indexSource struct {
 // Slots implements index.Source.
 func (s *indexSource) Slots() int32 { return int32(len(s.f.nodes)) }
 
-// Node implements index.Source. A rated index omits the nodes without GPUs.
+// Node implements index.Source. An index ordered by GPU ratings omits the nodes without GPUs.
 func (s *indexSource) Node(slot int32) *berthv1.Node {
 	if s.rated != nil && !s.f.gpus.Has(slot) {
 		return nil

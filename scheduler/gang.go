@@ -26,8 +26,9 @@ func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
 	return nil, f.explainOversized(asks, unplaced)
 }
 
-// explainOversized returns the reasons why a gang does not fit the empty fleet, if that is so and
-// unplaced blames a hold. Otherwise it returns unplaced.
+// explainOversized corrects an explanation that blames held capacity for a gang that would not fit
+// even on the empty fleet. In that case it returns the failures on the empty fleet. Otherwise it
+// returns unplaced.
 func (f *Fleet) explainOversized(asks []*Ask, unplaced []Unplaced) []Unplaced {
 	blamesHold := slices.ContainsFunc(unplaced, func(u Unplaced) bool {
 		return slices.ContainsFunc(u.Explanation.GetFailed(), func(c *berthv1.FailedCheck) bool { return c.GetCheck() == checkHeld })
@@ -48,7 +49,7 @@ func (f *Fleet) explainOversized(asks []*Ask, unplaced []Unplaced) []Unplaced {
 	return oversized
 }
 
-// placeAll is Place, but reverts all placements if any ask fails.
+// placeAll is like Place, but reverts all placements if any ask fails.
 func placeAll(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
 	placed, unplaced := Place(f, asks)
 	if len(unplaced) == 0 {
@@ -71,9 +72,9 @@ func (f *Fleet) fitsAll(asks []*Ask) bool {
 	return len(unplaced) == 0
 }
 
-// maxDomainCombinations limits the combinations of domains when groups choose theirs
-// independently. The first attribute is always enumerated in full. Attributes that would exceed
-// the limit are decided by the first placement.
+// maxDomainCombinations limits the number of domain combinations that are tried when groups choose
+// their domains independently. All values of the first attribute are always tried. For attributes
+// that would exceed the limit, the first placed instance determines the domain.
 const maxDomainCombinations = 256
 
 // domainChoice is a same_property attribute whose value a gang must choose, with the asks that
@@ -84,8 +85,9 @@ type domainChoice struct {
 	asks      []int
 }
 
-// domainCombinations returns a silent copy of the asks for each combination of topology domains that
-// they can choose, confined to those domains. Without a choice it returns one unconfined copy.
+// domainCombinations returns a copy of the asks for each possible combination of topology domains.
+// Each copy is restricted to the nodes of those domains and has Silent set. If there is no domain
+// to choose, the result is one unrestricted copy.
 func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
 	silent := make([]*Ask, len(asks))
 	for i := range asks {
@@ -105,7 +107,8 @@ func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
 	return all
 }
 
-// domainChoices returns the same_property constraints that no existing instance has decided.
+// domainChoices returns the same_property constraints whose value is not yet fixed by an existing
+// instance.
 func (f *Fleet) domainChoices(asks []*Ask) (choices []domainChoice) {
 	for i, ask := range asks {
 		g := ask.Group
@@ -129,8 +132,8 @@ func (f *Fleet) domainChoices(asks []*Ask) (choices []domainChoice) {
 	return choices
 }
 
-// splitBy returns a copy of the asks for each value in which all asks of the choice have a node,
-// ordered by value.
+// splitBy returns a copy of the asks for each value of the choice's attribute, ordered by value.
+// It skips a value if one of the choice's asks has no eligible node with that value.
 func (f *Fleet) splitBy(choice domainChoice, asks []*Ask) (split [][]*Ask) {
 	col := f.column(choice.attribute)
 	slots := map[string][][]int32{} // by value, then by position in choice.asks

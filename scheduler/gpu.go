@@ -18,8 +18,8 @@ type Wanted struct {
 }
 
 // SetDemand sets the total demand, so that GPU requests are placed where they strand the least
-// capacity. Without any GPU demand they are placed like other requests. Each call rescores all
-// nodes, so call it only after the demand has changed substantially.
+// capacity. Without any GPU demand, GPU requests are placed like other requests. Each call
+// rescores all nodes, so call SetDemand only after the demand has changed substantially.
 func (f *Fleet) SetDemand(wanted []Wanted) {
 	requests := map[*fit.Request]int{}
 	for _, w := range wanted {
@@ -66,15 +66,15 @@ func AsksDevices(g *berthv1.Group) bool {
 // GPU ratings depend on the request, so no single order of nodes serves all requests. Each shape
 // has its own index, and every usage change is applied to each of them.
 
-// maxRated limits the number of these indexes, and maxRatedNodes their total nodes. The least
-// recently used is evicted.
+// maxRated limits the number of per-shape indexes, and maxRatedNodes limits the total number of
+// nodes in them. The least recently used index is evicted.
 const (
 	maxRated      = 256
 	maxRatedNodes = 4 << 20
 )
 
-// usesGPURatings reports whether nodes are ranked by stranded GPU capacity: for a binpack group
-// that requests GPUs, while there is a demand.
+// usesGPURatings reports whether nodes are ranked by stranded GPU capacity. This applies to a
+// binpack group that requests GPUs, provided that SetDemand has set a GPU demand.
 func (f *Fleet) usesGPURatings(g *Group) bool {
 	return f.demand != nil && rankingOf(g.strategy.of(f.strategy)) == packed && gpu.Requested(g.req)
 }

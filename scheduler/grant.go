@@ -10,7 +10,8 @@ import (
 // invalid part of the assignment.
 func GrantOf(a *berthv1.Assignment) (topology.Grant, error) { return convert.Grant(a) }
 
-// GrantInto is like GrantOf, but reuses g. Shared CPU, memory and ports then need no heap allocation.
+// GrantInto is like GrantOf, but reuses g. A grant of only shared CPU, memory and ports then needs
+// no heap allocation.
 func GrantInto(g *topology.Grant, a *berthv1.Assignment) error { return convert.GrantInto(g, a) }
 
 // MachineOf converts a node's inventory. An error names the invalid part.

@@ -24,7 +24,7 @@ type Group struct {
 	Priority uint32
 	// Count is the total number of instances, which spread targets refer to.
 	Count int
-	// Gang is set if all instances of an ask are placed or none.
+	// Gang is set if an ask must be placed completely or not at all.
 	Gang bool
 
 	// job and spec are what the group was compiled from.
@@ -50,19 +50,20 @@ type Group struct {
 
 type spread struct {
 	attribute string
-	// With weight 1, one excess instance in a value outweighs all affinities.
+	// weight scales the spread's score. With weight 1, one instance above a value's target
+	// outweighs all affinities.
 	weight  float64
 	targets []target // sorted by value; nil spreads evenly
 }
 
-// target is the fraction of instances that a value should have.
+// target is the desired fraction of instances on nodes with one attribute value.
 type target struct {
 	value string
 	share float64
 }
 
 // Compile prepares a group for placement. An error names the invalid part of the spec. The API
-// rejects such jobs beforehand.
+// rejects invalid jobs before they reach the scheduler.
 func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 	g := &Group{
 		Key:      GroupKey{job.GetNamespace(), job.GetName(), group.GetName()},

@@ -12,8 +12,8 @@ type cachedGroup struct {
 	hint   index.Hint
 }
 
-// groupCache is a two-way set-associative cache, keyed by Group.hash. It grows with evictions, up
-// to maxCachedGroups.
+// groupCache is a two-way set-associative cache, keyed by Group.hash. It doubles in size when
+// evictions are frequent, up to maxCachedGroups entries.
 type groupCache struct {
 	table     []cachedGroup // its length is a power of two
 	evictions int
@@ -45,7 +45,7 @@ func (f *Fleet) cacheEntry(g *Group) *cachedGroup {
 func (k *cachedGroup) viewIn(f *Fleet) *staticView {
 	if k.view == nil {
 		g := k.g
-		*k = cachedGroup{g: g, view: f.static(&g.checks)} // static may have cleared the cache
+		*k = cachedGroup{g: g, view: f.static(&g.checks)} // f.static may have cleared the cache
 	}
 	f.refresh(k.view)
 	return k.view

@@ -9,10 +9,10 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Hold reserves capacity for a pending job while the allocations that block it exit. On each node
-// it covers the job's planned grants, less what those allocations still hold. It grows when
-// ChangeAlloc reports that one has exited, so no other job can take the freed resources. A hold
-// uses no quota. All methods accept a nil Hold.
+// Hold reserves capacity for a pending job while the allocations that block the job exit. On each
+// node, a hold covers the job's planned grants minus the resources that the blocking allocations
+// still use. The hold grows when ChangeAlloc reports that a blocking allocation has exited, so no
+// other job can take the freed resources. A hold uses no quota. All methods accept a nil Hold.
 type Hold struct {
 	f *Fleet
 	// asks are the pending job's asks.
@@ -22,7 +22,7 @@ type Hold struct {
 	suspended int
 	// broken is set once a node was removed or its hardware changed.
 	broken bool
-	// inherited is set if the hold replaced one that had progressed.
+	// inherited is set if the hold replaced an earlier hold for which Progressed reported true.
 	inherited bool
 	planned   time.Time
 }
@@ -44,16 +44,19 @@ type blocker struct {
 	deadline time.Time      // zero if unknown
 }
 
-// maxHoldTests limits the trial placements for a gang's hold. A hold is planned far more often than
-// a preemption, and a suboptimal one stops no work.
+// maxHoldTests limits the trial placements when planning a gang's hold. The limit is low because
+// holds are planned far more often than preemptions, and a suboptimal hold does not stop running
+// work.
 const maxHoldTests = 32
 
-// HoldCapacity plans where a pending job will fit, and holds that capacity: for all asks of a
-// gang, and otherwise for one instance of the first ask. holdersOn returns a node's allocations.
+// HoldCapacity plans where a pending job will fit, and holds that capacity. The hold covers all
+// asks of a gang, and otherwise one instance of the first ask. holdersOn returns a node's
+// allocations.
 //
-// The plan waits for the allocations with the earliest deadlines, and then for the fewest. It
-// never waits for Endless allocations, or for those that another hold waits for. HoldCapacity
-// returns nil if no plan exists or the namespace's quota is short. It visits every allocation.
+// The plan prefers to wait for the allocations with the earliest deadlines, and then for as few
+// allocations as possible. It never waits for Endless allocations, or for allocations that another
+// hold waits for. HoldCapacity returns nil if no plan exists or the namespace has too little quota
+// left. It visits every allocation.
 func (f *Fleet) HoldCapacity(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	h := f.planHold(minimalAsks(asks), holdersOn, now)
 	h.install()
@@ -68,14 +71,14 @@ func (f *Fleet) HoldWays(asks []*Ask, ways []Way, now time.Time) *Hold {
 	}
 	h := f.newHold(asks, ways, now)
 	for b := range h.blockers {
-		b.deadline = now // victims stop now, so nothing may backfill
+		b.deadline = now // victims stop immediately, so there is no time to backfill
 	}
 	h.install()
 	return h
 }
 
-// CopyTo installs a copy of the hold on another fleet with the same allocations, and returns it.
-// It skips the nodes that the fleet does not have.
+// CopyTo installs a copy of the hold on another fleet with the same allocations, and returns the
+// copy. It skips the nodes that f does not have.
 func (h *Hold) CopyTo(f *Fleet) *Hold {
 	if h == nil {
 		return nil
@@ -94,8 +97,9 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 	return c
 }
 
-// RenewHold returns h if it still leads to a placement and no plan starts sooner. Otherwise it
-// releases h and returns the new hold, which may be nil.
+// RenewHold returns h if h is still valid, the job fits once the blocking allocations have exited,
+// and no other plan would start the job sooner. Otherwise it releases h and returns a new hold,
+// which may be nil.
 func (f *Fleet) RenewHold(h *Hold, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	if h == nil {
 		return nil
@@ -117,7 +121,8 @@ func (f *Fleet) RenewHold(h *Hold, holdersOn func(nodeID string) []Holder, now t
 	return next
 }
 
-// planHold searches like preemption, with an allocation's expected exit as its priority.
+// planHold plans a hold with the preemption search. It replaces each allocation's priority with
+// the rank of its expected exit time, so the allocations that exit first are the cheapest.
 func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	if len(asks) == 0 {
 		return nil
@@ -136,7 +141,8 @@ func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, no
 		return buffer
 	}, nil)
 	defer t.Undo()
-	// The job's own allocations exit like any others, so the policy names no job.
+	// The hold may also wait for the job's own allocations, so the policy leaves the job name
+	// empty.
 	policy := preemptPolicy{namespace: key.Namespace, priority: maxPriority + 1, maxVictimPriority: maxPriority}
 	ways, ok := t.preemptAll(asks, policy, searchEffort{tests: maxHoldTests})
 	if !ok {
@@ -145,8 +151,8 @@ func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, no
 	return f.newHold(asks, ways, now)
 }
 
-// exitRank maps a deadline to 1..99 in steps of a fifth of the remaining time, and an unknown
-// deadline to 100.
+// exitRank maps a deadline to a rank from 1 to 99 on a logarithmic scale: each rank is 20% more
+// remaining time than the previous one. An unknown deadline has rank 100.
 func exitRank(deadline, now time.Time) uint32 {
 	if deadline.IsZero() {
 		return maxPriority
@@ -211,7 +217,7 @@ func (h *Hold) Release() {
 	}
 }
 
-// Suspend calls fn while the held capacity is free.
+// Suspend releases the held capacity, calls fn, and then holds the capacity again.
 func (h *Hold) Suspend(fn func()) {
 	if h == nil {
 		fn()
@@ -303,7 +309,8 @@ func (h *Hold) blockers(yield func(*blocker) bool) {
 	}
 }
 
-// soonerThan compares start times if either is known, and otherwise the numbers of blockers.
+// soonerThan reports whether h would start its job sooner than other. If neither start time is
+// known, it compares the numbers of blocking allocations.
 func (h *Hold) soonerThan(other *Hold) bool {
 	start, otherStart := h.Start(), other.Start()
 	switch {
@@ -346,7 +353,7 @@ func (n *nodeHold) uncovered() topology.Grant {
 }
 
 // updateHolds adjusts the holds on a node after the grant of an allocation has changed. a is nil
-// if the allocation has released it.
+// if the allocation has released its grant.
 func (f *Fleet) updateHolds(slot int32, id string, a *berthv1.Alloc) {
 	for _, n := range f.holds[slot] {
 		b := n.blockers[id]
@@ -379,8 +386,8 @@ func (f *Fleet) isAwaited(a *berthv1.Alloc) bool {
 	})
 }
 
-// heldAgainst returns the job whose hold keeps the group off a node, if the group would fit
-// without the node's holds.
+// heldAgainst reports whether the group would fit on a node if the node had no holds. If so, it
+// also returns the owner of one of those holds.
 func (f *Fleet) heldAgainst(g *Group, slot int32) (owner GroupKey, held bool) {
 	u := f.nodes[slot].usage
 	for _, n := range f.holds[slot] {

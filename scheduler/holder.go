@@ -7,8 +7,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Holder is an allocation that holds its grant, with what preemption and holds need to know
-// about it.
+// Holder is an allocation that holds its grant, with the attributes that preemption and holds
+// depend on.
 type Holder struct {
 	Alloc    *berthv1.Alloc
 	Priority uint32
@@ -19,8 +19,8 @@ type Holder struct {
 	GangSize int
 	// Fixed is set if the allocation must never be preempted.
 	Fixed bool
-	// Bounded is set if the group has a disruption budget. Preempting the allocation uses the
-	// budget only if it is Up.
+	// Bounded is set if the group has a disruption budget, and Up if the allocation is running.
+	// Preempting the allocation counts against the budget only if both are set.
 	Bounded, Up bool
 	// Deadline is when the allocation reaches its maximum run time. Zero means unknown.
 	Deadline time.Time
@@ -30,8 +30,8 @@ type Holder struct {
 	milli, memory uint64
 }
 
-// HolderOf returns the holder for an allocation of a job with the given priority. It sets
-// Ending if the allocation's desired status is not to run.
+// HolderOf returns the holder for an allocation of a job with the given priority. It sets Ending
+// if the allocation's desired status is anything other than run.
 func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	h := Holder{Alloc: a, Priority: priority, GangSize: 1, Ending: !a.Wanted(), Up: a.GetStatus() == berthv1.Alloc_running}
 	for _, t := range a.GetAssignment().GetTasks() {

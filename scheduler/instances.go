@@ -6,19 +6,21 @@ import (
 	"github.com/berthd/berth/scheduler/internal/slotset"
 )
 
-// instances counts the wanted allocations of a group, by node and by attribute value.
+// instances counts a group's allocations that are desired to run and not terminal, by node and by
+// attribute value.
 type instances struct {
-	key    GroupKey // noGroup once it is empty and has been removed from the fleet
+	key    GroupKey // noGroup once the counters are empty and removed from the fleet
 	byNode slotset.Counts
-	// memberOf lists the placement groups in which these instances count too. placementGroup marks
-	// the counters of a placement group, which are kept when empty.
+	// memberOf lists the counters of the placement groups that also count these instances.
+	// placementGroup is set for the counters of a placement group, which are kept even when empty.
 	memberOf       []*instances
 	placementGroup bool
 	tallies        []*tally
-	// scores is updated with the counts. It is nil unless the group was placed recently.
+	// scores is updated whenever the counts change. It is nil unless the group was placed
+	// recently.
 	scores *domainScores
-	// dense is set once a search has skipped many nodes because they run the group. Indexes then
-	// keep a lane (a subset of nodes that is searched separately) for the other nodes.
+	// dense is set once a search has skipped many nodes because they already run the group.
+	// Indexes then keep a lane (a separately searchable subset) of the remaining nodes.
 	dense bool
 }
 
@@ -28,8 +30,8 @@ var noGroup = GroupKey{Namespace: "\x00"}
 // denseThreshold is the number of skipped nodes in one search that makes a group dense.
 const denseThreshold = 128
 
-// tally counts instances by value number of an attribute. Any static change to a node invalidates
-// it.
+// tally counts instances by the value of a node attribute, indexed by value number. Any static
+// change to a node invalidates the tally.
 type tally struct {
 	attribute string
 	column    *column
@@ -93,7 +95,7 @@ func (i *instances) tallyOf(f *Fleet, attribute string, c *column) *tally {
 			return t
 		}
 	}
-	if n := len(i.tallies); n < cap(i.tallies) && i.tallies[:n+1][n] != nil { // reuse one from a removed group
+	if n := len(i.tallies); n < cap(i.tallies) && i.tallies[:n+1][n] != nil { // reuse a tally of a removed group
 		i.tallies = i.tallies[:n+1]
 	} else {
 		i.tallies = append(i.tallies, &tally{})
@@ -128,7 +130,7 @@ func (f *Fleet) countIn(i *instances, slot, by int32) {
 		if i.scores != nil {
 			i.scores.track(nil)
 		}
-		if !i.dense { // an index lane may still refer to a dense one
+		if !i.dense { // an index lane may still refer to dense counters
 			i.tallies = i.tallies[:0]
 			f.spare = append(f.spare, i)
 		}

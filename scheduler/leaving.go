@@ -1,7 +1,8 @@
 package scheduler
 
-// hideLeaving stops counting the ask's leaving instances until restoreLeaving. It does nothing for
-// groups with distinct hosts or limits, because old and new instances overlap in time.
+// hideLeaving excludes the instances that the ask replaces from the per-node counts, until
+// restoreLeaving is called. It does nothing for groups with distinct_hosts or other constraints
+// between instances, because old and new instances run concurrently for a while.
 func (f *Fleet) hideLeaving(ask *Ask) {
 	if len(ask.Leaving) == 0 || ask.Group.distinctHosts != noScope || len(ask.Group.limits) > 0 {
 		return

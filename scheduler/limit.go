@@ -10,8 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// limit restricts an attribute's values by the instances that already have them. It excludes nodes
-// without the attribute.
+// limit is a constraint between instances. It restricts the values of a node attribute that a new
+// instance may use, based on where existing instances run. It also excludes nodes without the
+// attribute.
 type limit struct {
 	attribute      string
 	kind           limitKind
@@ -19,7 +20,7 @@ type limit struct {
 	scope          scope
 	placementGroup GroupKey         // for samePlacementGroup
 	others         []GroupKey       // for limitApart: the groups to avoid
-	colocated      []colocatedGroup // for limitSame: the groups that share a value, this one first
+	colocated      []colocatedGroup // for limitSame: the groups that must share a value, starting with this group
 }
 
 type limitKind uint8
@@ -27,9 +28,9 @@ type limitKind uint8
 const (
 	// limitPerValue is distinct_property: a maximum number of instances per value.
 	limitPerValue limitKind = iota
-	// limitSame is same_property: all instances have the value of the first.
+	// limitSame is same_property: all instances must have the same value as the first instance.
 	limitSame
-	// limitApart is apart_from: no value that certain other groups have.
+	// limitApart is apart_from: instances must not share a value with certain other groups.
 	limitApart
 )
 
@@ -77,7 +78,7 @@ func (g *Group) newLimit(attribute, operator, value, placementGroup string, amon
 			if !slices.Contains(g.siblings, key) {
 				return l, problem.New(problem.Invalid, "value", "%q is not a group of the job", key.Group)
 			}
-			if key != g.Key { // a job-level constraint names all groups, and each avoids the others
+			if key != g.Key { // a job-level constraint names all groups, and each group avoids the others
 				l.others = append(l.others, key)
 			}
 		}
@@ -96,7 +97,7 @@ func (l *limit) keys(g *Group) iter.Seq[GroupKey] {
 	}
 }
 
-// key returns the i-th of those groups, or false if there are fewer.
+// key returns the i-th group whose instances the limit counts, or false if i is out of range.
 func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	from := g.siblings
 	switch {
@@ -113,8 +114,8 @@ func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	return from[i], true
 }
 
-// full reports whether a value accepts no further instance. count is the number of instances with
-// the value, and all is the total that the limit counts.
+// full reports whether the limit forbids another instance on nodes with a given value. count is
+// the number of instances with that value, and all is the number with any value.
 func (l *limit) full(count, all int32) bool {
 	switch l.kind {
 	case limitSame:

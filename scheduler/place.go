@@ -7,8 +7,8 @@ import (
 	"github.com/berthd/berth/scheduler/internal/fit"
 )
 
-// Placement is an instance on a node, with its exact grant. Assignments may share messages, and
-// must not be modified.
+// Placement is an instance on a node, with its exact grant. Assignments may share protobuf
+// messages, and must not be modified.
 type Placement struct {
 	// Ask is the index of the instance's ask.
 	Ask              int
@@ -20,7 +20,7 @@ type Placement struct {
 type Unplaced struct {
 	Ask   int
 	Count int
-	// Nodes lists those of Ask.Nodes that got no instance.
+	// Nodes lists the nodes in Ask.Nodes on which no instance was placed.
 	Nodes       []string
 	Explanation *berthv1.Explanation
 	// OverQuota is set if the namespace's quota prevents the placement, regardless of free
@@ -46,7 +46,7 @@ const maxPreallocated = 1024
 
 // sink collects placements.
 type sink interface {
-	// add records an instance, and may keep the choice's grant.
+	// add records a placed instance. It may take ownership of the choice's grant.
 	add(r *nodeFinder, slot int32, c *fit.Choice)
 	// size returns the number of placements. truncate reverts all but the first n.
 	size() int
@@ -98,9 +98,9 @@ func (f *Fleet) sortAsks(asks []*Ask) []int32 {
 	return order
 }
 
-// appendUnplaced records the rest of the ask. For a gang, it reverts the placements from index
-// first on. quotaReason describes the exhausted quota, and overQuota is set if that is the only
-// obstacle.
+// appendUnplaced appends the unplaced part of the ask. For a gang, it also reverts the placements
+// at index first and above. quotaReason describes the exhausted quota, and overQuota is set if the
+// quota is the only obstacle.
 func (r *nodeFinder) appendUnplaced(unplaced []Unplaced, to sink, first int, quotaReason string, overQuota bool) []Unplaced {
 	remaining := r.ask.wanted() - r.placed
 	if r.ask.atomic() {
@@ -119,7 +119,7 @@ func (r *nodeFinder) appendUnplaced(unplaced []Unplaced, to sink, first int, quo
 	return append(unplaced, u)
 }
 
-// unplacedNodes returns the ask's nodes that got no instance.
+// unplacedNodes returns the ask's nodes on which no instance was placed.
 func unplacedNodes(ask *Ask, hasInstance func(nodeID string) bool) (nodes []string) {
 	for _, id := range ask.Nodes {
 		if !hasInstance(id) {
@@ -133,7 +133,7 @@ func unplacedNodes(ask *Ask, hasInstance func(nodeID string) bool) (nodes []stri
 type placementSink struct {
 	f         *Fleet
 	list      []Placement
-	nodes     map[string]bool // caches the nodes of the placements from index nodesFrom on
+	nodes     map[string]bool // caches the nodes of list[nodesFrom:]
 	nodesFrom int
 }
 
@@ -172,8 +172,8 @@ func (f *Fleet) Undo(g *Group, p Placement) {
 	f.count(g.Key, slot, -1)
 }
 
-// placeOne places one instance on the best node, and returns its choice and slot, or noSlot. The
-// choice is valid until the next fit.
+// placeOne places one instance on the best node, and returns the chosen grant and the node's slot,
+// or noSlot. The choice is valid until the Fitter is used again.
 func (r *nodeFinder) placeOne() (*fit.Choice, int32) {
 	for {
 		slot := r.next()
@@ -194,7 +194,7 @@ func (r *nodeFinder) placeOne() (*fit.Choice, int32) {
 	}
 }
 
-// recordPlacement counts an instance on a node, and decides where the search for the next one
+// recordPlacement counts an instance on a node, and decides where the search for the next instance
 // continues.
 func (r *nodeFinder) recordPlacement(slot int32) {
 	r.placed++
@@ -207,7 +207,7 @@ func (r *nodeFinder) recordPlacement(slot int32) {
 	if r.placed == r.ask.wanted() {
 		return
 	}
-	if r.scorer.usesValueScores() { // the first instance chose the domain, or instance affinities changed
+	if r.scorer.usesValueScores() { // the first instance fixed the domain, or affinity scores changed
 		r.restart()
 	}
 	if r.ask.Nodes != nil {
@@ -228,7 +228,8 @@ func (r *nodeFinder) recordPlacement(slot int32) {
 	case !reusable && !r.scorer.changesOtherScores():
 		r.staleTiers = true // the node drops out, and the order of the others is unchanged
 	case reusable && !r.rated && r.improvesRank(slot) && !r.scorer.changesAnyScore():
-		// The node is now fuller, so it still ranks first, wherever the index has it.
+		// The node is now fuller, so it still ranks first, even if its position in the index is
+		// stale.
 		r.repeat = slot
 	default:
 		if reusable && (r.rated || r.improvesRank(slot)) {
@@ -238,7 +239,7 @@ func (r *nodeFinder) recordPlacement(slot int32) {
 	}
 }
 
-// restart recomputes the scores, which may have risen.
+// restart recomputes the scores and restarts the search, because some scores may have risen.
 func (r *nodeFinder) restart() {
 	cached := r.f.cacheEntry(r.g)
 	r.scorer.start(r.f, cached, r.view, r.own, r.ask.wanted()-r.placed)

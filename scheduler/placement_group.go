@@ -7,10 +7,12 @@ import (
 )
 
 // A placement group consists of the groups, from any jobs of a namespace, that name it in the
-// among field of a constraint or affinity. It has its own counters in Fleet.groups, which include
-// its members' instances. A limit on it therefore costs the same as one on a single group.
+// among field of a constraint or affinity. A placement group has its own counters in Fleet.groups,
+// which include its members' instances. Checking a limit on a placement group therefore costs the
+// same as checking a limit on a single group.
 
-// placementGroupKey returns a placement group's key in Fleet.groups. No job has an empty name.
+// placementGroupKey returns a placement group's key in Fleet.groups. The key has an empty job
+// name, so it cannot collide with the key of a job's group.
 func placementGroupKey(namespace, name string) GroupKey {
 	return GroupKey{Namespace: namespace, Group: name}
 }
@@ -47,8 +49,8 @@ func Companies(job *berthv1.Job) (names []string) {
 	return names
 }
 
-// Join records the placement groups of a job's groups. Place does so itself, so Join is needed
-// only for jobs with existing instances.
+// Join records which placement groups a job's groups belong to. Place also records this, so Join
+// is needed only for jobs with existing instances.
 func (f *Fleet) Join(job *berthv1.Job) {
 	for _, g := range job.GetGroups() {
 		f.join(GroupKey{job.GetNamespace(), job.GetName(), g.GetName()}, placementGroupsOf(job, g))
@@ -78,7 +80,8 @@ func (f *Fleet) join(member GroupKey, groups []GroupKey) {
 	}
 }
 
-// countInPlacementGroups adds a member's instances to its placement groups, or subtracts them.
+// countInPlacementGroups adds a member's instances to its placement groups if sign is 1, and
+// subtracts them if sign is -1.
 func (f *Fleet) countInPlacementGroups(own *instances, groups []GroupKey, sign int32) {
 	if own.empty() {
 		return
@@ -104,8 +107,9 @@ func (f *Fleet) placementGroupInstances(groups []GroupKey) (counters []*instance
 	return counters
 }
 
-// instanceAffinity prefers the values that have (limitSame) or lack instances of the group or of a
-// placement group.
+// instanceAffinity is the soft form of a limit. With limitSame, it prefers attribute values that
+// already have instances of the group or placement group. With the other kinds, it prefers values
+// with fewer instances.
 type instanceAffinity struct {
 	limit
 	weight float64 // as for a spread; a negative weight inverts the preference

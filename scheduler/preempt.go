@@ -21,17 +21,17 @@ type Way struct {
 	placement Placement
 }
 
-// maxQuotaPreemptions limits how many instances one call of Preempt frees quota for. Each costs
-// a search of the fleet.
+// maxQuotaPreemptions limits the number of instances for which one call of Preempt frees quota.
+// Each such instance requires a search of the fleet.
 const maxQuotaPreemptions = 64
 
 // Preempt finds victims for as many instances of the ask as possible, the cheapest first, and
 // places the instances in the trial.
 //
-// Victims have a priority below the given one. If the namespace's quota is full, its own
-// allocations are preempted to free quota. An instance within its namespace's quota may also
-// reclaim what other namespaces have borrowed, and one that must borrow preempts only in its own
-// namespace. A priority of 0 preempts nothing.
+// Victims have a lower priority than the priority argument. If the namespace's quota is exhausted,
+// the namespace's own allocations are preempted to free quota. An instance within its namespace's
+// quota may also reclaim capacity that other namespaces have borrowed. An instance that must
+// borrow quota preempts only in its own namespace. A priority of 0 preempts nothing.
 //
 // The cheapest victim set has, in this order:
 //
@@ -39,7 +39,7 @@ const maxQuotaPreemptions = 64
 //   - the lowest sum of priorities, counting all members of a gang;
 //   - the fewest allocations;
 //   - the least capacity;
-//   - the youngest oldest member;
+//   - the youngest allocations, judged by the oldest one in the set;
 //   - the node with the lowest stable hash, then the lowest ID.
 //
 // The set is minimal. Stopping allocations cost nothing, so a second evaluation of the same ask
@@ -71,9 +71,10 @@ func (t *Trial) Preempt(ask *Ask, priority uint32) []Way {
 	return ways
 }
 
-// Could reports whether an instance of the group may fit on a node, either now or after
-// preemption with the given priority. With replaces, allocations of the same job count as
-// free. Could examines only that node, so it may report true where Preempt finds nothing.
+// Could reports whether an instance of the group may fit on a node, either now or after preemption
+// with the given priority. If replaces is set, the resources of the job's own allocations count as
+// free. Could examines only that node, so it may report true even though Preempt would find no
+// victims.
 func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) bool {
 	slot, ok := t.f.slots[nodeID]
 	if !ok || !t.f.static(&g.checks).ok.Has(slot) {
@@ -93,8 +94,9 @@ func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) b
 	return fits
 }
 
-// preemptSearch finds victims for one instance after another. It examines nodes in the order of a
-// lower bound of their cost, and only while they can beat the cheapest victim set so far.
+// preemptSearch finds victims for one instance after another. It examines nodes in ascending order
+// of a lower bound on their cost, and stops when the remaining nodes cannot be cheaper than the
+// best victim set so far.
 type preemptSearch struct {
 	t         *Trial
 	node      nodeSearch
@@ -106,7 +108,7 @@ type preemptSearch struct {
 	// vacated marks the nodes on which the search has freed capacity.
 	vacated map[int32]bool
 	buckets [penalisedBucket + 1][]int32 // slots by the lower bound of the victims' priority
-	bucket  int                          // the next to examine
+	bucket  int                          // index of the next bucket to examine
 	queue   victimHeap
 }
 
@@ -182,7 +184,7 @@ func (s *preemptSearch) push(slot int32) {
 }
 
 // commit evicts the victims and places the instance. It changes nothing and reports false if a
-// constraint between instances rules the node out.
+// constraint between instances excludes the node.
 func (s *preemptSearch) commit(o nodeVictims) (Way, bool) {
 	t, mark := s.t, len(s.t.steps)
 	victims := slices.Concat(t.unitsOf(o.victims)...)

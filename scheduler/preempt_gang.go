@@ -9,21 +9,22 @@ import (
 
 // Limits of the work that PreemptGang spends on improving its greedy results.
 const (
-	// maxGangPlacements is the number of trial placements of one instance.
+	// maxGangPlacements limits the total number of instances in all trial placements.
 	maxGangPlacements = 1 << 16
-	// maxGangTests is the number of trial placements of the whole gang.
+	// maxGangTests limits the number of trial placements of the whole gang.
 	maxGangTests = 1 << 13
-	// maxExactUnits is the most candidates in a domain for which branch and bound is tried.
+	// maxExactUnits is the maximum number of candidates in a domain for a branch-and-bound search.
 	maxExactUnits = 48
 )
 
-// PreemptGang finds victims for all instances of the asks, which belong to one job, or for none.
-// It returns a Way for every instance and places them in the trial. Once the victims have
-// exited, PlaceGang succeeds.
+// PreemptGang finds victims for all instances of the asks, which belong to one job. It returns a
+// Way for every instance and places the instances in the trial, or reports false if they cannot
+// all be placed. Once the victims have exited, PlaceGang succeeds.
 //
-// It compares victim sets for the whole gang in every topology domain, with the rules and costs
-// of Preempt. Each domain gets a greedy solution first. The most promising ones are then
-// improved, up to an exact search, until a fixed budget of trial placements is spent.
+// PreemptGang compares victim sets for the whole gang in every topology domain, with the rules and
+// costs of Preempt. It first finds a greedy solution for each domain. It then improves the
+// cheapest solutions, using an exact search where feasible, until a fixed budget of trial
+// placements is spent.
 func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 	if len(asks) == 0 {
 		return nil, true
@@ -35,7 +36,7 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 // searchEffort limits the work of a gangSearch.
 type searchEffort struct {
 	tests int // trial placements of the gang
-	// exact enables the exact search even if a greedy one has found a plan.
+	// exact enables the exact search even if a greedy search has found a plan.
 	exact bool
 }
 
@@ -93,7 +94,7 @@ func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, effort searchEffort) ([
 	return nil, false
 }
 
-// comparePlans orders plans by cost, and failed ones last.
+// comparePlans orders plans by cost. Failed plans sort last.
 func comparePlans(a, b *gangPlan) int {
 	return cmp.Or(cmp.Compare(boolToUint(b.found), boolToUint(a.found)), a.cost.Compare(&b.cost))
 }
@@ -108,8 +109,8 @@ func newGangPlan(asks []*Ask, units []victimUnit) *gangPlan {
 	return &gangPlan{asks: asks, found: true, units: units, cost: costOfUnits(units)}
 }
 
-// holders returns the allocations whose exit could help the asks: those on their nodes, and
-// those that use their quota if that is short.
+// holders returns the allocations whose exit could help to place the asks: the allocations on
+// eligible nodes and, if the quota may be insufficient, all allocations of the asks' namespace.
 func (s *gangSearch) holders(asks []*Ask, keep func(*Holder) bool) (found []Holder) {
 	t, seen := s.t, map[int32]bool{}
 	add := func(holders []Holder, elsewhere bool) {
@@ -135,7 +136,8 @@ func (s *gangSearch) holders(asks []*Ask, keep func(*Holder) bool) (found []Hold
 	return found
 }
 
-// removeStopping removes the stopping allocations, which cost nothing, and returns them.
+// removeStopping removes the allocations that are already stopping from the trial, and returns
+// them. They add nothing to the cost.
 func (s *gangSearch) removeStopping(asks []*Ask) []Holder {
 	stopping := s.holders(asks, func(h *Holder) bool { return h.Ending })
 	slices.SortFunc(stopping, func(a, b Holder) int { return youngestFirst(&a, &b) })
@@ -178,8 +180,8 @@ func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 	return newGangPlan(asks, units)
 }
 
-// freeQuota evicts the cheapest allocations of the asks' own namespace until its quota covers
-// them, or no useful candidate is left.
+// freeQuota evicts the cheapest allocations of the asks' own namespace until the quota covers the
+// asks, or no useful candidate is left.
 func (s *gangSearch) freeQuota(asks []*Ask, r *preemptPolicy) (victims []Holder) {
 	if !s.quotaBound {
 		return nil
@@ -269,7 +271,7 @@ func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang 
 		Tests:   &s.tests,
 	}
 	for _, u := range units {
-		budget.load(u) // before Remove changes the usage of namespaces
+		budget.load(u) // must run before Remove changes the namespaces' usage
 		g.Candidates = append(g.Candidates, u.candidate())
 	}
 	return g
@@ -284,7 +286,7 @@ func (s *gangSearch) commit(stopping []Holder) ([]Way, bool) {
 		return nil, len(unplaced) == 0
 	}
 	ways := make([]Way, len(placed))
-	first := map[string]int{} // the first way on each node
+	first := map[string]int{} // index of the first Way on each node
 	for i, p := range slices.Backward(placed) {
 		ways[i], first[p.NodeID] = Way{Ask: p.Ask, NodeID: p.NodeID, NodeName: p.NodeName, placement: p}, i
 		t.steps = append(t.steps, step{group: asks[p.Ask].Group, placement: p})

@@ -17,22 +17,22 @@ type nodeSearch struct {
 	trial  *Trial
 	group  *Group
 	policy preemptPolicy
-	// replaces also makes the job's own allocations candidates, for an update that stops them
-	// first.
+	// replaces includes the job's own allocations in the candidates. It is set for an update that
+	// stops the old instances first.
 	replaces bool
-	// nodeOnly restricts the search to the node's own allocations. It then ignores limits that
-	// depend on other nodes, so it may overestimate the candidates.
+	// nodeOnly restricts the search to the node's own allocations. The search then ignores limits
+	// that depend on other nodes, so it may include too many candidates.
 	nodeOnly bool
-	// amortize computes the cost per instance: it divides by the number of instances, up to
-	// wanted, that fit once the victims have exited. A gang member then counts as one allocation,
-	// not as its whole gang.
+	// amortize computes the cost per instance. The cost is divided by the number of instances, up
+	// to wanted, that fit once the victims have exited. A gang member then counts as one
+	// allocation, not as its whole gang.
 	amortize bool
 	wanted   int
 
 	usage      *topology.Usage
 	stopping   []Holder
 	candidates []Holder
-	grants     []topology.Grant // of the candidates
+	grants     []topology.Grant // the grant of each candidate
 }
 
 // nodeVictims is the cheapest victim set on one node.
@@ -71,8 +71,9 @@ func (s *nodeSearch) collectCandidates(slot int32) bool {
 	return true
 }
 
-// applyBudgets drops the candidates that exceed a disruption budget or their namespace's borrowed
-// quota. It keeps those of the lowest priority, and among them the youngest.
+// applyBudgets drops the candidates whose preemption would exceed a disruption budget, or reclaim
+// more than their namespace has borrowed. It prefers to keep the candidates with the lowest
+// priority, and then the youngest.
 func (s *nodeSearch) applyBudgets() {
 	slices.SortFunc(s.candidates, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Priority, b.Priority), youngestFirst(&a, &b)) })
 	budget, gangs := s.trial.newBudget(&s.policy), map[string]bool{}
@@ -90,9 +91,9 @@ func (s *nodeSearch) applyBudgets() {
 	})
 }
 
-// chargeGang charges the gang of h to the budget, and reports whether the gang may be preempted.
-// If no limit applies to the gang, it avoids visiting the members, because a search calls it once
-// for each of the gang's nodes.
+// chargeGang charges the gang of h to the budget, and reports whether the gang may be preempted. A
+// search calls chargeGang once for each of the gang's nodes, so the members are visited only if a
+// limit applies to the gang.
 func (t *Trial) chargeGang(h *Holder, budget *preemptBudget) bool {
 	t.indexHolders()
 	return !t.protected[h.Gang] && budget.policy.outranks(h) || budget.charge(t.unitOf(h))
@@ -103,8 +104,8 @@ func youngestFirst(a, b *Holder) int {
 }
 
 // lowerBound returns the lowest priority p such that preempting all candidates up to p frees
-// enough CPU and memory. It returns 0 if the stopping allocations free enough, and false if no
-// priority does.
+// enough CPU and memory. It returns 0 if the stopping allocations free enough. It reports false if
+// preempting all candidates is not enough.
 func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
 	if !s.collectCandidates(slot) {
 		return 0, false

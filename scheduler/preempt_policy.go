@@ -12,15 +12,17 @@ import (
 // preemptPolicy describes which allocations a job may preempt.
 type preemptPolicy struct {
 	namespace, job string
-	// priority is the job's. Victims have a lower one, unless they are reclaimed.
+	// priority is the job's priority. Victims must have a lower priority, unless they use borrowed
+	// quota that is being reclaimed.
 	priority uint32
 	// maxVictimPriority is the highest priority that a search considers.
 	maxVictimPriority uint32
-	// ownNamespace is set if the job must borrow quota. If it could preempt an owner, the owner
-	// would reclaim the capacity in turn.
+	// ownNamespace restricts victims to the job's namespace. It is set if the job must borrow
+	// quota. If a borrower could preempt the quota's owner, the owner would reclaim the capacity
+	// in turn.
 	ownNamespace bool
-	// reclaim is set if the job is within its namespace's own quota. It may then preempt
-	// borrowed capacity of any priority.
+	// reclaim is set if the job is within its namespace's own quota. The job may then preempt
+	// allocations of any priority that use borrowed quota.
 	reclaim bool
 }
 
@@ -43,8 +45,8 @@ func (r *preemptPolicy) outranks(h *Holder) bool {
 	return h.Priority < r.priority && (!r.ownNamespace || h.Alloc.GetNamespace() == r.namespace)
 }
 
-// mayPreempt reports whether h is a candidate, apart from disruption budgets and from how much
-// its namespace has borrowed.
+// mayPreempt reports whether h is a preemption candidate. It does not check disruption budgets or
+// the amount that the namespace of h has borrowed.
 func (t *Trial) mayPreempt(r *preemptPolicy, h *Holder) bool {
 	if h.Ending || h.Fixed || h.Priority > r.maxVictimPriority || r.sameJob(h) {
 		return false
@@ -100,8 +102,8 @@ func costOfUnits(units []victimUnit) victim.Cost {
 	return victim.CostOf(candidates, set)
 }
 
-// preemptBudget limits the total that may be preempted. It tracks the disruption budgets of groups
-// and the quota that namespaces have borrowed.
+// preemptBudget limits how much may be preempted in total. It tracks the disruption budgets of
+// groups and the quota that namespaces have borrowed.
 type preemptBudget struct {
 	t        *Trial
 	policy   *preemptPolicy
@@ -167,7 +169,7 @@ func (a *preemptBudget) covers(units []victimUnit) bool {
 	}
 	maps.Copy(rest.budgets, a.budgets)
 	maps.Copy(rest.borrowed, a.borrowed)
-	// Only the last reclaimed unit may exceed what is borrowed, so the largest goes last.
+	// Only the last reclaimed unit may exceed the borrowed amount, so the largest is charged last.
 	sorted := slices.SortedStableFunc(slices.Values(units), func(x, y victimUnit) int {
 		return cmp.Compare(x.candidate().Weight, y.candidate().Weight)
 	})

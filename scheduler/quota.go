@@ -13,15 +13,16 @@ import (
 )
 
 // Ledger counts the usage of namespaces with a quota: the grants that their allocations hold on
-// existing nodes. Other namespaces cost nothing. The fleet keeps one so that its placements
-// respect quotas, and the FSM keeps one to enforce them on all others. It is not safe for
-// concurrent use.
+// existing nodes. Namespaces without a quota are not tracked. The fleet keeps a Ledger so that its
+// placements respect quotas. The FSM keeps another to enforce quotas on all other placements. A
+// Ledger is not safe for concurrent use.
 type Ledger struct {
 	accounts map[string]*account
 }
 
-// Open sets a namespace's quota. If the namespace was not counted, allocs yields the node and
-// assignment of each of its allocations. A nil quota stops counting it.
+// Open sets a namespace's quota. If the namespace was not counted before, Open reads the node and
+// assignment of each of its allocations from allocs. A nil quota removes the namespace from the
+// ledger.
 func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[string, *berthv1.Assignment]) {
 	if quota == nil {
 		delete(l.accounts, namespace)
@@ -44,7 +45,8 @@ func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[s
 // Counts reports whether a namespace's usage is counted.
 func (l *Ledger) Counts(namespace string) bool { return l.accounts[namespace] != nil }
 
-// Limited reports whether a namespace's quota limits any resource. An empty quota only counts.
+// Limited reports whether a namespace's quota limits any resource. With an empty quota, usage is
+// counted but not limited.
 func (l *Ledger) Limited(namespace string) bool {
 	a := l.accounts[namespace]
 	return a != nil && a.limited
@@ -61,7 +63,7 @@ func (l *Ledger) Usage(namespace string) Use {
 // Namespaces returns the counted namespaces, sorted.
 func (l *Ledger) Namespaces() []string { return slices.Sorted(maps.Keys(l.accounts)) }
 
-// Used returns a namespace's usage as a message, or nil if it is not counted.
+// Used returns a namespace's usage as a Quota message, or nil if the namespace is not counted.
 func (l *Ledger) Used(namespace string) *berthv1.Quota {
 	if a := l.accounts[namespace]; a != nil {
 		return a.used.Quota()
@@ -122,8 +124,8 @@ func (l *Ledger) DropNode(node string) {
 	}
 }
 
-// LeastUse returns the least quota that an instance of the group uses. It uses more if its
-// exclusive cores have several threads.
+// LeastUse returns the minimum quota usage of one instance of the group. The actual usage is
+// higher if the granted exclusive cores have several threads.
 func (g *Group) LeastUse() Use {
 	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1}
 	for _, h := range g.req.Total.Hugepages {
@@ -139,7 +141,7 @@ func (g *Group) LeastUse() Use {
 }
 
 // SetQuota sets a namespace's quota, or removes it if quota is nil. allocs yields the namespace's
-// allocations, and is used only if it had no quota.
+// allocations, and is read only if the namespace had no quota before.
 func (f *Fleet) SetQuota(namespace string, quota *berthv1.Quota, allocs iter.Seq[*berthv1.Alloc]) {
 	f.quotas.Open(namespace, quota, func(yield func(string, *berthv1.Assignment) bool) {
 		for a := range allocs {
@@ -169,7 +171,8 @@ func (f *Fleet) Borrows(asks []*Ask) bool {
 	return !a.within(&demand)
 }
 
-// maxDemandOf returns the quota usage of the asks on the nodes with the most threads per core.
+// maxDemandOf returns the maximum quota usage of the asks, which assumes placement on the nodes
+// with the most threads per core.
 func (f *Fleet) maxDemandOf(asks []*Ask) Use {
 	demand := demandOf(asks)
 	for _, ask := range asks {
@@ -193,8 +196,8 @@ func (f *Fleet) quotaMayBlock(asks []*Ask) bool {
 // Quotas returns the fleet's ledger, which the caller must not modify.
 func (f *Fleet) Quotas() *Ledger { return &f.quotas }
 
-// instancesInQuota returns how many instances of an ask the quota covers, and why it covers no
-// more. For a gang, that is all or none.
+// instancesInQuota returns how many instances of an ask fit in the quota and, if some do not, the
+// reason. For a gang, the number is either all instances or 0.
 func (f *Fleet) instancesInQuota(ask *Ask) (int, string) {
 	wanted, g := ask.wanted(), ask.Group
 	if !f.quotas.Limited(g.Key.Namespace) {
@@ -208,7 +211,8 @@ func (f *Fleet) instancesInQuota(ask *Ask) (int, string) {
 	return allowed, over
 }
 
-// charge counts a newly placed instance. It returns why that exceeds the quota, or "".
+// charge adds a newly placed instance to its namespace's usage. It returns a message if that
+// exceeds the quota, and "" otherwise.
 func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	if !f.quotas.Counts(g.Key.Namespace) {
 		return ""
@@ -219,8 +223,9 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	return over
 }
 
-// overQuota explains why the quota blocks the remaining instances. reason describes the first
-// blocked one, and is used if their minimum usage alone would fit.
+// overQuota explains why the quota blocks the remaining instances. reason describes why the first
+// of them was blocked. It is reported only if the minimum usage of the remaining instances would
+// fit in the quota.
 func (f *Fleet) overQuota(g *Group, remaining int, reason string) *berthv1.Explanation {
 	minimum := g.LeastUse()
 	all := minimum.times(uint64(remaining))

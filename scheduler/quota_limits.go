@@ -12,7 +12,7 @@ import (
 
 // quotaResource is a resource that a quota can limit.
 type quotaResource struct {
-	name   string // as messages show it; a device's kind
+	name   string // name in messages; for a device, its kind
 	device bool
 }
 
@@ -70,7 +70,7 @@ type account struct {
 	limited   bool
 	borrows   bool
 	used      Use
-	nodes     map[string]*Use // the parts of used by node, so that DropNode can subtract them
+	nodes     map[string]*Use // usage by node, so that DropNode can subtract it
 }
 
 func (a *account) setQuota(q *berthv1.Quota) {
@@ -83,15 +83,15 @@ func (a *account) setQuota(q *berthv1.Quota) {
 	a.limited = len(a.resources) > 0
 }
 
-// within reports whether more fits in the account's own quota, without borrowing.
+// within reports whether the account's own quota covers an additional usage, without borrowing.
 func (a *account) within(more *Use) bool {
 	return !slices.ContainsFunc(a.resources, func(r quotaResource) bool {
 		return r.of(more) > saturatingSub(r.of(&a.quota), r.of(&a.used))
 	})
 }
 
-// limit returns how much of a resource the account may use now. A borrower gets its own quota
-// plus whatever is idle of all other quotas for that resource together.
+// limit returns how much of a resource the account may use now. For an account that may borrow,
+// that is its own quota plus the unused part of all other accounts' combined quota.
 func (l *Ledger) limit(a *account, r quotaResource) uint64 {
 	if !a.borrows {
 		return r.of(&a.quota)
@@ -118,7 +118,8 @@ func (l *Ledger) limits(namespace string) (*account, []quotaResource) {
 	return nil, nil
 }
 
-// OverUse returns why more would exceed the namespace's quota, or "" if it would not.
+// OverUse returns a message if an additional usage would exceed the namespace's quota, and ""
+// otherwise.
 func (l *Ledger) OverUse(namespace string, more *Use) string {
 	a, resources := l.limits(namespace)
 	for _, r := range resources {
@@ -135,8 +136,8 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 	return ""
 }
 
-// instancesInQuota returns how many of the wanted instances the quota covers, where each is the
-// minimum usage of one instance. If the quota does not cover all of them, it also returns why.
+// instancesInQuota returns how many of the wanted instances fit in the quota. The argument each is
+// the minimum usage of one instance. If some instances do not fit, it also returns the reason.
 func (l *Ledger) instancesInQuota(namespace string, each *Use, wanted int) (int, string) {
 	a, resources := l.limits(namespace)
 	n := uint64(wanted)
@@ -152,7 +153,8 @@ func (l *Ledger) instancesInQuota(namespace string, each *Use, wanted int) (int,
 	return int(n), l.OverUse(namespace, &all)
 }
 
-// shortfall returns how much the namespace must release before more fits in its quota.
+// shortfall returns how much the namespace must release before an additional usage fits in its
+// quota.
 func (l *Ledger) shortfall(namespace string, more *Use) (short Use) {
 	a, resources := l.limits(namespace)
 	for _, r := range resources {
@@ -197,8 +199,8 @@ func (l *Ledger) isBorrowing(namespace string) bool {
 	return slices.ContainsFunc(resources, func(r quotaResource) bool { return a.borrows && r.of(&a.used) > r.of(&a.quota) })
 }
 
-// reclaimable returns what borrower uses beyond its quota, of the resources that owner has a
-// quota for.
+// reclaimable returns how much the borrower's namespace uses beyond its quota. It includes only
+// the resources for which the owner's namespace has a quota.
 func (l *Ledger) reclaimable(owner, borrower string) (borrowed Use) {
 	a, resources := l.limits(borrower)
 	_, owned := l.limits(owner)

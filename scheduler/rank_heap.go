@@ -24,7 +24,7 @@ func (h *rankHeap) pop(f *Fleet) {
 	h.siftDown(f)
 }
 
-// siftDown restores the heap after the top has become worse.
+// siftDown restores the heap order after the rank of the top element has become worse.
 func (h *rankHeap) siftDown(f *Fleet) {
 	s := *h
 	for i := 0; ; {

@@ -10,14 +10,14 @@ type Mover struct {
 	Alloc *berthv1.Alloc
 	// Group is the allocation's group. It may be nil if Stays is set.
 	Group *Group
-	// Stays is why the allocation cannot move, or empty if it can.
+	// Stays is the reason why the allocation cannot move, or empty if it can.
 	Stays string
 }
 
 // Rebalance plans moves that free the GPUs of nodes, and then whole nodes, and applies them to the
-// fleet. Each move fits after the previous ones, while the allocation still holds its old grant.
-// moversOn returns the allocations that hold grants on a node. Only nodes in pool are freed, unless
-// pool is empty or AllPools.
+// fleet. The moves can be carried out in order: each destination has enough capacity while the
+// allocation still holds its old grant. moversOn returns the allocations that hold grants on a
+// node. Only nodes in pool are freed, unless pool is empty or AllPools.
 func Rebalance(f *Fleet, moversOn func(nodeID string) []Mover, pool string, maxMoves int) *berthv1.RebalancePlan {
 	var nodes []*rebalance.Node
 	groups := map[*berthv1.Alloc]*Group{}

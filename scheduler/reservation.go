@@ -17,7 +17,8 @@ func ReservationOver(r *berthv1.Reservation, now time.Time) bool {
 	return r.GetEndTime() != nil && !now.Before(r.GetEndTime().AsTime())
 }
 
-// ReservationChange returns when a reservation next starts or ends, or zero if it never does.
+// ReservationChange returns the next time at which a reservation starts or expires, or zero if
+// there is none.
 func ReservationChange(r *berthv1.Reservation, now time.Time) time.Time {
 	if start := r.GetStartTime(); start != nil && now.Before(start.AsTime()) {
 		return start.AsTime()
@@ -49,15 +50,15 @@ func ReservationsOverlap(a, b *berthv1.Reservation) (nodeID string, overlap bool
 	return "", false
 }
 
-// ReservationRefuses returns why a job may not use a node with the given reservation, which may be
-// nil. It returns "" if the job may.
+// ReservationRefuses returns the reason why a job may not use a node, or "" if the job may use it.
+// reserved is the node's active reservation, or nil.
 func ReservationRefuses(reserved *berthv1.Reservation, job *berthv1.Job) string {
 	c := reservationClaim{name: job.GetReservation(), namespace: job.GetNamespace(), job: job.GetName()}
 	return c.rejectReason(reserved)
 }
 
-// reservationClaim is the reservation that a job names. It is zero for jobs that name none, so
-// that those share a view.
+// reservationClaim is the reservation that a job requests. It is the zero value for jobs without a
+// reservation, so that such jobs can share a staticView.
 type reservationClaim struct {
 	name           string // if empty, only unreserved nodes qualify
 	namespace, job string
@@ -84,8 +85,9 @@ func (c reservationClaim) rejectReason(reserved *berthv1.Reservation) string {
 	return ""
 }
 
-// Reserve replaces the active reservations. Their nodes accept new instances only from jobs that
-// name them. It returns the sorted IDs of the nodes whose reservation changed.
+// Reserve replaces the active reservations. A reserved node accepts new instances only from jobs
+// that request its reservation. Reserve returns the sorted IDs of the nodes whose reservation
+// changed.
 func (f *Fleet) Reserve(active []*berthv1.Reservation) (changed []string) {
 	after := map[string]*berthv1.Reservation{}
 	for _, r := range active {

@@ -7,10 +7,11 @@ import (
 
 // Resize replaces an allocation's grant, on the same node, with the CPU, memory, cores and devices
 // that its group now requests. Each task stays in its cells and keeps as many of its cores and
-// devices as it can. Ports and disk are unchanged. The node need not accept new placements.
+// devices as it can. Ports and disk are unchanged. The node does not have to be eligible for new
+// placements.
 //
-// On success, the fleet has the new grant, which ChangeAlloc can revert. On error, which is a
-// *Misfit, the fleet is unchanged.
+// On success, the fleet has the new grant, and ChangeAlloc can revert the change. On failure, the
+// error is a *Misfit and the fleet is unchanged.
 func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
 	slot, ok := f.slots[a.GetNodeId()]
 	if !ok {
@@ -37,7 +38,8 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 	return to, nil
 }
 
-// Growth returns how much more of each quota resource to uses than from.
+// Growth returns how much the usage of each quota resource increases when one assignment is
+// replaced by another.
 func Growth(from, to *berthv1.Assignment) Use {
 	after, before := UseOf(to), UseOf(from)
 	return after.minus(&before)

@@ -13,8 +13,8 @@ type Result struct {
 	Unplaced []Unplaced
 
 	f      *Fleet
-	grants []topology.Grant // of Placed, followed by spare ones
-	parts  []taskSpan       // of all placements, by task
+	grants []topology.Grant // the grant of each element of Placed, followed by spare grants for reuse
+	parts  []taskSpan       // one per task, for each placement whose Cell is -1
 }
 
 // Placed is an instance on a node.
@@ -24,7 +24,8 @@ type Placed struct {
 	// Slot identifies the node. See Fleet.NodeAt.
 	Slot int32
 	// Cell is the index of the instance's only cell if the group needs just shared CPU, memory,
-	// disk and ports. Each task then has exactly its request there. Otherwise Cell is -1.
+	// disk and ports. Each task is then granted exactly its request in that cell. Otherwise Cell
+	// is -1.
 	Cell int32
 
 	group *Group
@@ -34,8 +35,8 @@ type Placed struct {
 // taskSpan is the number of a grant's consecutive cells and devices that belong to one task.
 type taskSpan struct{ cells, devices uint16 }
 
-// PlaceInto is like Place, but builds no messages. With a reused Result, common asks need no heap
-// allocation. Release reverts a placement.
+// PlaceInto is like Place, but builds no protobuf messages. With a reused Result, common asks need
+// no heap allocation. Release reverts a placement.
 func PlaceInto(res *Result, f *Fleet, asks []*Ask) {
 	res.start(f)
 	res.Unplaced = f.place(asks, res, res.Unplaced)

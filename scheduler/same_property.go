@@ -11,12 +11,13 @@ import (
 // A same_property constraint keeps instances in one topology domain, such as a rack. The first
 // instance chooses the domain for all others, so this file scores domains by their free capacity.
 //
-// Domains that fit all instances rank first, then those that fit the most. Among domains that fit
-// all, the fullest wins. The emptiest wins instead with the spread strategy, or if some instances
-// are placed later, when other jobs may have taken their capacity.
+// Domains that fit all instances rank first, followed by the domains that fit the most instances.
+// Among domains that fit all instances, the fullest is preferred. The emptiest is preferred
+// instead with the spread strategy, or if some instances will be placed later, because other jobs
+// may take capacity in the meantime.
 //
 // Capacity is estimated from the nodes' totals. Only placement tests the exact fit, so PlaceGang
-// falls back to the other domains.
+// falls back to the other domains if the estimate was wrong.
 
 // colocatedGroup is one of the groups that a same_property constraint keeps in one domain.
 type colocatedGroup struct {
@@ -26,8 +27,8 @@ type colocatedGroup struct {
 }
 
 // compileColocated lists the groups that each same_property constraint applies to. A job-level
-// constraint applies to all groups of the job. Invalid groups are skipped, because their own
-// Compile fails.
+// constraint applies to all groups of the job. Invalid groups are skipped, because Compile reports
+// their errors when it is called for them.
 func (g *Group) compileColocated() {
 	for i := range g.limits {
 		l := &g.limits[i]
@@ -54,7 +55,7 @@ const shortagePenalty = 1000 * scoreUnit
 // domainCapacity is the free capacity of the nodes with one value of an attribute.
 type domainCapacity struct {
 	value    int32
-	free     [index.Dims]uint64 // total of the nodes that fit at least one group
+	free     [index.Dims]uint64 // summed over the nodes that fit at least one group
 	fit      []int64            // number of instances that fit, by group
 	shortage int64              // fraction of the request that does not fit, in millionths
 	weight   uint64             // weighted sum of free CPU, memory and GPUs

@@ -8,7 +8,8 @@ import "github.com/berthd/berth/topology"
 // Scan switches between placing by a full scan and by the index.
 func (f *Fleet) Scan(on bool) { f.scans = on }
 
-// Verify sets whether every placement is compared with a full scan, which makes it as slow as one.
+// Verify sets whether every placement is compared with a full scan. Verified placement is as slow
+// as a full scan.
 func (f *Fleet) Verify(on bool) { f.verifies = on }
 
 // Mismatches returns the number of verified placements that differed from the full scan.

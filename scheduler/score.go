@@ -21,10 +21,11 @@ import (
 // strategy, so one order serves all request shapes. See ranking.
 const (
 	scoreUnit = 1_000_000
-	// selfWeight scales the penalty for n instances of a service on a node, which is n/(n+1) of
-	// all affinities.
+	// selfWeight scales the penalty for a service's own instances on a node. For n instances, the
+	// penalty is n/(n+1) times the score for meeting all affinities.
 	selfWeight = scoreUnit
-	// lastResortPenalty outweighs all other parts of a score, so that a node with it ranks last.
+	// lastResortPenalty outweighs all other parts of a score, so that a node with this penalty
+	// ranks last.
 	lastResortPenalty = int64(1) << 50
 )
 
@@ -64,15 +65,16 @@ func toFixedPoint(x float64) int64 { return int64(float64(x * scoreUnit)) }
 type ranking uint8
 
 const (
-	// packed prefers nodes in use, and among them the fullest: the one whose emptiest cell has the
-	// smallest free fraction of CPU or memory. That cell bounds what still fits. Ties go to the
-	// least free capacity in all cells.
+	// packed prefers nodes in use, and among them the fullest. Fullness is measured on a node's
+	// emptiest cell, because that cell bounds what still fits: the smaller its free fraction of
+	// CPU or memory, the fuller the node. Ties go to the node with the least free capacity in all
+	// cells.
 	packed ranking = iota
 	// balanced prefers the node with the smallest fraction in use.
 	balanced
-	// gpuSparing is packed, but ranks nodes with free GPUs last, and among them prefers the most
-	// CPU per free GPU. It applies while there is a GPU demand, because GPUs without free CPU are
-	// stranded.
+	// gpuSparing is like packed, but ranks nodes with free GPUs last. Among those, it prefers the
+	// node with the most free CPU per free GPU, because GPUs without free CPU are stranded. It
+	// applies while there is a GPU demand.
 	gpuSparing
 )
 
@@ -92,7 +94,8 @@ func rankingOf(s berthv1.SchedulerConfig_Strategy) ranking {
 	return balanced
 }
 
-// The top two bits of a key: nodes in use, empty nodes, and nodes with free GPUs.
+// The top two bits of a key order nodes by class: nodes in use, then empty nodes, then nodes with
+// free GPUs.
 const (
 	inUse       uint64 = iota << 62
 	emptyNode   uint64 = iota << 62
@@ -107,7 +110,7 @@ func (k ranking) key(u *topology.Usage) uint64 {
 	return k.keyWith(u, &v)
 }
 
-// keyWith is key for a node whose free capacity is known.
+// keyWith is like key, for a node whose free capacity has already been computed.
 func (k ranking) keyWith(u *topology.Usage, free *index.Vector) uint64 {
 	if u.Machine().BareMetal {
 		return sizeKey(free)
@@ -120,8 +123,9 @@ func (k ranking) keyWith(u *topology.Usage, free *index.Vector) uint64 {
 			return key
 		}
 	}
-	// The number of free GPUs is most significant, so that other work avoids them. Then come 25
-	// bits for the emptiest cell, and then all cells. Empty nodes tie on that last part.
+	// Below the class, the number of free GPUs is most significant, so that work without GPUs
+	// avoids nodes that have free ones. The next 25 bits hold the free fraction of the emptiest
+	// cell. The low 30 bits hold the sum over all cells, which is set to 0 for empty nodes.
 	part, all := u.Freest()
 	tier := inUse
 	if !u.Used() {

@@ -13,17 +13,18 @@ type scorer struct {
 	valueScores [][]int64 // see computeValueScores
 	maxScore    int64     // upper bound of all scores
 	// tierScore is the score of the tier being searched. level is the number of the group's
-	// instances on each of its nodes, or mixedLevels. All tiers with a score of at least exhausted
-	// have been searched.
+	// instances on each node of that tier, or mixedLevels. exhausted is a score: all tiers at or
+	// above it have been searched.
 	tierScore int64
 	level     int32
 	exhausted int64
-	// confined is set if the ask is confined to nodes that were chosen for it, so that the free
-	// capacity of domains need not be compared.
+	// confined is set if the ask is restricted to preselected nodes. The free capacity of domains
+	// then does not need to be compared.
 	confined bool
 }
 
-// limitCounter is a limit with its counters. If every node has a unique value, it counts by node.
+// limitCounter is a limit with its instance counters. If every node has a unique value of the
+// attribute, instances are counted by node.
 type limitCounter struct {
 	*limit
 	column  *column
@@ -73,7 +74,7 @@ func resize[T any](s []T, n int) []T {
 	return slices.Grow(s[:cap(s)], n-cap(s))[:n]
 }
 
-// excludesValue reports whether the limit permits no further instance in a value.
+// excludesValue reports whether the limit forbids another instance on nodes with the given value.
 func (c *limitCounter) excludesValue(value int32) bool {
 	count := int32(0)
 	for _, t := range c.tallies {
@@ -94,7 +95,7 @@ func (c *limitCounter) excludesNode(slot int32) bool {
 	return c.full(count, c.total())
 }
 
-// total returns the total of the instances that the limit counts.
+// total returns the total number of instances that the limit counts.
 func (c *limitCounter) total() (all int32) {
 	for _, i := range c.groups {
 		all += int32(i.sum())
@@ -112,7 +113,8 @@ func (t *scorer) violatedLimit(slot int32) *limit {
 	return nil
 }
 
-// attachInstances attaches the group's counters once its first instance has created them.
+// attachInstances connects the scorer to the group's counters, which exist only after the first
+// instance is placed.
 func (t *scorer) attachInstances(f *Fleet, g *Group, own *instances) {
 	t.loadCounters(f, g)
 	if t.scores != nil {
@@ -134,7 +136,7 @@ func (t *scorer) changesOtherScores() bool {
 	return len(t.limits) > 0 || t.scores != nil && len(t.scores.d.columns) > 0
 }
 
-// nodeScore returns a node's score, or false if it takes no more instances.
+// nodeScore returns a node's score, or false if the node accepts no more instances.
 func (t *scorer) nodeScore(slot int32) (int64, bool) {
 	if len(t.limits) > 0 && t.violatedLimit(slot) != nil {
 		return 0, false

@@ -5,9 +5,11 @@ import (
 	"github.com/berthd/berth/scheduler/internal/index"
 )
 
-// nodeFinder finds the nodes for one ask. The next node comes from one of three sources: the node
-// of the previous instance, if it is certain to still rank first; the index, searched one score
-// tier at a time; or a heap of the nodes that the ask names or penalises.
+// nodeFinder finds the nodes for one ask. The next node comes from one of three sources:
+//
+//   - the node of the previous instance, if that node is certain to still rank first;
+//   - the index, which is searched one score tier at a time;
+//   - a heap of the nodes that the ask names or penalises.
 type nodeFinder struct {
 	f        *Fleet
 	ask      *Ask
@@ -16,8 +18,8 @@ type nodeFinder struct {
 
 	view            *staticView
 	scorer          scorer
-	own             *instances   // the group's; nil if it has none
-	hosts           []*instances // distinct_hosts excludes their nodes
+	own             *instances   // the group's instances; nil if it has none
+	hosts           []*instances // instances whose nodes distinct_hosts excludes
 	only            map[int32]bool
 	marks           []mark // by slot; see scratch.marks
 	stamp           uint64
@@ -28,11 +30,11 @@ type nodeFinder struct {
 	current         int32   // the slot that the index returned last, or noSlot
 	repeat          int32   // the slot to try first, or noSlot
 	stale           bool    // the index must be synchronised before the next search
-	staleTiers      bool    // it must be synchronised before the next tier
-	ahead           []int32 // the next slots, the last one first; valid until the index is synchronised
+	staleTiers      bool    // the index must be synchronised before the next tier
+	ahead           []int32 // the next slots in reverse order; valid until the index is synchronised
 	unindexed       rankHeap
 	unindexedFilled bool // unindexed has been filled
-	skipped         int  // own nodes that the last search skipped
+	skipped         int  // nodes that the last search skipped because of the group's instances
 	placed          int  // instances placed so far
 	assignments     fit.Builder
 }
@@ -77,7 +79,7 @@ func (r *nodeFinder) prepare() {
 	}
 }
 
-// markNodes records the nodes that the ask excludes, penalises or is confined to.
+// markNodes records the nodes that the ask excludes, penalises or is restricted to.
 func (r *nodeFinder) markNodes() {
 	f := r.f
 	r.only, r.hosts = nil, r.hosts[:0]
@@ -106,7 +108,8 @@ func (r *nodeFinder) markNodes() {
 	}
 }
 
-// improvesRank reports whether a placement on the node only improves its rank.
+// improvesRank reports whether a placement on the node can only improve the node's rank, never
+// worsen it.
 func (r *nodeFinder) improvesRank(slot int32) bool {
 	order := r.f.rankingOf(r.g)
 	if order != gpuSparing {
@@ -176,8 +179,8 @@ func (r *nodeFinder) Admits(slot int32) bool {
 	return false
 }
 
-// countSkipped counts a node that was rejected for its number of own instances, and marks the
-// group dense after many.
+// countSkipped counts a node that was rejected because of the number of the group's instances on
+// it. After more than denseThreshold such nodes, it marks the group as dense.
 func (r *nodeFinder) countSkipped(slot int32) {
 	if level := r.level(); r.own == nil || r.own.dense || level == mixedLevels || r.own.is(slot, level) {
 		return
@@ -187,8 +190,8 @@ func (r *nodeFinder) countSkipped(slot int32) {
 	}
 }
 
-// selectLane points the query at the group's nodes. For a dense group, it narrows them to the
-// current level.
+// selectLane restricts the query to the nodes that pass the group's static checks. For a dense
+// group, it also restricts the query to nodes that run exactly r.level() instances of the group.
 func (r *nodeFinder) selectLane() {
 	hint := &r.f.cacheEntry(r.g).hint
 	if level := r.level(); r.own != nil && r.own.dense && level != mixedLevels {
@@ -212,7 +215,7 @@ func (r *nodeFinder) level() int32 {
 // onePerNode reports whether a node takes at most one instance of the group.
 func (r *nodeFinder) onePerNode() bool { return r.g.distinctHosts != noScope || r.g.onePerValue }
 
-// rank returns a node's current rank, or false if its domain takes no more instances.
+// rank returns a node's current rank, or false if the node accepts no more instances.
 func (r *nodeFinder) rank(slot int32) (rank, bool) {
 	score, ok := r.scoreOf(slot)
 	return rank{score, r.f.keyOf(slot, r.g), r.f.hashes[slot], slot}, ok
@@ -227,7 +230,7 @@ func (r *nodeFinder) scoreOf(slot int32) (int64, bool) {
 	return score, ok
 }
 
-// keyOf returns a node's key for a group.
+// keyOf returns a node's sort key for a group.
 func (f *Fleet) keyOf(slot int32, g *Group) uint64 {
 	if f.usesGPURatings(g) {
 		return f.rate(slot, g)
@@ -352,8 +355,8 @@ func (r *nodeFinder) bestUnindexed() *rank {
 	return nil
 }
 
-// fillUnindexed ranks the nodes that bypass the index: those that the ask is confined to, or else
-// those that it penalises.
+// fillUnindexed ranks the nodes that bypass the index. These are the nodes to which the ask is
+// restricted or, for an unrestricted ask, the penalised nodes.
 func (r *nodeFinder) fillUnindexed() {
 	r.unindexedFilled = true
 	if r.ask.Nodes != nil || r.ask.within != nil {
@@ -379,7 +382,7 @@ func (r *nodeFinder) addUnindexed(slot int32) {
 }
 
 // tooFull reports whether the index shows that a node has too little capacity. The index may not
-// have this ask's placements yet, so it can only overestimate the capacity.
+// include this ask's placements yet, but that can only overestimate the free capacity.
 func (r *nodeFinder) tooFull(slot int32) bool {
 	if r.query.Index() == nil {
 		return false

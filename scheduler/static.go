@@ -23,13 +23,13 @@ type staticChecks struct {
 	archs         []string
 	drivers       []string
 	volumes       []*berthv1.VolumeGrant
-	network       string // mode; empty for the host's network
+	network       string // network mode; empty for host networking
 	constraints   []constraint.Check
 	affinities    []affinity
 	tolerations   []toleration
 	weightedArchs []string // architectures with a weight; the others are avoided
 	reservation   reservationClaim
-	features      berthv1.Requirement  // of the agent
+	features      berthv1.Requirement  // the feature level that the node's agent must support
 	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	key           string
 }
@@ -138,7 +138,8 @@ func (s *staticChecks) ok(n *berthv1.Node, reserved *berthv1.Reservation) bool {
 	return ok
 }
 
-// common returns the checks without constraints and affinities, which most jobs share.
+// common returns a copy of the checks without constraints and affinities. Most jobs have these
+// remaining checks in common.
 func (s *staticChecks) common() *staticChecks {
 	c := *s
 	c.constraints, c.affinities = nil, nil

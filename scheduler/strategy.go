@@ -7,7 +7,7 @@ import (
 
 // strategy is a job's placement strategy.
 type strategy struct {
-	own  bool // false uses the cluster's
+	own  bool // the job specifies kind; otherwise the cluster's strategy applies
 	kind berthv1.SchedulerConfig_Strategy
 }
 
@@ -22,7 +22,7 @@ func compileStrategy(s string) (strategy, error) {
 	return strategy{own: true, kind: berthv1.SchedulerConfig_Strategy(kind)}, nil
 }
 
-// of returns the effective strategy, given the cluster's.
+// of returns the job's own strategy if it has one, and otherwise the cluster's strategy.
 func (s strategy) of(cluster berthv1.SchedulerConfig_Strategy) berthv1.SchedulerConfig_Strategy {
 	if s.own {
 		return s.kind

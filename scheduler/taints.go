@@ -43,7 +43,7 @@ func (s *staticChecks) tolerationKey() []string {
 	return key
 }
 
-// taintsOf yields a node's taints: its agent's, then the operator's.
+// taintsOf yields a node's taints: first those set by its agent, then those set by an operator.
 func taintsOf(n *berthv1.Node) iter.Seq[*berthv1.Taint] {
 	return func(yield func(*berthv1.Taint) bool) {
 		for _, list := range [][]*berthv1.Taint{n.GetTaints(), n.GetOperatorTaints()} {

@@ -8,7 +8,7 @@ import (
 )
 
 // Trial simulates placements and preemptions on a fleet. The fleet must not be used for anything
-// else until Undo has reverted them.
+// else until Undo has reverted the trial.
 type Trial struct {
 	f         *Fleet
 	holdersOn func(nodeID string) []Holder
@@ -57,7 +57,7 @@ func (t *Trial) undoTo(n int) {
 	t.steps = t.steps[:n]
 }
 
-// Place places as many instances as fit without preemption, even of a gang.
+// Place places as many instances as fit without preemption. It may place part of a gang.
 func (t *Trial) Place(ask *Ask) []Placement {
 	placed, _ := Place(t.f, []*Ask{ask.asPartial()})
 	for _, p := range placed {
@@ -110,8 +110,8 @@ func (t *Trial) budgetLeft(key GroupKey) int {
 	return n
 }
 
-// unavailable reports whether removing h cannot help: it is removed already, or a hold will
-// take its resources.
+// unavailable reports whether removing h would free nothing, because h is already removed or a
+// hold will take its resources.
 func (t *Trial) unavailable(h *Holder) bool {
 	return t.removed[h.Alloc.GetId()] || t.f.isAwaited(h.Alloc)
 }
@@ -141,7 +141,8 @@ func (t *Trial) indexHolders() {
 	}
 }
 
-// stopping returns the allocations of a namespace with a quota that are stopping already.
+// stopping returns a namespace's allocations that are already stopping. The namespace must have a
+// quota.
 func (t *Trial) stopping(namespace string) (stopping []Holder) {
 	t.indexHolders()
 	for _, h := range t.namespaces[namespace] {

@@ -84,7 +84,7 @@ func (u *Use) sub(o *Use) {
 	}
 }
 
-// minus returns u less o, with no resource below 0.
+// minus returns u minus o, with no resource below 0.
 func (u *Use) minus(o *Use) Use {
 	rest := Use{CPUMilli: saturatingSub(u.CPUMilli, o.CPUMilli), MemoryMiB: saturatingSub(u.MemoryMiB, o.MemoryMiB),
 		DiskMiB: saturatingSub(u.DiskMiB, o.DiskMiB), Allocs: saturatingSub(u.Allocs, o.Allocs)}
@@ -121,8 +121,8 @@ func (u *Use) Quota() *berthv1.Quota {
 }
 
 // Emptiest returns the IDs of the ready, eligible nodes in a pool that meet the constraints. An
-// empty pool is the default one. They are sorted by allocations, granted CPU, granted memory and
-// name.
+// empty pool name selects the default pool. The nodes are sorted by number of allocations, then by
+// granted CPU, granted memory and name.
 func Emptiest(nodes []*berthv1.Node, pool string, constraints []*berthv1.Constraint, granted func(nodeID string) Use) ([]string, error) {
 	s := staticChecks{pool: cmp.Or(pool, defaultPool)}
 	for _, c := range constraints {
@@ -132,7 +132,7 @@ func Emptiest(nodes []*berthv1.Node, pool string, constraints []*berthv1.Constra
 		}
 		s.constraints = append(s.constraints, compiled)
 	}
-	s.tolerations = []toleration{{exists: true}} // the jobs that use the nodes have their own tolerations
+	s.tolerations = []toleration{{exists: true}} // ignore taints: the jobs that use the nodes have their own tolerations
 	type candidate struct {
 		node *berthv1.Node
 		use  Use

@@ -8,14 +8,15 @@ type staticView struct {
 	checks   *staticChecks
 	seen     uint64 // Fleet.changes when it was last refreshed
 	ok       slotset.Bitmap
-	avoid    slotset.Bitmap // nodes of last resort
-	avoided  int            // size of avoid
+	avoid    slotset.Bitmap // nodes that are used only as a last resort
+	avoided  int            // number of nodes in avoid
 	affinity []float32      // nil without affinities
 
-	// A view with constraints or affinities reads no nodes. It filters common, the view of all
-	// other checks, by attribute columns, so a new constraint costs nanoseconds per node.
+	// common is the shared view of all checks other than constraints and affinities. It is nil
+	// unless this view has constraints or affinities. Such a view filters common by attribute
+	// columns instead of reading the nodes, so a new constraint costs nanoseconds per node.
 	common                  *staticView
-	constraints, affinities []checkResults // in the order of checks
+	constraints, affinities []checkResults // in the same order as in checks
 }
 
 // Has implements index.NodeSet.
@@ -42,7 +43,8 @@ func (f *Fleet) static(s *staticChecks) *staticView {
 	return v
 }
 
-// newView copies the checks, so that the view keeps no group alive.
+// newView creates a view. It copies the checks, so that the view does not prevent the group from
+// being garbage-collected.
 func (f *Fleet) newView(s staticChecks) *staticView {
 	v := &staticView{f: f, checks: &s}
 	if len(s.constraints)+len(s.affinities) > 0 {
@@ -77,7 +79,7 @@ func (f *Fleet) refresh(v *staticView) {
 	}
 }
 
-// refreshFromCommon is refresh for a view that has a common one.
+// refreshFromCommon implements refresh for a view whose common field is set.
 func (f *Fleet) refreshFromCommon(v *staticView) {
 	f.refresh(v.common)
 	v.avoid, v.avoided = v.common.avoid, v.common.avoided
@@ -89,7 +91,7 @@ func (f *Fleet) refreshFromCommon(v *staticView) {
 		v.affinity = resize(v.affinity, len(f.nodes))
 	}
 	v.ok = resize(v.ok, len(v.common.ok))
-	last := int32(noSlot) // the last word computed, of 64 nodes
+	last := int32(noSlot) // index of the 64-node bitmap word that was computed last
 	f.catchUp(&v.seen, func(slot int32) {
 		if word := slot >> 6; word != last {
 			v.ok[word], last = v.common.ok[word], word
@@ -131,8 +133,8 @@ func (v *staticView) score(slot int32) int64 {
 // hasScores reports whether the view prefers some nodes.
 func (v *staticView) hasScores() bool { return v.affinity != nil || v.avoided > 0 }
 
-// catchUp calls fn for every slot with a static change since *seen, or for all slots if the log no
-// longer covers that. It then updates *seen.
+// catchUp calls fn for every slot with a static change since *seen, or for all slots if changeLog
+// no longer goes back that far. It then updates *seen.
 func (f *Fleet) catchUp(seen *uint64, fn func(slot int32)) {
 	oldest := f.changes - uint64(len(f.changeLog))
 	if *seen < oldest || *seen == 0 {

@@ -6,8 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A volume constrains placement twice. Its presence on a node is a static check. A claim to
-// write is part of the grant, like a static port, and is held until the allocation has exited.
+// A volume constrains placement in two ways. The node must have the volume, which is a static
+// check. A write claim is also part of the grant, like a static port, and is held until the
+// allocation has exited.
 
 func (g *Group) compileVolumes(job *berthv1.Job, group *berthv1.Group) {
 	for _, request := range group.GetVolumes() {
@@ -15,7 +16,8 @@ func (g *Group) compileVolumes(job *berthv1.Job, group *berthv1.Group) {
 	}
 }
 
-// VolumeRefuses returns why a node cannot serve a claim regardless of other claims, or "".
+// VolumeRefuses returns the reason why a node cannot serve a claim, or "" if it can. It ignores
+// conflicts with other claims.
 func VolumeRefuses(n *berthv1.Node, claim *berthv1.VolumeGrant) string {
 	switch v := n.Volume(claim.GetNamespace(), claim.GetName()); {
 	case v == nil:
@@ -44,11 +46,11 @@ func (r *nodeFinder) volumeRemedies() (remedies []string) {
 		case found.GetReadOnly() && found.GetStatus() == berthv1.Volume_ready:
 			remedies = append(remedies, `set access = "read-only" for `+claim.Describe())
 		case found != nil:
-			remedies = append(remedies, claim.Describe()+" is not ready: berth volume status "+claim.GetName())
+			remedies = append(remedies, claim.Describe()+" is not ready: run berth volume status "+claim.GetName())
 		case claim.GetNamespace() == "":
 			remedies = append(remedies, "no node has "+claim.Describe()+": add it to host_volumes in an agent's configuration")
 		default:
-			remedies = append(remedies, "no node has "+claim.Describe()+": berth volume create -namespace "+claim.GetNamespace()+" "+claim.GetName())
+			remedies = append(remedies, "no node has "+claim.Describe()+": run berth volume create -namespace "+claim.GetNamespace()+" "+claim.GetName())
 		}
 	}
 	return remedies

@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// Add grants all of g, or nothing. The error is a *Shortfall that names the first missing
-// resource.
+// Add accounts for g if all of it fits, and otherwise changes nothing. The error is a *Shortfall
+// that names the first missing resource.
 func (u *Usage) Add(g *Grant) error {
 	if s := u.add(g); s != nil {
 		return s
@@ -70,7 +70,8 @@ func (u *Usage) count(g *Grant) {
 	}
 }
 
-// checkOpen returns why the node accepts no grant like g, or nil.
+// checkOpen returns a Shortfall if the node cannot accept g regardless of its free capacity, and
+// nil otherwise.
 func (u *Usage) checkOpen(g *Grant) *Shortfall {
 	switch {
 	case u.stray > 0:
@@ -234,8 +235,8 @@ func (u *Usage) releaseDevice(i int, share uint32) {
 }
 
 // Force accounts for a grant without checking it, for example after a node's inventory has shrunk.
-// An overcommitted resource has nothing free until enough is released. Hugepage sizes and devices
-// that no longer exist are ignored.
+// An overcommitted resource has no free capacity until enough grants are released. Hugepage sizes
+// and devices that no longer exist are ignored.
 func (u *Usage) Force(g *Grant) {
 	for k := range g.Cells {
 		cg := &g.Cells[k]
@@ -279,7 +280,8 @@ func (u *Usage) Remove(g *Grant) {
 	}
 }
 
-// release releases the given numbers of g's first cells, devices and ports.
+// release releases a prefix of each of g.Cells, g.Devices and g.Ports. The arguments are the
+// lengths of the prefixes.
 func (u *Usage) release(g *Grant, cells, devices, ports int) {
 	for k := range g.Cells[:cells] {
 		cg := &g.Cells[k]

@@ -15,8 +15,8 @@ func (u *Usage) takeCPUs(cell int, set *CPUSet) {
 	u.findCores(cell)
 }
 
-// takeWord takes the free threads in one bitmap word. It updates their cores without branches,
-// which would be mispredicted for every other thread.
+// takeWord marks the free threads in one bitmap word as taken. It updates their cores without
+// branches, because the branches would be mispredicted for every second thread.
 func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	layout, c := &u.machine.layout, &u.cells[cell]
 	cores := u.words[layout.cells[cell].cores:]
@@ -33,8 +33,9 @@ func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// releaseCPUs releases threads of a cell and returns their number. A thread that is held twice stays
-// held. One that the cell no longer has is only counted.
+// releaseCPUs releases threads of a cell and returns their number. A thread that two grants hold
+// stays taken. A thread that the cell no longer has is included in the result but otherwise
+// ignored.
 func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 	schedulable := &u.machine.Cells[cell].Schedulable
 	for w, bitmap := range set.words {
@@ -53,8 +54,8 @@ func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 	return n
 }
 
-// releaseDuplicates releases one hold of each thread in a word that is held twice, and returns the
-// word without those threads.
+// releaseDuplicates handles the threads in a bitmap word that more than one grant holds. It
+// removes one duplicate record for each, and returns the word without those threads.
 func (u *Usage) releaseDuplicates(w int, bitmap uint64) uint64 {
 	for rest := bitmap; rest != 0; rest &= rest - 1 {
 		if removeOne(&u.extra.cpus, w<<6+bits.TrailingZeros64(rest)) {
@@ -64,8 +65,8 @@ func (u *Usage) releaseDuplicates(w int, bitmap uint64) uint64 {
 	return bitmap
 }
 
-// releaseWord releases the threads in one bitmap word, and the cores that become whole. Reserved
-// threads are never free, so their cores never become whole.
+// releaseWord releases the threads in one bitmap word, and marks a core as free once all its
+// threads are free. Reserved threads are never free, so their cores are never marked.
 func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	layout, c := &u.machine.layout, &u.cells[cell]
 	cores := u.words[layout.cells[cell].cores:]
@@ -87,8 +88,9 @@ func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// findCores recomputes the free whole cores of a cell with threadOffsets, after all words of a set
-// have been taken or released. Other cells are updated thread by thread.
+// findCores recomputes the free whole cores of a cell that has threadOffsets. Call it after all
+// words of a CPU set have been taken or released. For other cells it does nothing, because
+// takeWord and releaseWord update their cores thread by thread.
 func (u *Usage) findCores(cell int) {
 	layout, n := &u.machine.layout.cells[cell], 0
 	if layout.threadOffsets == nil {
@@ -172,9 +174,9 @@ func removeOne(list *[]uint16, x int) bool {
 	return i >= 0
 }
 
-// PickCores picks up to n free whole cores of a cell that are not in skip, the lowest first. It
-// ignores cores with more than maxThreads threads. It adds their threads to into and skip, and
-// returns the numbers of cores and threads.
+// PickCores picks up to n free whole cores of a cell that are not in skip, the lowest-numbered
+// first. It ignores cores with more than maxThreads threads. It adds the picked threads to the
+// sets into and skip, and returns the numbers of cores and threads.
 func (u *Usage) PickCores(cell, n, maxThreads int, into, skip *CPUSet) (cores, threads int) {
 	layout := &u.machine.layout.cells[cell]
 	all := u.machine.Cells[cell].Cores
@@ -224,7 +226,8 @@ func (u *Usage) pickCoresByWord(layout *cellLayout, n int, into, skip *CPUSet) (
 	return cores
 }
 
-// CoreCost returns the threads of a cell's n smallest free whole cores, or false if it has fewer.
+// CoreCost returns the total number of threads in a cell's n smallest free whole cores, or false
+// if the cell has fewer than n.
 func (u *Usage) CoreCost(cell, n int) (threads int, ok bool) {
 	c := &u.machine.Cells[cell]
 	if n > int(u.cells[cell].cores) {
@@ -264,9 +267,9 @@ func (c *Core) addTo(s *CPUSet) {
 	}
 }
 
-// PickThreads picks up to n free threads of a cell that are not in skip, adds them to into and
-// skip, and returns their number. It prefers partly used cores, so that whole cores stay whole,
-// and then the lowest threads.
+// PickThreads picks up to n free threads of a cell that are not in skip, adds them to the sets
+// into and skip, and returns their number. It prefers threads of partly used cores, so that free
+// cores stay whole, and then the lowest-numbered threads.
 func (u *Usage) PickThreads(cell, n int, into, skip *CPUSet) (threads int) {
 	c := &u.machine.Cells[cell]
 	for _, partlyUsed := range []bool{true, false} {

@@ -2,9 +2,10 @@ package topology
 
 import "slices"
 
-// Difference returns what the grants in need take beyond what those in have take. If the result
-// is kept free, all of need can be granted once all of have is released. Volume claims and
-// WholeNode are taken from need unchanged. The result is for Usage.Force, not Usage.Add.
+// Difference returns the resources that the grants in need require in addition to the resources of
+// the grants in have. If the result is kept free, all of need can be granted once all of have is
+// released. Volume claims and WholeNode are copied from need unchanged. Pass the result to
+// Usage.Force, not to Usage.Add.
 func Difference(need, have []Grant) Grant {
 	diff, covered := merge(need), merge(have)
 	for i := range diff.Cells {
@@ -25,8 +26,8 @@ func Difference(need, have []Grant) Grant {
 	return diff
 }
 
-// subtract removes what o takes. Exclusive threads and shared CPU use the same capacity, so
-// either kind in o can cover shared CPU in c.
+// subtract removes the resources of o from c. Exclusive threads and shared CPU use the same
+// capacity, so either kind in o can cover shared CPU in c.
 func (c *CellGrant) subtract(o *CellGrant) {
 	milli := remaining(c.totalMilli(), o.totalMilli())
 	var cpus CPUSet

@@ -1,7 +1,7 @@
 package topology
 
-// Grant is what one allocation holds on its node. The same value is passed to Usage.Add and later
-// to Usage.Remove. A cell may appear once for each task.
+// Grant is the set of resources that one allocation holds on its node. The same value is passed to
+// Usage.Add and later to Usage.Remove. A cell may appear once for each task.
 type Grant struct {
 	Cells   []CellGrant
 	Devices []DeviceGrant
@@ -16,15 +16,16 @@ type Grant struct {
 type CellGrant struct {
 	// Cell is the kernel's ID of the cell.
 	Cell uint32
-	// CPUs are exclusive.
+	// CPUs are the threads that are granted exclusively.
 	CPUs CPUSet
 	// CPUMilli is shared CPU in millicores.
 	CPUMilli  uint32
 	MemoryMiB uint64
 	Hugepages []Hugepages
 
-	// credit is the part of the CPUs' millicores that Force and Remove do not count. Difference
-	// sets it where the threads must stay free but other grants hold their capacity.
+	// credit is the number of millicores that Force and Remove deduct from the cost of CPUs.
+	// Difference sets it if specific threads must stay free while other grants still account for
+	// their millicores.
 	credit uint32
 }
 

@@ -12,20 +12,22 @@ type layout struct {
 	cpus     []cpuLayout // by CPU number
 }
 
-// cpuLayout is the index of a thread's core in its cell, and the core's next thread, cyclically.
+// cpuLayout locates a thread. core is the index of its core in the cell. next is the next thread
+// of the same core, in a circular list.
 type cpuLayout struct{ core, next uint16 }
 
 // cellLayout holds a cell's offsets in Usage.words and precomputed constants.
 type cellLayout struct {
 	// threadOffsets holds the threads of the first core if the cell has the usual numbering, in
 	// which the n-th threads of all cores are consecutive. Thread and core bitmaps can then be
-	// converted a word at a time. It is nil otherwise.
+	// converted a word at a time. With any other numbering, threadOffsets is nil.
 	threadOffsets []int
-	cores, pages  int // first word of each
+	cores, pages  int // offsets of the core bitmap and of the hugepage counters
 	coreWords     int
 	milli, memory int64 // capacity
-	// coreShare is a thread's fraction of the smallest whole core in units of 2^-32, rounded up.
-	// No thread count is large enough for the rounding to add a core.
+	// coreShare is the reciprocal of the number of threads in the smallest whole core, in units of
+	// 2^-32 and rounded up. It converts threads to cores without a division. The rounding error is
+	// too small to add a core for any possible thread count.
 	coreShare uint64
 	// milliPart and memoryPart are one millicore and one MiB as fractions of the capacity, in
 	// units of 2^-44. memoryless is wholePart if the cell has no memory, and otherwise 0.

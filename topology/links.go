@@ -2,11 +2,11 @@ package topology
 
 import "math/bits"
 
-// NVLink is a link type, and also the attribute that names a domain of devices linked through a
-// switch.
+// NVLink is a link type. It is also the name of the device attribute that identifies an NVLink
+// domain: a set of devices that are linked through a switch.
 const NVLink = "nvlink"
 
-// Link is a direct link between two devices. It need only be listed on one of them.
+// Link is a direct link between two devices. It only needs to be listed on one of the two devices.
 type Link struct {
 	// Peer is the ID of the other device. A link to an unknown device is ignored.
 	Peer string
@@ -46,14 +46,16 @@ const (
 	Levels
 )
 
-// Together is a set of two or more devices of one kind that are more useful as a whole.
+// Together is a set of two or more devices of one kind that are linked or close to each other, and
+// so are more useful if granted together.
 type Together struct {
 	Level   int
 	Kind    int // index in Machine.Kinds
 	Devices DeviceSet
 }
 
-// A link is encoded in a byte: the lanes of all link types, and a flag for NVLink.
+// A link is encoded in one byte. The low seven bits hold the largest lane count of any link type,
+// and the top bit marks NVLink.
 const (
 	laneBits  = 0x7f
 	nvlinkBit = 0x80
@@ -125,9 +127,9 @@ func (m *Machine) Linked(a, b int, by string) bool {
 	return m.Devices[a].PCIRoot != "" && m.Devices[a].PCIRoot == m.Devices[b].PCIRoot
 }
 
-// Twin returns the first device that is interchangeable with device i: it has the same kind,
-// location and links. Unless strict is set, a PCI root with no other device of that kind is not
-// part of the location.
+// Twin returns the first device that is interchangeable with device i, which means that it has the
+// same kind, cell, PCI root and links. Unless strict is set, the PCI root is ignored for a device
+// that is the only one of its kind under that root.
 func (m *Machine) Twin(i int, strict bool) int {
 	if strict {
 		return int(m.Devices[i].strictTwin)
@@ -142,7 +144,7 @@ type deviceLocation struct {
 	linked     bool
 }
 
-// findTwins computes the result of Twin. The relation is transitive.
+// findTwins precomputes the result of Twin for every device. Being interchangeable is transitive.
 func (m *Machine) findTwins() {
 	perRoot := map[deviceLocation]int{}
 	for i := range m.Devices {

@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// Limits of an inventory. NewMachine rejects larger ones.
+// Limits of an inventory. NewMachine rejects inventories that exceed them.
 const (
 	MaxCells   = 64
 	MaxDevices = 4096
-	MaxKinds   = 64 // of devices
+	MaxKinds   = 64 // distinct kinds of devices
 )
 
 // WholeDevice is a whole device in thousandths.
@@ -39,7 +39,7 @@ type Machine struct {
 	layout     layout
 }
 
-// Cell is one NUMA node. NewMachine sets the fields from Schedulable on.
+// Cell is one NUMA node. NewMachine sets Schedulable and the fields that follow it.
 type Cell struct {
 	// ID is the kernel's number for the cell. IDs may have gaps.
 	ID     uint32
@@ -61,8 +61,8 @@ type Cell struct {
 	Threads int
 	// WholeCores is the number of cores without a reserved thread.
 	WholeCores int
-	// CoreThreads and MostCoreThreads are the threads of the smallest and the largest whole core,
-	// or 0 if there is none.
+	// CoreThreads and MostCoreThreads are the numbers of threads in the smallest and the largest
+	// whole core, or 0 if the cell has no whole core.
 	CoreThreads, MostCoreThreads int
 	// Mixed reports whether whole cores differ in their number of threads.
 	Mixed bool
@@ -240,7 +240,7 @@ func (m *Machine) DeviceIndex(id string) int {
 	return -1
 }
 
-// deviceOf is DeviceIndex for a grant, and uses its hint.
+// deviceOf is like DeviceIndex for a grant's device, but tries the grant's index hint first.
 func (m *Machine) deviceOf(g *DeviceGrant) int {
 	if i := int(g.index); i < len(m.Devices) && m.Devices[i].ID == g.ID {
 		return i
@@ -258,8 +258,8 @@ func (c *Cell) HugepageIndex(sizeKiB uint64) int {
 	return -1
 }
 
-// Distance returns the ACPI SLIT distance between two cells, given by index. If it is unknown, it
-// is 10 within a cell and 20 between cells.
+// Distance returns the ACPI SLIT distance between two cells, given by index. If the distance is
+// unknown, it returns 10 within a cell and 20 between cells.
 func (m *Machine) Distance(a, b int) uint32 {
 	if d := m.Cells[a].Distances; b < len(d) {
 		return d[b]

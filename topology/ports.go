@@ -9,10 +9,10 @@ import (
 // PortSet is a sparse bitmap of port numbers, so its size depends on the ports in use. The zero
 // value is empty. Copies share memory.
 type PortSet struct {
-	words []portWord // ascending; none is empty
+	words []portWord // sorted by index; every word has at least one bit set
 }
 
-// portWord holds the 64 ports from 64*index.
+// portWord is the bitmap of the 64 ports that start at 64*index.
 type portWord struct {
 	bits  uint64
 	index uint16

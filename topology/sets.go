@@ -1,7 +1,7 @@
 package topology
 
-// maxSets limits the sets of one level, because links can form very many. Placement does not
-// protect the excess ones.
+// maxSets limits the linked sets per kind of device, because links can form a very large number of
+// sets. Placement does not try to keep the sets beyond the limit intact.
 const maxSets = 256
 
 // addSets adds the sets of one level.
@@ -54,7 +54,8 @@ type cliques struct {
 	steps int
 }
 
-// peersAfter returns the later devices of the kind that are linked to a device.
+// peersAfter returns the devices of the same kind that are linked to device i and have a higher
+// index.
 func (c *cliques) peersAfter(i int) (peers []int) {
 	for k := i + 1; k < len(c.m.Devices); k++ {
 		if c.m.Devices[k].kind == c.kind && c.m.Lanes(i, k) > 0 {
@@ -82,7 +83,7 @@ func (c *cliques) grow(clique, candidates []int) {
 		}
 		c.grow(append(clique[:len(clique):len(clique)], i), rest)
 		if len(rest) == len(candidates)-1-n && n == 0 {
-			return // the rest form one clique, so any set without this device is a subset
+			return // the remaining candidates form one clique, so no set without device i is maximal
 		}
 	}
 }

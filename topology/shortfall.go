@@ -2,7 +2,8 @@ package topology
 
 import "fmt"
 
-// The values of Shortfall.Resource. For a device that is in use, it is the device's kind.
+// The values of Shortfall.Resource. For a device that is in use, Resource is the device's kind
+// instead.
 const (
 	CPU       = "cpu"       // millicores
 	Cores     = "cores"     // exclusive threads or cores

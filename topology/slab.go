@@ -1,7 +1,8 @@
 package topology
 
-// Slab allocates usages in large chunks: 304 bytes for a node of two cells, and 576 for one of
-// eight. The zero value is ready for use. A chunk is freed once none of its usages is reachable.
+// Slab allocates Usage values in large chunks. A Usage takes 304 bytes for a node with two cells,
+// and 576 bytes for a node with eight. The zero value is ready for use. A chunk is freed once none
+// of its usages is reachable.
 type Slab struct {
 	ones    []oneCell
 	twos    []twoCell
@@ -17,7 +18,7 @@ type inline[Cells, Words any] struct {
 	words Words
 }
 
-// Sizes for common hardware. A node with more words uses the next size.
+// Inline sizes for common hardware. A node that needs more words uses the next larger size.
 type (
 	oneCell   = inline[[1]cellUsage, [4]uint64]
 	twoCell   = inline[[2]cellUsage, [8]uint64]

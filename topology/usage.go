@@ -17,7 +17,7 @@ type Usage struct {
 	// stray counts the grants on cells that the node no longer has. Their real usage is unknown,
 	// so Add rejects all grants until they are released.
 	stray uint32
-	sum   Summary     // of all cells
+	sum   Summary     // total of all cells
 	pages uint64      // MiB of free hugepages in all cells
 	extra *extraUsage // nil until needed
 }
@@ -27,14 +27,14 @@ type cellUsage struct {
 	memory  int64  // free MiB; negative if overcommitted
 	milli   int64  // free millicores; an exclusive thread takes 1000
 	extras  uint64 // granted hugepages and device shares
-	threads uint16 // free
-	cores   uint16 // free and whole
+	threads uint16 // number of free threads
+	cores   uint16 // number of free whole cores
 	pages   uint32 // MiB of free hugepages of all sizes
 }
 
 // extraUsage holds the state that few nodes need, so that Usage stays small.
 type extraUsage struct {
-	cpus, ports []uint16 // held twice because of forced grants
+	cpus, ports []uint16 // granted more than once because of Force
 	claims      []VolumeClaim
 }
 
@@ -74,8 +74,8 @@ func (u *Usage) clear() {
 // Machine returns the node's hardware.
 func (u *Usage) Machine() *Machine { return u.machine }
 
-// Summary is the free capacity of one cell or of all. It must have at most four fields, so that
-// the compiler keeps it in registers.
+// Summary is the free capacity of one cell or of all cells. It must have at most four fields, so
+// that the compiler keeps it in registers.
 type Summary struct {
 	// Milli is in millicores, and Memory in MiB.
 	Milli, Memory uint64
@@ -96,9 +96,10 @@ func (u *Usage) Summary(i int) Summary {
 	}
 }
 
-// Freest returns the free fraction of the emptiest cell, and the sum over all cells, in units of
-// 2^-24. A cell's fraction is that of its CPU or its memory, whichever is smaller. A cell without
-// memory counts only its CPU, and one without CPUs counts 0.
+// Freest returns the free fraction of the emptiest cell, and the sum of the fractions of all
+// cells, in units of 2^-24. A cell's free fraction is the smaller of its free CPU fraction and its
+// free memory fraction. A cell without memory uses only the CPU fraction, and a cell without CPUs
+// has a fraction of 0.
 func (u *Usage) Freest() (part, all uint64) {
 	for i := range u.cells {
 		c, layout := &u.cells[i], &u.machine.layout.cells[i]
@@ -176,7 +177,7 @@ func (u *Usage) FreeDevices(kind, cell int) int {
 	return int(u.devices[u.machine.classOf(kind, cell)])
 }
 
-// LargestShare returns the most free thousandths of any shareable device of a kind.
+// LargestShare returns the largest free share, in thousandths, on any shareable device of a kind.
 func (u *Usage) LargestShare(kind int) (largest uint32) {
 	for i := range u.machine.Devices {
 		if d := &u.machine.Devices[i]; d.kind == kind && d.Shareable {
@@ -202,7 +203,7 @@ func (u *Usage) NextPort(first uint16) uint16 {
 	return u.ports.NextFree(&u.machine.Reserved, max(first, u.machine.MinPort), u.machine.MaxPort)
 }
 
-// remaining returns capacity less used, or 0 if that is negative.
+// remaining returns capacity minus used, or 0 if that is negative.
 func remaining(capacity, used uint64) uint64 {
 	return capacity - min(used, capacity)
 }

@@ -19,8 +19,8 @@ type Check struct {
 	Attribute string
 	// Text is the constraint as written: "kernel.version >= 6.1".
 	Text string
-	// Detail describes a failure in an explanation. It is built once, because every node may need
-	// it.
+	// Detail describes a failure in an explanation. It is precomputed, because every node may fail
+	// the check.
 	Detail string
 	Match  func(value string, has bool) bool
 }
@@ -111,8 +111,9 @@ var operators = map[string]func(want string) (predicate, error){
 	},
 }
 
-// compareOrdered compares as numbers if both sides are numbers, else as versions if both are versions,
-// and else as text.
+// compareOrdered returns a predicate that compares a value with want. Two numbers are compared
+// numerically, unless want is a valid version and either number contains a dot. All other values
+// are compared as versions if both parse as versions, and otherwise as text.
 func compareOrdered(want string, ok func(int) bool) predicate {
 	number, numberErr := strconv.ParseFloat(want, 64)
 	wanted, versionErr := version.NewVersion(want)

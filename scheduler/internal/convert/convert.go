@@ -141,8 +141,8 @@ func cellOf(c *berthv1.Cell) (topology.Cell, error) {
 	return cell, nil
 }
 
-// deviceOf converts a device. Its cell becomes an index in cells. An unknown cell becomes -1,
-// unless the node has only one.
+// deviceOf converts a device, and replaces its cell ID with an index in cells. The index is -1 if
+// the cell is unknown, unless the node has only one cell.
 func deviceOf(d *berthv1.Device, cells []*berthv1.Cell) topology.Device {
 	cell := slices.IndexFunc(cells, func(c *berthv1.Cell) bool { return int64(c.GetId()) == int64(d.GetCell()) })
 	if len(cells) == 1 {
@@ -164,7 +164,8 @@ func invalid(field, format string, args ...any) error {
 	return problem.New(problem.Invalid, field, format, args...)
 }
 
-// AppendVolumeClaims appends the claims that can conflict with others: those of writers.
+// AppendVolumeClaims appends a claim for each grant with write access. Read-only grants never
+// conflict, so they need no claim.
 func AppendVolumeClaims(claims []topology.VolumeClaim, grants ...*berthv1.VolumeGrant) []topology.VolumeClaim {
 	for _, v := range grants {
 		if v.GetAccess() != berthv1.AccessReadOnly {

@@ -18,8 +18,8 @@ type hardwareLimits struct {
 	byResource map[string]hardwareLimit
 }
 
-// hardwareLimit counts the distinct node inventories that have too little of a resource.
-// closest is the smallest of their shortfalls.
+// hardwareLimit counts the distinct node inventories that have too little of a resource. closest
+// is the smallest shortfall among those inventories.
 type hardwareLimit struct {
 	inventories int
 	closest     *berthv1.Shortfall
@@ -43,8 +43,8 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	}
 }
 
-// smallestShortfall returns the resource's shortfall in the scope that has the most of it free, or
-// nil if any scope has enough. A scope is the whole node or one NUMA cell.
+// smallestShortfall returns the smallest shortfall of a resource among the scopes, or nil if any
+// scope has enough. A scope is the whole node or one NUMA cell.
 func smallestShortfall(scopes [][]*berthv1.Shortfall, resource string) (closest *berthv1.Shortfall) {
 	for _, shortfalls := range scopes {
 		i := slices.IndexFunc(shortfalls, func(s *berthv1.Shortfall) bool { return s.GetResource() == resource })

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// maxHeldBy is the number of allocations that a shortfall names.
+// maxHeldBy is the maximum number of allocations that a shortfall names.
 const maxHeldBy = 3
 
 // Holder is an allocation on a node.

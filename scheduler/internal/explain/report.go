@@ -13,7 +13,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Limits of an explanation. The servers store thousands of them.
+// Size limits of an explanation. They are small because the servers store thousands of
+// explanations.
 const (
 	maxFailed   = 12
 	maxNearest  = 5
@@ -23,7 +24,7 @@ const (
 // Check is a check that a node fails. Nodes with equal checks are counted together.
 type Check struct{ Name, Detail string }
 
-// The checks that fail although the node has enough of every resource.
+// Names of the checks that a node can fail even though it has enough of every resource.
 const (
 	Alignment = "alignment"
 	Topology  = "topology"
@@ -35,7 +36,7 @@ const (
 	DiskPressure = TaintPrefix + berthv1.TaintDiskPressure
 )
 
-// Report collects why each node fails for one request.
+// Report collects the reason why each node cannot fit one request.
 type Report struct {
 	req      *fit.Request
 	nodes    uint32
@@ -54,7 +55,7 @@ type nearMiss struct {
 // blockedNodes counts the nodes that fail only one check.
 type blockedNodes struct {
 	count int
-	first string // the lowest name
+	first string // the node name that sorts first
 }
 
 // NewReport returns an empty report.
@@ -73,7 +74,8 @@ func (r *Report) Add(n *berthv1.Node, m *topology.Machine, check Check, short []
 	}
 }
 
-// WouldFit records that a node, which was added with check, fails nothing else.
+// WouldFit records that check is the only check that a node fails. The node must also be passed to
+// Add.
 func (r *Report) WouldFit(n *berthv1.Node, check Check) {
 	b, seen := r.blocked[check]
 	if !seen || n.GetName() < b.first {
@@ -83,7 +85,8 @@ func (r *Report) WouldFit(n *berthv1.Node, check Check) {
 	r.blocked[check] = b
 }
 
-// Explanation returns the result. The given remedies precede those for failed checks.
+// Explanation builds the explanation. The given remedies are listed before the remedies for failed
+// checks.
 func (r *Report) Explanation(remedies []string) *berthv1.Explanation {
 	e := &berthv1.Explanation{Needs: Needs(r.req), Nodes: r.nodes, Failed: r.failedChecks(), Nearest: r.nearest()}
 	if r.nodes == 0 {
@@ -133,7 +136,7 @@ func remedy(check Check, b blockedNodes) string {
 	wouldFit := units.Count(uint64(b.count), "node") + " would fit"
 	switch check.Name {
 	case "eligibility":
-		return fmt.Sprintf("berth node eligibility -enable %s (%s)", b.first, wouldFit)
+		return fmt.Sprintf("run berth node eligibility -enable %s (%s)", b.first, wouldFit)
 	case "status":
 		return fmt.Sprintf("bring %s back online (%s: %s)", b.first, wouldFit, check.Detail)
 	case "driver":
@@ -155,7 +158,7 @@ func remedy(check Check, b blockedNodes) string {
 	return wouldFit + " without " + check.Detail
 }
 
-// toleration returns the block that tolerates the taint of a failed check.
+// toleration returns the job spec block that tolerates the taint of a failed check.
 func toleration(detail string) string {
 	key, value, hasValue := strings.Cut(strings.TrimPrefix(detail, TaintPrefix), "=")
 	if !hasValue {

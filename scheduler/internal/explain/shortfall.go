@@ -39,8 +39,8 @@ func Resources(u *topology.Usage, req *fit.Request) (Check, []*berthv1.Shortfall
 	return Check{short[0].GetResource(), summarize(short[0], u.Machine(), req)}, short
 }
 
-// onlyMisaligned reports whether the node has enough of everything, and only its closest cell
-// lacks devices.
+// onlyMisaligned reports whether the node has enough of every resource in total, and the cell that
+// comes closest to fitting lacks only devices.
 func onlyMisaligned(short []*berthv1.Shortfall) bool {
 	return !slices.ContainsFunc(short, func(s *berthv1.Shortfall) bool {
 		return s.GetCell() == topology.NodeWide || fit.AlignmentOf(s.GetResource()) == 0
@@ -107,8 +107,8 @@ func freeDevicesByCell(u *topology.Usage, d *fit.DeviceNeed) map[int]int {
 	return free
 }
 
-// cellScopes returns the shortfalls of each place that could hold the request: of every cell if
-// it needs a single one, and otherwise of all cells together.
+// cellScopes returns one list of shortfalls per cell if the request needs a single cell. Otherwise
+// it returns one list for all cells together.
 func cellScopes(u *topology.Usage, req *fit.Request) (scopes [][]*berthv1.Shortfall) {
 	cells := u.Machine().Cells
 	if req.Policy != fit.SingleCell || len(cells) < 2 {
@@ -124,7 +124,7 @@ func closestCellShortfalls(u *topology.Usage, req *fit.Request) []*berthv1.Short
 	return slices.MinFunc(cellScopes(u, req), func(a, b []*berthv1.Shortfall) int { return cmp.Compare(distance(a), distance(b)) })
 }
 
-// distance measures how far a node is from fitting: the sum of the fractions that it lacks.
+// distance measures how far a node is from fitting. It sums the missing fraction of each resource.
 func distance(short []*berthv1.Shortfall) (sum float64) {
 	for _, s := range short {
 		sum += float64(s.GetWanted()-min(s.GetFree(), s.GetWanted())) / float64(max(s.GetWanted(), 1))
@@ -132,8 +132,8 @@ func distance(short []*berthv1.Shortfall) (sum float64) {
 	return sum
 }
 
-// cellShortfalls checks CPU, memory and hugepages against the total of the cells with indexes
-// from first up to end. cell is the ID to report.
+// cellShortfalls checks CPU, memory and hugepages against the total of the cells with indexes in
+// [first, end). cell is the cell ID to report in the shortfalls.
 func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell int32) (short []*berthv1.Shortfall) {
 	var milli, memory uint64
 	var cores, threads int
@@ -166,8 +166,8 @@ func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell in
 	return short
 }
 
-// deviceShortfalls checks the aligned devices against one cell, and names the other cell that has
-// the most.
+// deviceShortfalls checks the aligned devices against one cell. Each shortfall also names the
+// other cell with the most free matching devices, if there is one.
 func deviceShortfalls(u *topology.Usage, req *fit.Request, cell int) (short []*berthv1.Shortfall) {
 	cells := u.Machine().Cells
 	for i := range req.Total.Devices {
@@ -209,7 +209,8 @@ func formatMeasure(unit func(uint64) string, noun string) func(uint64) string {
 	return func(n uint64) string { return "another " + unit(n) + " of " + noun }
 }
 
-// summarize describes a shortfall without amounts, so that nodes can be counted by it.
+// summarize describes a shortfall without amounts, so that nodes can be grouped by the
+// description.
 func summarize(s *berthv1.Shortfall, m *topology.Machine, req *fit.Request) string {
 	var milli, memory uint64
 	for i := range m.Cells {

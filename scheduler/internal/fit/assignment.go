@@ -6,14 +6,14 @@ import (
 )
 
 // Builder builds the assignments of one request. Instances in cells with the same ID share
-// messages, which must not be modified.
+// protobuf messages, so callers must not modify the assignments.
 type Builder struct {
 	Request *Request
 	byCell  map[int][]*berthv1.TaskGrant
 	whole   map[int]*berthv1.Assignment
 }
 
-// Build converts a choice on a node with the given hardware and address.
+// Build converts a choice to an assignment, for a node with the given hardware and address.
 func (s *Builder) Build(c *Choice, m *topology.Machine, address string) *berthv1.Assignment {
 	if c.Cell < 0 {
 		return &berthv1.Assignment{Tasks: s.exact(c), Ports: s.ports(c, address), DiskMib: s.Request.DiskMiB, WholeNode: s.Request.WholeNode, Volumes: s.Request.Volumes}
@@ -33,7 +33,7 @@ func (s *Builder) Build(c *Choice, m *topology.Machine, address string) *berthv1
 	return a
 }
 
-// inCell returns the task grants of a simple request in one cell.
+// inCell returns the task grants for a request of only shared CPU and memory in one cell.
 func (s *Builder) inCell(id uint32) []*berthv1.TaskGrant {
 	if tasks, ok := s.byCell[int(id)]; ok {
 		return tasks
@@ -70,7 +70,7 @@ func (s *Builder) exact(c *Choice) []*berthv1.TaskGrant {
 	return tasks
 }
 
-// cellGrant converts a cell grant. It returns nil for an empty one.
+// cellGrant converts a cell grant to its protobuf message. It returns nil if the grant is empty.
 func cellGrant(g *topology.CellGrant) *berthv1.CellGrant {
 	if g.CPUs.Empty() && g.CPUMilli == 0 && g.MemoryMiB == 0 && len(g.Hugepages) == 0 {
 		return nil

@@ -2,8 +2,9 @@ package fit
 
 import "github.com/berthd/berth/topology"
 
-// canHold reports whether the cells in set can hold the aligned resources, and the node the rest. It
-// ignores devices. The test is exact, because these resources can be divided freely over cells.
+// canHold reports whether the aligned resources fit in the cells in set, and the other resources
+// fit anywhere on the node. It ignores devices. The test is exact, because CPU, memory and
+// hugepages can be divided freely over cells.
 func (x *Fitter) canHold(set []int) bool {
 	return x.canHoldCPU(x.allowedCells(set, alignCPU)) && x.canHoldMemory(x.allowedCells(set, alignMemory)) && x.canHoldPages(x.allowedCells(set, alignHugepages))
 }
@@ -40,8 +41,9 @@ func (x *Fitter) canHoldPages(set []int) bool {
 	return true
 }
 
-// canHoldCPU takes the smallest whole cores first, up to each cell's capacity. Single threads and
-// shared CPU must fit in the remainder.
+// canHoldCPU reports whether the CPU request fits in the cells in set. It assigns the smallest
+// whole cores first, up to each cell's capacity. Single threads and shared CPU must fit in the
+// remainder.
 func (x *Fitter) canHoldCPU(set []int) bool {
 	n, u := &x.search.req.Total, x.search.u
 	var have totals
@@ -68,8 +70,9 @@ func (x *Fitter) canHoldCPU(set []int) bool {
 	return exclusive <= have.threads && n.Milli+1000*uint64(exclusive) <= have.milli
 }
 
-// coreCost returns the threads of the n smallest cores when core sizes differ. The cost of a
-// cell's next core never falls, so the greedy choice is optimal.
+// coreCost returns the total number of threads in the n smallest free cores, for cells whose cores
+// differ in size. Each further core of a cell is at least as large as the previous one, so the
+// greedy choice is optimal.
 func (x *Fitter) coreCost(set []int, n, smallest, largest int) (threads int, ok bool) {
 	u := x.search.u
 	x.taken = x.taken[:0]

@@ -22,7 +22,7 @@ type cellSearch struct {
 	steps  int
 	found  bool
 	lowest setCost
-	set    []int // the best so far
+	set    []int // the best set so far
 	picks  []int32
 }
 
@@ -48,9 +48,9 @@ func (c *setCost) compare(o *setCost) int {
 	return cmp.Or(cmp.Compare(c.span, o.span), c.pick.compare(&o.pick), cmp.Compare(c.empty, o.empty), cmp.Compare(c.weight, o.weight))
 }
 
-// maxSets limits the complete and partial sets that are tried for one size. That covers a node of
-// 16 cells (12,870 sets of 8, and 26,332 partial ones). On larger nodes, each cell's neighbours
-// are tried first, and the best set found within the limit is used.
+// maxSets limits the complete and partial sets that are tried for one size. The limit allows an
+// exhaustive search of a node with 16 cells (12,870 sets of 8, and 26,332 partial sets). On larger
+// nodes, each cell's neighbours are tried first, and the best set found within the limit is used.
 const maxSets = 1 << 16
 
 // begin reads the free capacity of each cell.
@@ -117,7 +117,8 @@ func (s *cellSearch) grow(first int, span uint32, have totals) {
 	}
 }
 
-// canSuffice reports whether the missing cells could supply the rest of the request.
+// canSuffice reports whether adding the given number of missing cells could supply the rest of the
+// request.
 func (s *cellSearch) canSuffice(have totals, missing int) bool {
 	n, req := &s.req.Total, s.req
 	if req.Align&alignMemory != 0 && have.memory+uint64(missing)*s.largest.memory < n.Memory {
@@ -192,7 +193,7 @@ type fewestKey struct {
 	shape   string
 }
 
-// maxFewest is the size at which that cache is cleared.
+// maxFewest is the size at which the cache in Fitter.fewestCells is cleared.
 const maxFewest = 4096
 
 // fewestCells returns the number of cells that a request needs on an empty node, or 0 if it does

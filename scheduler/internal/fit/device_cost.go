@@ -9,15 +9,16 @@ import (
 
 // pickCost is the cost of a choice of devices. Fields are compared in order.
 type pickCost struct {
-	// outside counts the devices outside the chosen cells. A GPU counts as gpuOutside.
+	// outside counts the devices outside the chosen cells. Each GPU counts as gpuOutside devices.
 	outside int
 	// distance sums the distances between the devices of each request. For a request with near, it
 	// sums the distances between each device and its closest target, in both directions.
 	distance uint64
-	// share is the sum of shareRank.
+	// share is the sum of shareRank over the devices that are granted in part.
 	share uint64
-	// split penalises fragmentation. For each level (link, PCI root, cell), it sums the squared
-	// free sizes of the device sets that the choice uses only in part.
+	// split penalises fragmentation. It has one entry per level (link, PCI root, cell). For each
+	// device set that the choice uses only in part, the entry adds the square of the set's number
+	// of free devices.
 	split [topology.Levels]int
 }
 
@@ -25,18 +26,19 @@ func (c *pickCost) compare(o *pickCost) int {
 	return cmp.Or(c.compareSums(o), slices.Compare(c.split[:], o.split[:]))
 }
 
-// compareSums compares without split, which is known only for a complete choice. The other fields
-// never fall as devices are added.
+// compareSums is like compare, but ignores split, which is known only for a complete choice. The
+// other fields never decrease as devices are added.
 func (c *pickCost) compareSums(o *pickCost) int {
 	return cmp.Or(cmp.Compare(c.outside, o.outside), cmp.Compare(c.distance, o.distance), cmp.Compare(c.share, o.share))
 }
 
-// gpuOutside is how many other devices a GPU outweighs, so that CPUs are placed next to the GPU
-// rather than next to the NIC.
+// gpuOutside is the weight of a GPU in pickCost.outside, relative to other devices. It ensures
+// that CPUs are placed next to the GPU rather than next to the NIC.
 const gpuOutside = 16
 
-// shareRank ranks taking a share of a device. Lower is better. With a GPU demand it prefers the
-// GPU whose remainder is most useful, and otherwise the device with the least left.
+// shareRank ranks a device as the source of a share. Lower is better. If there is a GPU demand, it
+// prefers the GPU whose remaining capacity would be most useful. Otherwise it prefers the device
+// with the least free capacity.
 func (p *deviceSearch) shareRank(d int, share uint32) uint64 {
 	if p.ranked && IsGPU(p.m.Devices[d].Kind) {
 		return p.ranks[d]

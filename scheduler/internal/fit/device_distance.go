@@ -4,15 +4,16 @@ import "github.com/berthd/berth/topology"
 
 // Components of the distance between devices. Links matter most, then location.
 const (
-	unlinked    = 1000 // more than the 127 lanes that are distinguished
-	linkStep    = 1000 // more than any distance of location
+	unlinked    = 1000 // exceeds the maximum of 127 lanes
+	linkStep    = 1000 // exceeds any distance that location adds
 	otherCell   = 100  // plus the NUMA distance, up to 255
 	ownCell     = 50
 	unknownCell = 500
 )
 
-// deviceDistance returns the distance between two devices. More link lanes make it smaller. The
-// location adds 0 under one PCI root, 50 in one cell, and otherwise depends on the NUMA distance.
+// deviceDistance returns the distance between two devices. More link lanes make the distance
+// smaller. Location adds 0 if the devices share a PCI root, 50 if they share a cell, and otherwise
+// an amount that depends on the NUMA distance.
 func deviceDistance(m *topology.Machine, a, b int) uint64 {
 	link := uint64(unlinked)
 	if lanes := m.Lanes(a, b); lanes > 0 {

@@ -147,20 +147,23 @@ func (d *DeviceNeed) Available(dev *topology.Device, free uint32) bool {
 	return free == topology.WholeDevice
 }
 
-// DeviceRequest is a task's DeviceNeed with its relations to the others.
+// DeviceRequest is a task's DeviceNeed, with its near constraints to the task's other device
+// requests.
 type DeviceRequest struct {
 	task int
 	Need *DeviceNeed
-	// targets are the requests of the same task that this one must be near.
+	// targets are the indexes of the task's requests that this request must be near.
 	targets []int
-	// dependents are the requests whose near constraint can be checked once this one is granted.
+	// dependents are the indexes of the requests whose near constraint can be checked once this
+	// request is granted.
 	dependents []int
 }
 
 // maxDeviceRequests limits the device requests of a group.
 const maxDeviceRequests = 64
 
-// compileDeviceRequests orders the tasks' device requests for granting. Those with near come last.
+// compileDeviceRequests sorts the tasks' device requests into the order in which they are granted.
+// Requests with a near constraint come last.
 func (req *Request) compileDeviceRequests() error {
 	for _, near := range []bool{false, true} {
 		for i := range req.Tasks {

@@ -15,8 +15,8 @@ type deviceSearch struct {
 	req      *Request
 	matching [][]int32 // available matching devices, by request
 	picks    [][]int32 // the current choice, by request
-	accepted []uint64  // by device, a bit for each request that it is a candidate for
-	free     []uint32  // free thousandths by device, less the current choice
+	accepted []uint64  // by device: bit k is set if the device is a candidate for request k
+	free     []uint32  // free thousandths by device, minus the current choice
 	idle     topology.DeviceSet
 	touched  topology.DeviceSet
 	quota    []int       // devices still to pick by kind and cell, for an even split
@@ -26,12 +26,12 @@ type deviceSearch struct {
 
 	inside    cellMask // the cells for aligned devices
 	unaligned bool     // ignore alignment
-	steps     int      // remaining of maxPicks
-	budget    int      // remaining of maxTotalPicks
+	steps     int      // steps left for this set of cells; see maxPicks
+	budget    int      // steps left for all sets of this size; see maxTotalPicks
 	found     bool
 	cost      pickCost
 	lowest    pickCost
-	best      []int32 // the cheapest choice so far, request after request
+	best      []int32 // the devices of the cheapest choice so far, in request order
 }
 
 // ShareRanker decides which GPU a share is taken from.
@@ -41,8 +41,8 @@ type ShareRanker interface {
 	RankShares(u *topology.Usage, req *Request, dst []uint64) bool
 }
 
-// SetShareRanker sets the ranker for GPU shares. With nil, a share takes the device with the least
-// left.
+// SetShareRanker sets the ranker for GPU shares. If r is nil, a share is taken from the device
+// with the least free capacity.
 func (x *Fitter) SetShareRanker(r ShareRanker) { x.picker.ranker = r }
 
 // cellMask is a set of cell indexes.
@@ -50,15 +50,15 @@ type cellMask uint64
 
 func (s cellMask) has(cell int) bool { return cell >= 0 && s&(1<<cell) != 0 }
 
-// maxPicks limits the devices tried for one set of cells, and maxTotalPicks for all sets of one size.
-// At the limit, the best choice so far is used, and without one the request does not fit. Choosing
-// 8 of 16 distinct devices takes at most 24,309 steps.
+// maxPicks limits the search steps for one set of cells, and maxTotalPicks limits the steps for
+// all sets of one size. When a limit is reached, the best choice so far is used. If none has been
+// found, the request does not fit. Choosing 8 of 16 distinct devices takes at most 24,309 steps.
 const (
 	maxPicks      = 1 << 16
 	maxTotalPicks = 1 << 18
 )
 
-// prepare collects the candidates. It reports false if a request has too few.
+// prepare collects the candidate devices. It reports false if a request has too few candidates.
 func (p *deviceSearch) prepare(u *topology.Usage, req *Request) bool {
 	p.u, p.m, p.req = u, u.Machine(), req
 	n := len(p.m.Devices)
@@ -108,7 +108,8 @@ func (p *deviceSearch) collectCandidates(k int) {
 	}
 }
 
-// pick searches with the aligned devices inside the given cells, or anywhere if unaligned is set.
+// pick searches for the cheapest devices and reports whether it found a choice. Aligned devices
+// must be in the given cells, unless unaligned is set.
 func (p *deviceSearch) pick(inside cellMask, unaligned bool) bool {
 	p.inside, p.unaligned = inside, unaligned
 	steps := min(maxPicks, p.budget)
@@ -140,7 +141,7 @@ func (p *deviceSearch) hasEnough() bool {
 	return true
 }
 
-// setCellQuotas sets each cell's part of each kind for an even split.
+// setCellQuotas sets how many devices of each kind each cell must supply in an even split.
 func (p *deviceSearch) setCellQuotas() {
 	p.quota = p.quota[:0]
 	if p.req.cells == 0 {
@@ -157,7 +158,7 @@ func (p *deviceSearch) setCellQuotas() {
 	}
 }
 
-// choose picks one more device for request k, from its candidates at start and later.
+// choose picks one more device for request k, from its candidates at index start and above.
 func (p *deviceSearch) choose(k, start int) {
 	w := &p.req.DeviceRequests[k]
 	missing := w.Need.Count - len(p.picks[k])

@@ -1,8 +1,8 @@
 // Package fit chooses the exact cores, memory, hugepages, devices and ports of one instance on one
 // node, and verifies grants that were chosen elsewhere.
 //
-// Compile turns a group into a Request. Fitter.Fit searches sets of NUMA cells (cells.go) and, for
-// each, choices of devices (device_search.go), and then builds the grant (grant.go).
+// Compile turns a group into a Request. Fitter.Fit searches sets of NUMA cells (cells.go), chooses
+// devices for each set (device_search.go), and then builds the grant (grant.go).
 package fit
 
 import (
@@ -29,8 +29,8 @@ type Choice struct {
 	Tasks []TaskChoice
 	Ports []uint16 // in the order of the request's ports
 	Grant topology.Grant
-	// Cell is the index of the only cell of a request for just shared CPU and memory, and
-	// otherwise -1. Tasks is not set if Cell is.
+	// Cell is the index of the chosen cell if the request is only for shared CPU and memory and
+	// fits in one cell. Tasks is not set in that case. Otherwise Cell is -1.
 	Cell int
 }
 
@@ -174,7 +174,7 @@ func (x *Fitter) choosePorts(u *topology.Usage, req *Request) bool {
 			}
 		}
 		x.choice.Ports = append(x.choice.Ports, next)
-		next++ // wraps after the last port; Usage.Add then rejects a duplicate
+		next++ // wraps around after the last port; Usage.Add then rejects the duplicate
 	}
 	return true
 }
@@ -188,8 +188,9 @@ func (req *Request) staticPort(port uint16) bool {
 	return false
 }
 
-// take builds the grant from the chosen cells and devices, and adds it to the usage. If core sizes
-// differ and the lowest cores have too many threads, it retries with the smallest.
+// take builds the grant from the chosen cells and devices, and adds it to the usage. If cores
+// differ in size, the cores with the lowest IDs may use too many threads. take then retries with
+// the smallest cores.
 func (x *Fitter) take(smallestFirst bool) (*Choice, bool) {
 	u, req, c := x.search.u, x.search.req, &x.choice
 	grant, cells := &c.Grant, len(x.all)
@@ -261,7 +262,8 @@ func (x *Fitter) Fits(u *topology.Usage, req *Request) bool {
 	return ok
 }
 
-// Count returns how many instances fit, up to limit but at least 1. It leaves the usage unchanged.
+// Count returns how many instances fit, counting at most max(limit, 1). It leaves the usage
+// unchanged.
 func (x *Fitter) Count(u *topology.Usage, req *Request, limit int) (n int) {
 	var grants []topology.Grant
 	for n < max(limit, 1) {

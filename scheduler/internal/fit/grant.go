@@ -7,8 +7,8 @@ import (
 )
 
 // grantWriter builds a grant task by task, and tracks the remaining capacity. Aligned resources
-// come from the chosen cells. Others come from any cell, the chosen ones first. Fitter.canHold has
-// established that the capacity suffices.
+// come from the chosen cells. Other resources may come from any cell, but the chosen cells are
+// used first. Fitter.canHold has already checked that the capacity suffices.
 type grantWriter struct {
 	u     *topology.Usage
 	req   *Request
@@ -22,9 +22,9 @@ type grantWriter struct {
 	cores         []int
 	pages         [][]uint64
 	skip          topology.CPUSet // exclusive threads already chosen
-	// parts holds the cell grants, one row of all cells per task.
+	// parts holds a cell grant for every task and cell, indexed by task and then by cell.
 	parts    []topology.CellGrant
-	occupied []bool // marks the parts in which the task has a resource
+	occupied []bool // by part: the task already has a resource in that cell
 	order    []int
 	split    evenSplit
 }
@@ -64,8 +64,8 @@ func (r *grantWriter) countPages() {
 	}
 }
 
-// write grants everything but devices. All tasks get their cores first, because those are the
-// hardest to fit.
+// write grants everything except devices. All tasks get their whole cores first, because cores are
+// the hardest resource to fit.
 func (r *grantWriter) write() bool {
 	need := &r.req.Total
 	return (need.Cores == 0 || r.each((*grantWriter).addCores)) && (need.Threads == 0 || r.each((*grantWriter).addThreads)) &&
@@ -95,9 +95,10 @@ func (r *grantWriter) preferCell(task, cell int) {
 	}
 }
 
-// cellOrder returns the cells that a task's resource may come from, in order of preference. Chosen
-// cells precede the others. Within each part, cells that the task already uses come first, and the
-// rest by their distance from the first of those.
+// cellOrder returns the cells that a task's resource may come from, in order of preference. The
+// chosen cells precede the other cells. Within each of those two lists, the cells that the task
+// already uses come first. The remaining cells are sorted by distance from the first cell that the
+// task uses.
 func (r *grantWriter) cellOrder(task int, a Alignment) []int {
 	cells := r.cells
 	if r.req.Align&a != 0 {
@@ -223,7 +224,8 @@ func (r *grantWriter) takeThreads(task, cell, n int) int {
 	return threads
 }
 
-// addShared grants shared CPU in one cell if possible, preferably one that also has the memory.
+// addShared grants shared CPU in one cell if possible. It prefers a cell that also has enough free
+// memory for the task.
 func (r *grantWriter) addShared(i int, t *taskNeed) bool {
 	grant := func(c int, n uint64) { r.part(i, c).CPUMilli += uint32(n) }
 	if r.isSplit(alignCPU) {
@@ -252,7 +254,7 @@ func (r *grantWriter) addMemory(i int, t *taskNeed) bool {
 	return r.fill(r.cellOrder(i, alignMemory), t.Memory, r.memory, grant)
 }
 
-// take grants n from one cell.
+// take grants n units of a resource from one cell. It reports false if the cell has too few.
 func (r *grantWriter) take(cell int, n uint64, free []uint64, grant func(cell int, n uint64)) bool {
 	if n == 0 {
 		return true
@@ -265,7 +267,7 @@ func (r *grantWriter) take(cell int, n uint64, free []uint64, grant func(cell in
 	return true
 }
 
-// fill grants n from the cells in order.
+// fill grants n units of a resource, using up the cells in order.
 func (r *grantWriter) fill(cells []int, n uint64, free []uint64, grant func(cell int, n uint64)) bool {
 	for _, c := range cells {
 		part := min(n, free[c])

@@ -6,13 +6,13 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// taskNeed is the need of one task.
+// taskNeed is the resource requirement of one task.
 type taskNeed struct {
 	name string
 	Need
 }
 
-// Need is an amount of the resources that belong to cells.
+// Need is a requirement for the resources that belong to NUMA cells.
 type Need struct {
 	Milli     uint64 // shared millicores
 	Cores     int    // whole physical cores
@@ -22,13 +22,13 @@ type Need struct {
 	Devices   []DeviceNeed
 }
 
-// simple reports whether the need has only shared CPU and memory.
+// simple reports whether only shared CPU and memory are required.
 func (n *Need) simple() bool {
 	return n.Cores == 0 && n.Threads == 0 && len(n.Hugepages) == 0 && len(n.Devices) == 0
 }
 
-// LeastMilli returns the least CPU that the need takes. It takes more if its cores have several
-// threads.
+// LeastMilli returns the minimum CPU requirement in millicores. The actual usage is higher if the
+// granted cores have several threads.
 func (n *Need) LeastMilli() uint64 { return n.Milli + 1000*uint64(n.Cores+n.Threads) }
 
 func (n *Need) add(o *Need) {

@@ -7,9 +7,9 @@ type policy uint8
 
 // The topology policies.
 const (
-	Anywhere   policy = iota // one cell if possible, otherwise any
-	bestEffort               // as few cells as fit
-	Restricted               // as few cells as on an empty node
+	Anywhere   policy = iota // one cell if possible, otherwise any cells
+	bestEffort               // as few cells as the free capacity allows
+	Restricted               // no more cells than would be needed on an empty node
 	SingleCell               // one cell
 )
 

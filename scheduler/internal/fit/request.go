@@ -23,14 +23,14 @@ type Request struct {
 	Policy       policy
 	Align        Alignment
 	cells        int  // number of cells for an even split, or 0
-	perCell      Need // each cell's part in an even split
+	perCell      Need // the requirement per cell in an even split
 	WholeNode    bool
 	Ports        []portNeed
 	claims       []topology.VolumeClaim
 	DynamicPorts int // how many of Ports are dynamic
 	DiskMiB      uint64
 	Volumes      []*berthv1.VolumeGrant
-	// Key is equal for requests that fit in the same free capacity.
+	// Key is equal for requests with identical resource requirements.
 	Key string
 }
 
@@ -38,7 +38,7 @@ type Request struct {
 type portNeed struct {
 	name   string
 	Static uint32
-	to     uint32 // the port inside the task, or 0 for the same
+	to     uint32 // the port inside the task, or 0 if it equals the host port
 }
 
 // toGrant returns the grant of the port on a node.
@@ -79,7 +79,7 @@ func (req *Request) SingleCell() bool {
 	return req.Policy == SingleCell && req.alignsAll() && len(req.Total.Devices) == 0 && req.cells == 0 && !req.WholeNode
 }
 
-// defaultMilli is the CPU of a task that requests none.
+// defaultMilli is the default CPU request of a task, in millicores.
 const defaultMilli = 100
 
 // compileNeeds compiles the group's ports, tasks and topology.
@@ -147,7 +147,8 @@ func compileTask(t *berthv1.Task) (taskNeed, error) {
 	return task, nil
 }
 
-// compileSplit computes each cell's part of the aligned resources for topology.cells above 1.
+// compileSplit computes the aligned resources that each cell must supply if topology.cells is
+// above 1.
 func (req *Request) compileSplit(cells int) error {
 	if cells <= 1 {
 		if cells == 1 {

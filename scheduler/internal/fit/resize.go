@@ -15,7 +15,7 @@ import (
 
 // Resize returns an assignment for req that keeps the cells of old and as many of its cores and
 // devices as possible. u must not include old, and is left unchanged. The error is of kind
-// problem.Conflict if capacity is lacking.
+// problem.Conflict if the node has too little free capacity.
 func Resize(req *Request, u *topology.Usage, n *berthv1.Node, old *berthv1.Assignment) (*berthv1.Assignment, error) {
 	r := resizer{req: req, u: u, node: n.GetName(), heldDevices: map[string]bool{}}
 	for _, t := range old.GetTasks() {
@@ -58,17 +58,18 @@ type resizer struct {
 // taskCell is a task's part of one cell.
 type taskCell struct {
 	grant *berthv1.CellGrant
-	cell  int // index
-	// units are the task's current whole cores or single threads. kept is the CPUs of the new
-	// grant. have counts its units so far, and wanted is the target.
+	cell  int // index in Machine.Cells
+	// units are the task's current whole cores or single threads. kept holds the CPUs of the new
+	// grant. have is the number of units in kept, and wanted is the number that the new grant
+	// needs.
 	units  []topology.CPUSet
 	kept   topology.CPUSet
 	have   int
 	wanted int
 }
 
-// assignment applies each task's new amounts. All tasks keep their cores before any picks new
-// ones, so that none takes another's.
+// assignment returns a copy of old with each task's new amounts. Every task's retained cores are
+// recorded before new cores are picked, so that no task takes the cores of another task.
 func (r *resizer) assignment(old *berthv1.Assignment) (*berthv1.Assignment, error) {
 	to := proto.CloneOf(old)
 	parts := make([][]taskCell, len(r.req.Tasks))
@@ -130,8 +131,8 @@ func unitsOf(cell *topology.Cell, cpus topology.CPUSet, threads bool) (units []t
 	return units
 }
 
-// divideAmounts divides the task's request over its cells in the current proportions. Each cell keeps
-// its lowest CPUs.
+// divideAmounts divides the task's request over its cells in the current proportions. In each
+// cell, the task keeps its lowest-numbered CPUs.
 func (r *resizer) divideAmounts(t *taskNeed, parts []taskCell) {
 	milli, memory, units := make([]uint64, len(parts)), make([]uint64, len(parts)), make([]uint64, len(parts))
 	for k, p := range parts {
@@ -227,8 +228,8 @@ func (r *resizer) shortage(grant *topology.Grant, err error) error {
 	return conflict("%s: %w", r.node, err)
 }
 
-// InProportion divides total in the proportions of by, or evenly if those are all 0. It uses the
-// largest remainder method, and breaks ties by position.
+// InProportion divides total in proportion to the weights in by, or evenly if all weights are 0.
+// It uses the largest remainder method, and breaks ties by position.
 func InProportion(total uint64, by []uint64) []uint64 {
 	sum := uint64(0)
 	for _, n := range by {

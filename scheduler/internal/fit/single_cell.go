@@ -2,8 +2,8 @@ package fit
 
 import "github.com/berthd/berth/topology"
 
-// pickCores picks whole cores: the lowest IDs if lowest is set, and otherwise those with the
-// fewest threads.
+// pickCores picks up to n whole cores. It prefers the cores with the lowest IDs if lowest is set,
+// and otherwise the cores with the fewest threads.
 func pickCores(u *topology.Usage, cell, n int, lowest bool, dst, skip *topology.CPUSet) (cores, threads int) {
 	c := &u.Machine().Cells[cell]
 	size := c.CoreThreads
@@ -17,7 +17,8 @@ func pickCores(u *topology.Usage, cell, n int, lowest bool, dst, skip *topology.
 	return cores, threads
 }
 
-// bestCell returns the fullest cell that can hold the need, preferring cells in use, or -1.
+// bestCell returns the fullest cell that can hold n, or -1 if there is none. It prefers cells that
+// are already in use.
 func bestCell(u *topology.Usage, n *Need) int {
 	best, bestUsed, bestWeight := -1, false, uint64(0)
 	least := n.LeastMilli()
@@ -32,7 +33,7 @@ func bestCell(u *topology.Usage, n *Need) int {
 	return best
 }
 
-// cellHolds reports exactly whether a cell can hold a need, apart from its devices.
+// cellHolds reports whether a cell can hold n. The test is exact, but ignores devices.
 func cellHolds(u *topology.Usage, cell int, n *Need) bool {
 	if u.FreeMilli(cell) < n.Milli || u.FreeMemory(cell) < n.Memory {
 		return false
@@ -52,8 +53,8 @@ func cellHolds(u *topology.Usage, cell int, n *Need) bool {
 	return true
 }
 
-// Free capacity is weighted in millicores. A core counts as 4 GiB, and a GPU as so much that work
-// without GPUs avoids it.
+// Weights for expressing free capacity as one number, in millicores. 4 GiB of memory counts as one
+// core. The weight of a GPU is so high that work without GPUs avoids cells with free GPUs.
 const (
 	MemoryPerCore = 4096 // MiB
 	GPUWeight     = 64_000

@@ -2,8 +2,9 @@ package fit
 
 import "slices"
 
-// evenSplit divides the aligned resources evenly over the chosen cells. It tracks each cell's
-// remaining share, by its position in the set. The first cells take the remainder of a division.
+// evenSplit divides the aligned resources evenly over the chosen cells. It tracks how much each
+// cell still has to supply, indexed by the cell's position in the set. If an amount is not
+// divisible, the first cells supply one unit more.
 type evenSplit struct {
 	milli, memory, cores, threads []uint64
 	pages                         [][]uint64 // by index in Request.Total.Hugepages
@@ -37,8 +38,9 @@ func divide(dst []uint64, total uint64, cells int) []uint64 {
 	return dst
 }
 
-// share grants a task n as evenly as possible. The remainder comes from the cells with the most
-// left, so cells never differ by more than one.
+// share grants n units to a task, divided over the cells as evenly as possible. Any remainder
+// comes from the cells that still have the most to supply, so the cells' totals never differ by
+// more than one.
 func (e *evenSplit) share(remaining []uint64, n uint64, take func(k int, n uint64) bool) bool {
 	cells := uint64(len(remaining))
 	each, extra := n/cells, n%cells

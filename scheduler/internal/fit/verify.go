@@ -300,8 +300,8 @@ func (v *verifier) checkEvenSplit() error {
 	return nil
 }
 
-// isPart reports whether n is one cell's part of an even split. Shared CPU and memory may be one
-// unit less.
+// isPart reports whether n is one cell's part of an even split. Because of rounding, shared CPU
+// and memory may be one unit below Request.perCell.
 func (v *verifier) isPart(n *Need) bool {
 	part := &v.req.perCell
 	if n.Cores != part.Cores || n.Threads != part.Threads || len(n.Hugepages) != len(part.Hugepages) ||

@@ -13,24 +13,25 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Demand is the distribution of GPU requests. It does not change once built, so the same grants
-// always give the same order of nodes. It is not safe for concurrent use.
+// Demand is the distribution of GPU requests. The distribution does not change once built, so the
+// same grants always produce the same order of nodes. A Demand is not safe for concurrent use.
 type Demand struct {
 	needs  []need // the most frequent first
-	scored int    // how many needs contribute to waste; all contribute to prices
-	// shares are the distinct shares of the needs. expectedUse maps a GPU's free milli-GPUs to how
-	// much of that is expected to be used eventually.
+	scored int    // number of needs that are scored individually; prices use all needs
+	// shares lists the distinct share sizes of the needs. expectedUse maps a GPU's free milli-GPUs
+	// to the amount that future requests are expected to use.
 	shares      []uint32
 	expectedUse [topology.WholeDevice + 1]float64
 	profiles    map[*topology.Machine]*profile
 
-	// Scratch space for one node: the free capacity of each GPU and, by share, how many times it
-	// fits and the free capacity of the GPUs that it does not fit.
+	// Scratch space for one node. free is the free capacity of each GPU. slots and below are
+	// indexed like shares: slots is how many times the share fits, and below is the total free
+	// capacity of the GPUs that are too full for the share.
 	free         []uint32
 	slots, below [maxGPUNeeds]uint32
 }
 
-// need is one distinct request.
+// need is a distinct GPU request, with statistics on its demand.
 type need struct {
 	key           string
 	frequency     float64 // number of instances
@@ -41,15 +42,15 @@ type need struct {
 	weight        float64 // fraction of the scored instances
 	level         int     // index of its share in Demand.shares
 	// volume is the need's fraction of the total demand, divided by the fraction of GPUs that can
-	// serve it.
+	// serve the need.
 	volume float64
 }
 
 // maxGPUNeeds limits Demand.scored.
 const maxGPUNeeds = 64
 
-// requested returns a request's first GPU need and its total number of GPUs. All are treated like
-// the first.
+// requested returns a request's first GPU requirement and its total number of GPUs. The demand
+// assumes that all of those GPUs have the same requirement as the first.
 func requested(req *fit.Request) (*fit.DeviceNeed, int) {
 	var first *fit.DeviceNeed
 	count := 0
@@ -70,8 +71,9 @@ func Requested(req *fit.Request) bool {
 	return device != nil
 }
 
-// NewDemand returns the demand of the wanted instances of each request, on a fleet with the given
-// number of nodes of each hardware. It returns nil if no GPU is wanted.
+// NewDemand computes the GPU demand. machines is the number of nodes with each hardware
+// configuration, and wanted is the number of instances of each request. NewDemand returns nil if
+// no instance requests a GPU.
 func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) *Demand {
 	needs := countNeeds(wanted)
 	if len(needs) == 0 {
@@ -139,8 +141,8 @@ func (n *need) makeKey() string {
 	return fmt.Sprintf("%q %d %d %q %d %s %v %v", n.device.Kind, n.count, n.device.Share, n.device.Model, n.device.Memory, checks.String(), n.milli, n.memory)
 }
 
-// scaleBySupply divides each need's volume by the fraction of GPUs that can serve it: matching ones on
-// nodes that it fits when they are empty.
+// scaleBySupply divides each need's volume by the fraction of GPUs that can serve the need. A GPU
+// counts if it matches and the request fits the GPU's node when that node is empty.
 func (d *Demand) scaleBySupply(machines map[*topology.Machine]int) {
 	total := 0
 	serving := make([]int, len(d.needs))
@@ -160,10 +162,11 @@ func (d *Demand) scaleBySupply(machines map[*topology.Machine]int) {
 			d.needs[i].volume = 0
 		}
 	}
-	clear(d.profiles) // their prices used the unscaled volumes
+	clear(d.profiles) // the cached prices were computed from the unscaled volumes
 }
 
-// fillTries is the number of requests after which a GPU's remainder counts as stranded.
+// fillTries is the number of consecutive requests that must fail to fit before a GPU's free
+// capacity counts as stranded.
 const fillTries = 100
 
 // computeExpectedUse fills expectedUse, assuming that requests arrive at random and take the GPU
@@ -200,14 +203,14 @@ type profile struct {
 	gpus []int32 // device indexes, at most maxRatedGPUs
 	// price is the scarcity of each GPU. It is 1 if all GPUs of the fleet are equally in demand.
 	price []float64
-	// accepted has, for each need, a bit for each of gpus that matches.
+	// accepted holds a bitmap for each need. Bit k is set if gpus[k] matches the need.
 	accepted []uint64
 	all      uint64
 	fits     []bool // whether each need fits the empty node
-	uniform  bool   // each need accepts all of gpus or none
+	uniform  bool   // each need matches either all of the GPUs or none
 }
 
-// maxRatedGPUs is the number of a node's GPUs that are scored.
+// maxRatedGPUs is the maximum number of GPUs per node that are scored.
 const maxRatedGPUs = 64
 
 func (d *Demand) profileOf(m *topology.Machine) *profile {

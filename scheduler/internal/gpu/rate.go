@@ -15,12 +15,15 @@ const (
 	priceWeight = 0.6 // use of scarce GPUs
 )
 
-// cost returns the milli-GPUs expected to be stranded on the node in d.free, plus the price of
-// what is in use. Only differences between costs are meaningful.
+// cost returns the milli-GPUs that are expected to be stranded on the node described by d.free,
+// plus the price of the GPU capacity in use. Only differences between costs are meaningful.
 //
-// Three estimates of stranding are added: for each need, what stays free if the node is filled
-// with only that need, given its CPU and memory; what one more instance of it cannot use; and what
-// random requests leave on each GPU.
+// The stranded capacity is the sum of three estimates:
+//
+//   - for each need, the capacity that stays free if the node is filled with only that need,
+//     within the node's CPU and memory;
+//   - for each need, the capacity that its next instance cannot use;
+//   - the capacity that random requests leave unused on each GPU.
 func (d *Demand) cost(p *profile, milli, memory float64) float64 {
 	free := d.free
 	var total uint32
@@ -66,8 +69,8 @@ func (d *Demand) cost(p *profile, milli, memory float64) float64 {
 	return sum
 }
 
-// freeOf returns the free capacity of the accepted GPUs: in total, in whole shares, and on GPUs
-// with less than one share.
+// freeOf sums up the free capacity of the accepted GPUs. all is the total, slots is how many times
+// share fits, and below is the total on GPUs that are too full for share.
 func freeOf(free []uint32, accepted uint64, share uint32) (all, slots, below uint32) {
 	for k, l := range free {
 		if accepted>>k&1 == 0 {
@@ -86,7 +89,7 @@ func freeOf(free []uint32, accepted uint64, share uint32) (all, slots, below uin
 // Unrated is the rating of a node that the request does not fit.
 const Unrated = math.MaxUint64
 
-// Rate returns how much placing the request on a node increases its cost. Lower is better.
+// Rate returns how much placing the request on a node increases the node's cost. Lower is better.
 func (d *Demand) Rate(u *topology.Usage, req *fit.Request) uint64 {
 	m := u.Machine()
 	p := d.profileOf(m)
@@ -114,8 +117,8 @@ func (d *Demand) Rate(u *topology.Usage, req *fit.Request) uint64 {
 	return best
 }
 
-// sharedGPU returns the request for a share of one GPU, if there is exactly one. The choice of
-// that GPU is rated too.
+// sharedGPU returns the request's requirement for a share of a single GPU, or nil unless there is
+// exactly one such requirement. For that share, each candidate GPU is rated separately.
 func sharedGPU(req *fit.Request) *fit.DeviceNeed {
 	var shared *fit.DeviceNeed
 	for i := range req.DeviceRequests {
@@ -147,8 +150,8 @@ func (d *Demand) RankShares(u *topology.Usage, req *fit.Request, into []uint64) 
 	return true
 }
 
-// ratingOf rounds a cost difference to 1/1024 of a milli-GPU, so that floating-point noise decides
-// nothing.
+// ratingOf rounds a cost difference to 1/1024 of a milli-GPU, so that floating-point noise does
+// not affect the order of nodes.
 func ratingOf(delta float64) uint64 {
 	const middle = 1 << 52
 	return uint64(middle + int64(math.Round(float64(delta*1024))))
@@ -167,15 +170,15 @@ func (d *Demand) loadFree(u *topology.Usage, p *profile) (milli, memory float64)
 	return milli, memory
 }
 
-// mayTake reports whether GPU k matches and is free enough. Of equivalent GPUs, only the first
-// does.
+// mayTake reports whether GPU k matches w and has enough free capacity. Among equivalent GPUs, it
+// reports true only for the first.
 func (d *Demand) mayTake(m *topology.Machine, p *profile, k int, w *fit.DeviceNeed) bool {
 	dev, free := &m.Devices[p.gpus[k]], d.free[k]
 	return w.Available(dev, free) && w.Matches(dev) && !(p.uniform && slices.Contains(d.free[:k], free))
 }
 
-// takeFirst subtracts a need from the first GPUs that can serve it. It reports false if there are
-// too few, unless the node may have unrated ones.
+// takeFirst subtracts w from the first GPUs that can serve it. It reports false if there are too
+// few, unless the node may have more than maxRatedGPUs GPUs.
 func (d *Demand) takeFirst(m *topology.Machine, p *profile, w *fit.DeviceNeed) bool {
 	wanted := w.Count
 	for k, at := range p.gpus {

@@ -12,7 +12,8 @@ import (
 // order is a position in the index: the key, then the stable hash.
 type order struct{ key, hash uint64 }
 
-// bound is an order whose ties are broken by node ID, so it is unique.
+// bound is a position in the index that is unique, because the node ID breaks ties between equal
+// orders.
 type bound struct {
 	order
 	node *berthv1.Node
@@ -32,15 +33,15 @@ func (a *bound) compare(b *bound) int {
 
 // bounds is a sorted list of bounds, stored as an implicit 8-ary search tree.
 type bounds struct {
-	// octets holds the levels of the tree, root first. The leaves hold all orders, and each level
-	// above every eighth. Unused positions hold maxOrder.
+	// octets holds the levels of the tree, root first. The leaves hold all orders. Each higher
+	// level holds every eighth order of the level below. Unused positions hold maxOrder.
 	octets []octet
 	n      int
-	// nodes is separate because searches rarely need it.
+	// nodes holds the node of each bound. It is stored separately because searches rarely need it.
 	nodes []*berthv1.Node
 }
 
-// octet fills two cache lines.
+// octet is a node of the search tree. It fills two cache lines.
 type octet [8]order
 
 // maxOrder sorts after every entry.
@@ -50,7 +51,8 @@ func (l *bounds) at(i int) bound { return bound{*l.order(i), l.nodes[i]} }
 
 func (l *bounds) order(i int) *order { return &l.octets[l.leaves()+i/8][i%8] }
 
-// leaves returns the index of the first leaf: the last 8^n of 1 + 8 + ... + 8^n octets.
+// leaves returns the index of the first leaf. The tree has 1 + 8 + ... + 8^n octets, and the last
+// 8^n are leaves.
 func (l *bounds) leaves() int { return len(l.octets) / 8 }
 
 func (l *bounds) insert(i int, b bound) {
@@ -105,8 +107,9 @@ func (l *bounds) updateParents(i int) {
 	}
 }
 
-// upTo returns the index of the last bound that is not after the given one, or 0 if all are. It
-// compares eight at a time without branches, which would be unpredictable.
+// upTo returns the index of the last bound that sorts at or before the given position, or 0 if
+// there is none. It compares eight bounds at a time without branches, because the branches would
+// be unpredictable.
 func (l *bounds) upTo(o order, node *berthv1.Node) int {
 	i := 0
 	for from := 0; from < len(l.octets); from = 8*from + 1 {
@@ -119,7 +122,7 @@ func (l *bounds) upTo(o order, node *berthv1.Node) int {
 	return i
 }
 
-// upTo returns the index of the last order that is not after o, or 0 if all are.
+// upTo returns the index of the last order that sorts at or before o, or 0 if there is none.
 func (e *octet) upTo(o order) int {
 	return 7 - (o.before(&e[1]) + o.before(&e[2]) + o.before(&e[3]) + o.before(&e[4]) +
 		o.before(&e[5]) + o.before(&e[6]) + o.before(&e[7]))

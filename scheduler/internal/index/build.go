@@ -51,8 +51,9 @@ func (x *Index) collectItems() []sortItem {
 // digitBits is the number of bits per pass of the radix sort.
 const digitBits = 11
 
-// radixSort sorts the list by three digits of the hashes and then by the digits in which keys
-// differ. An insertion sort fixes the rare remaining ties.
+// radixSort sorts the list by key, then by hash. It makes three passes over the top digits of the
+// hashes, and then one pass for each digit in which the keys differ. A final insertion sort
+// resolves the rare remaining ties.
 func (x *Index) radixSort(list []sortItem) []sortItem {
 	other := make([]sortItem, len(list))
 	var every, some uint64 = ^uint64(0), 0

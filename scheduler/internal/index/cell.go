@@ -2,8 +2,8 @@ package index
 
 import "github.com/berthd/berth/topology"
 
-// fitting returns a bit for each shape that a node's free capacity v covers. A single-cell shape
-// must be covered by one cell.
+// fitting returns a bit for each shape that fits in a node's free capacity v. For a single-cell
+// shape, the bit is set only if one cell has enough free capacity.
 func (x *Index) fitting(slot int32, v *Vector) uint64 {
 	s := &x.shapes
 	word := s.fitting(v)
@@ -23,7 +23,8 @@ func (x *Index) fitting(slot int32, v *Vector) uint64 {
 	return word &^ (wanted &^ found)
 }
 
-// mayFit is fitting for one shape. It does not use the levels.
+// mayFit is like fitting, but tests one shape directly instead of using the lookup tables in
+// shapes.levels.
 func (x *Index) mayFit(e *entry, shape int) bool {
 	need := x.shapes.needs[shape]
 	if !e.free.Covers(&need) {

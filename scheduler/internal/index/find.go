@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// find returns the first entry from q.from on that may fit the shape and that the filter admits,
-// or none.
+// find returns the first entry at or after q.from that may fit the shape and that the filter
+// admits. It returns the constant none if there is no such entry.
 func (x *Index) find(q *Query, filter Filter) int32 {
 	bit := uint64(1) << q.shape
 	i, k := 0, 0
@@ -43,8 +43,8 @@ func (x *Index) find(q *Query, filter Filter) int32 {
 	}
 }
 
-// next returns the index of the first word from k on that has the bit, or len(words). Most words
-// do not, so it tests eight at a time.
+// next returns the index of the first word at or after k that has the bit set, or len(words). Most
+// words do not have the bit, so next tests eight at a time.
 func next(words []uint64, k int, bit uint64) int {
 	rest := words[k:]
 	for len(rest) >= 8 && (rest[0]|rest[1]|rest[2]|rest[3]|rest[4]|rest[5]|rest[6]|rest[7])&bit == 0 {
@@ -56,7 +56,8 @@ func next(words []uint64, k int, bit uint64) int {
 	return len(words) - len(rest)
 }
 
-// prune reports whether no entry of the block has the bit, and then updates the row's unions.
+// prune reports whether the search can skip the block because no entry has the bit set. If so, it
+// clears the stale bits in the row's unions.
 func (b *block) prune(w *row, k int, bit uint64) bool {
 	if b.stale && b.union&bit != 0 {
 		b.updateUnion()
@@ -71,8 +72,8 @@ func (b *block) prune(w *row, k int, bit uint64) bool {
 	return true
 }
 
-// updateUnions recomputes a block's unions for all lanes and shapes, because one stale bit
-// suggests others.
+// updateUnions recomputes a block's unions for all lanes and shapes, because a block with one
+// stale bit probably has more.
 func (x *Index) updateUnions(w *row, k int) {
 	var union [maxLanes]uint64
 	b := &x.blocks[w.blocks[k]]
@@ -125,13 +126,13 @@ func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, n
 	return best, nonEmpty
 }
 
-// appendFollowing appends the slots of the matching entries that follow entry in its block, the last one
-// first.
+// appendFollowing appends the slots of the matching entries that follow entry in its block, in
+// reverse order.
 func (x *Index) appendFollowing(q *Query, filter Filter, entry int32, into []int32) []int32 {
 	b := &x.blocks[x.entries[entry].at/blockSize]
 	first := x.keyOf(entry)
 	lane, all := uint64(1)<<(q.lane&(maxLanes-1)), filter == nil
-	var places [blockSize]int // positions in the block, the last one first
+	var places [blockSize]int // positions in the block, in reverse order
 	n := 0
 	for fitting := b.fitting(q.shape); fitting != 0; fitting &= fitting - 1 {
 		i := bits.TrailingZeros32(fitting) % blockSize

@@ -1,5 +1,5 @@
 // Package index finds the first node, in a given order, that may fit a request, without visiting
-// the others. It is exact: a node that it skips cannot be the answer.
+// the other nodes. The search is exact: it never skips a node that fits.
 package index
 
 import (
@@ -15,16 +15,16 @@ import (
 // a block is small enough to scan, and an entry can move within it at no cost. Up to 64 blocks
 // form a row.
 //
-// Each entry has a bitmap in which bit s is set if the node's free totals cover request shape s.
-// Blocks and rows hold the union of these bitmaps for each lane, which is a subset of the nodes
-// that a query can be restricted to. A set bit in a union may be stale, and a search that finds no
-// matching entry clears it. A clear bit is always correct.
+// Each entry has a bitmap in which bit s is set if the node's total free capacity covers request
+// shape s. Blocks and rows hold the union of their entries' bitmaps, with one union per lane. A
+// lane is a subset of the nodes to which a query can be restricted. A set bit in a union may be
+// stale, and is cleared by a search that finds no matching entry. A clear bit is always correct.
 type Index struct {
 	source Source
 
 	entries     []entry
 	freeEntries []int32 // entries of removed nodes
-	number      []int32 // by slot, 1 + the index of the node's entry, or 0
+	number      []int32 // by slot: 1 + the index of the node's entry, or 0
 
 	blocks     []block
 	freeBlocks []int32 // blocks without a row
@@ -33,7 +33,7 @@ type Index struct {
 	rowFits    [][]uint64 // by lane, then row
 
 	lanes        []lane
-	countedLanes int    // how many lanes have counts
+	countedLanes int    // number of lanes that are narrowed by instance counts
 	listed       []bool // scratch space for makeLane, by entry
 	shapes       shapes
 	clock        uint64 // counts queries, to evict the least recently used lane or shape
@@ -58,15 +58,15 @@ type entry struct {
 // none is the result of a failed search, and the position of an entry without a node.
 const none = -1
 
-// unlisted is the position of an entry that fits no known shape and is in no block. Most nodes of
-// a full fleet are unlisted, which saves sorting them.
+// unlisted is the position of an entry that fits no known shape and is therefore not stored in a
+// block. Most nodes of a full fleet are unlisted and do not need to be sorted.
 const unlisted = -2
 
 // blockSize is the capacity of a block, and rowSize the capacity of a row.
 const (
 	blockSize = 32
 	rowSize   = 64
-	// fullBlock is block.taken of a full block.
+	// fullBlock is the value of block.taken when a block is full.
 	fullBlock = 1<<blockSize - 1
 )
 
@@ -84,7 +84,7 @@ type block struct {
 
 func (b *block) len() int { return bits.OnesCount32(b.taken) }
 
-// row is a sorted list of blocks. low holds the lower bound of each.
+// row is a sorted list of blocks. low holds the lower bound of each block.
 type row struct {
 	blocks []int32
 	low    bounds
@@ -105,7 +105,7 @@ type Source interface {
 	Key(slot int32, free *Vector) (key uint64, ok bool)
 }
 
-// New returns an index that follows the changes in log. It is built by the first Sync.
+// New returns an index that tracks the changes in log. The first call of Sync builds the index.
 func New(nodes Source, log *Log) *Index {
 	x := &Index{source: nodes, log: log}
 	x.clear()
@@ -163,21 +163,21 @@ func (x *Index) keyOf(id int32) uint64 {
 	return x.blocks[at/blockSize].keys[at%blockSize]
 }
 
-// locate returns the row and block for a position: the last whose lower bound is not after it. The
-// first block has no lower bound.
+// locate returns the row and block that contain a position. That is the last block whose lower
+// bound is at or before the position. The first block has no lower bound.
 func (x *Index) locate(o order, node *berthv1.Node) (r, k int) {
 	r = x.rowLow.upTo(o, node)
 	return r, x.rows[r].low.upTo(o, node)
 }
 
-// set moves an entry to the block for key. word has the shapes that may fit, and was is the node's
-// previous free capacity.
+// set moves an entry to the block for key. word is the bitmap of the shapes that may fit. The
+// argument was is the node's previous free capacity.
 func (x *Index) set(id int32, key, word uint64, was *Vector) {
 	e := &x.entries[id]
 	at := e.at
 	if at >= 0 && *was == e.free {
 		if b := &x.blocks[at/blockSize]; b.keys[at%blockSize] == key && b.fits[at%blockSize] == word {
-			return // unchanged, and no shape was refused that might fit now
+			return // the entry is unchanged, and any bits that Query.Refuse cleared are still correct
 		}
 	}
 	if at >= 0 {
@@ -215,7 +215,8 @@ func (x *Index) addToUnions(r, k int, word, in uint64) {
 	}
 }
 
-// unlink removes an entry from its block, if any, and sets its position to none or unlisted.
+// unlink removes an entry from its block, if it is in one. to is the new position, either none or
+// unlisted.
 func (x *Index) unlink(e *entry, to int32) {
 	if e.at >= 0 {
 		x.vacate(e.at)
@@ -239,8 +240,8 @@ func (b *block) updateUnion() {
 	}
 }
 
-// mergeIfSparse merges a block into a neighbour if removing the entry at the given position left
-// it nearly empty.
+// mergeIfSparse merges a block into a neighbour if the block is nearly empty after the entry at
+// the given position was removed.
 func (x *Index) mergeIfSparse(at int32) {
 	b, i := &x.blocks[at/blockSize], at%blockSize
 	if b.len() > blockSize/8 || len(x.blocks)-len(x.freeBlocks) == 1 {

@@ -10,8 +10,9 @@ type NodeSet interface {
 	Refresh()
 }
 
-// lane is a subset of the nodes with its own unions: a NodeSet, optionally narrowed to the nodes
-// with exactly level instances of a group.
+// lane is a subset of the nodes that has its own shape unions, so that a search can skip all other
+// nodes. It contains the nodes of a NodeSet. If counts is set, it contains only those that run
+// exactly level instances of a group.
 type lane struct {
 	nodes  NodeSet
 	counts *slotset.Counts // nil if not narrowed
@@ -27,9 +28,9 @@ func (l *lane) is(v NodeSet, counts *slotset.Counts, level int32) bool {
 	return l.nodes == v && l.counts == counts && l.level == level
 }
 
-// maxLanes limits the lanes of an index, and the least recently used is evicted. maxCountedLanes
-// limits those with counts. Building a lane visits every entry, so those are evicted only after
-// minCountedLaneAge queries without use.
+// maxLanes limits the number of lanes in an index. The least recently used lane is evicted.
+// maxCountedLanes limits the lanes that are narrowed by instance counts. Building a lane visits
+// every entry, so such a lane is evicted only after minCountedLaneAge queries have not used it.
 const (
 	maxLanes          = 64
 	maxCountedLanes   = 16
@@ -38,7 +39,7 @@ const (
 
 // laneOf returns the number of a lane, and creates it if necessary.
 func (x *Index) laneOf(v NodeSet, counts *slotset.Counts, level int32) int {
-	sameKind, oldest := 0, -1 // lanes of the same kind
+	sameKind, oldest := 0, -1 // lanes with and without counts have separate limits
 	for l := range x.lanes {
 		at := &x.lanes[l]
 		if at.is(v, counts, level) {

@@ -3,13 +3,13 @@ package index
 // Change is a change to a node's usage.
 type Change struct {
 	Slot   int32
-	Static bool // its attributes or hardware changed too
+	Static bool // the node's attributes or hardware also changed
 }
 
 // NewLog returns an empty log.
 func NewLog() Log { return Log{n: 1} }
 
-// Log holds the recent changes to nodes, from which indexes catch up.
+// Log holds the recent changes to nodes. Indexes read it to update themselves.
 type Log struct {
 	n      uint64 // total number of changes, plus 1
 	recent []Change

@@ -6,7 +6,7 @@ import "github.com/berthd/berth/scheduler/internal/slotset"
 type Query struct {
 	x           *Index
 	shape, lane int
-	// from is where the search resumes. No earlier node can be the answer.
+	// from is the position at which the search resumes. All earlier nodes have been ruled out.
 	from bound
 }
 
@@ -32,7 +32,8 @@ func (q *Query) Start(x *Index, shape *Shape, h *Hint) {
 }
 
 // SetLane restricts the search to a set of nodes. If counts is not nil, the index may also skip
-// the nodes whose count differs from level. It is not obliged to, so a Filter must reject them.
+// the nodes whose count differs from level. This is only an optimisation, so the Filter must still
+// reject those nodes.
 func (q *Query) SetLane(nodes NodeSet, counts *slotset.Counts, level int32, h *Hint) {
 	x := q.x
 	if h.lane >= len(x.lanes) || !x.lanes[h.lane].is(nodes, counts, level) {
@@ -59,8 +60,8 @@ func (q *Query) Find(f Filter) (slot int32) {
 	return none
 }
 
-// Following appends the matches that follow slot in its block, the last one first. They are valid
-// until the next Sync.
+// Following appends the matching slots that follow slot in its block, in reverse order. The result
+// is valid until the next Sync.
 func (q *Query) Following(slot int32, f Filter, into []int32) []int32 {
 	return q.x.appendFollowing(q, f, q.x.entryOf(slot), into)
 }
@@ -73,8 +74,8 @@ func (q *Query) MoveTo(slot int32) (key, hash uint64) {
 	return q.from.key, q.from.hash
 }
 
-// Refuse records that the shape does not fit a node although its totals suffice. Searches skip the
-// node until its usage changes.
+// Refuse records that the shape does not fit a node although the node's total free capacity
+// suffices. Searches for the shape skip the node until its usage changes.
 func (q *Query) Refuse(slot int32) {
 	id := q.x.entryOf(slot)
 	if id == none {

@@ -18,11 +18,12 @@ type shapes struct {
 	active     []int // dimensions that any shape needs
 	registered uint64
 	inCell     uint64 // shapes that need a single cell
-	// leastInCell is the smallest CPU need among those.
+	// leastInCell is the smallest CPU requirement among the single-cell shapes.
 	leastInCell uint64
 }
 
-// levels maps an amount to the shapes that need no more, in one dimension.
+// levels is the lookup table for one dimension. It maps a free amount to the shapes that require
+// at most that amount.
 type levels struct {
 	start [numBuckets]uint8    // the level of each bucket's lowest amount
 	all   [maxShapes + 1]level // ascending
@@ -34,8 +35,8 @@ type level struct {
 	shapes uint64
 }
 
-// Each bucket spans an eighth of its magnitude, so the exact level is a few steps from the
-// bucket's first.
+// numBuckets is the number of logarithmic buckets for amounts. There are eight buckets per power
+// of two, so the exact level of an amount is only a few steps from the first level of its bucket.
 const numBuckets = 233
 
 func bucketOf(v uint32) int {
@@ -68,7 +69,7 @@ func (l *levels) mask(v uint32) uint64 {
 }
 
 // add registers a shape and returns its number. If all numbers are in use, it evicts the least
-// recently used.
+// recently used shape.
 func (s *shapes) add(g *Shape, clock uint64) int {
 	if s.number == nil {
 		s.number = map[string]int{}
@@ -101,8 +102,9 @@ func (s *shapes) add(g *Shape, clock uint64) int {
 	return i
 }
 
-// mayFitUnlisted reports whether g might fit a node that no known shape fits. Single-cell shapes
-// count only if g is one too, because a node may have capacity that none of its cells has.
+// mayFitUnlisted reports whether g might fit a node that no known shape fits. That is impossible
+// if g needs at least as much as a known shape. Known single-cell shapes are considered only if g
+// is also single-cell, because a node's total capacity may suffice when no single cell does.
 func (s *shapes) mayFitUnlisted(g *Shape) bool {
 	candidates := s.registered
 	if !g.inCell {
@@ -142,8 +144,9 @@ func (l *levels) build(s *shapes, d int) bool {
 	return l.all[0].shapes != s.registered
 }
 
-// shapeOf returns the number of a shape, and registers it if it is new. A new shape's bits start
-// set in all unions, and unlisted entries that cover it are added to blocks.
+// shapeOf returns the number of a shape, and registers the shape if it is new. A new shape's bit
+// is initially set in all unions, and the unlisted entries that may fit the shape are added to
+// blocks.
 func (x *Index) shapeOf(g *Shape) int {
 	if s, ok := x.shapes.number[g.Key]; ok {
 		x.shapes.used[s] = x.clock

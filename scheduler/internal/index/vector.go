@@ -8,7 +8,7 @@ import (
 )
 
 // Shape summarises a request for the index. Requests with the same Key fit the same nodes. Floor
-// is their least need.
+// is their minimum resource requirement.
 type Shape struct {
 	Key    string
 	Floor  Vector
@@ -41,7 +41,8 @@ func ShapeOf(req *fit.Request) Shape {
 	return Shape{Key: req.Key, Floor: v, inCell: req.SingleCell()}
 }
 
-// FreeOn stores a node's free capacity in v. A node that accepts no further grant has none.
+// FreeOn stores a node's free capacity in v. It stores zeros if the node accepts no further
+// grants.
 func FreeOn(u *topology.Usage, v *Vector) {
 	*v = Vector{}
 	if u.Stray() || u.Whole() {
@@ -68,8 +69,9 @@ func FreeOn(u *topology.Usage, v *Vector) {
 	}
 }
 
-// Vector is the free capacity of a node or cell, or the least need of a shape, by dimension.
-// Covering the need is necessary for a fit, but not sufficient. Values saturate at 32 bits.
+// Vector is the free capacity of a node or cell, or the minimum resource requirement of a shape,
+// by dimension. Free capacity that covers the requirement is necessary for a fit, but not
+// sufficient. Values saturate at 32 bits.
 type Vector [Dims]uint32
 
 // The dimensions of a Vector.
@@ -86,7 +88,7 @@ const (
 	Vacant           // 1 if the node is empty
 	Dims
 
-	cellDims = Disk // cells have the dimensions before this one
+	cellDims = Disk // the dimensions before Disk also apply to single cells
 )
 
 func saturate(n uint64) uint32 { return uint32(min(n, math.MaxUint32)) }

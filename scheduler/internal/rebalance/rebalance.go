@@ -1,5 +1,5 @@
-// Package rebalance plans moves of allocations that free whole nodes. It decides which nodes to
-// empty and in what order. The caller places each moved allocation.
+// Package rebalance plans how to move allocations in order to free whole nodes. It decides which
+// nodes to empty and in what order. The caller places each moved allocation.
 package rebalance
 
 import (
@@ -22,7 +22,7 @@ type Alloc struct {
 	*berthv1.Alloc
 	Priority uint32
 	CPUMilli uint64
-	// Pinned is why the allocation cannot move, or empty if it can.
+	// Pinned is the reason why the allocation cannot move, or empty if it can.
 	Pinned string
 }
 
@@ -30,10 +30,10 @@ type Alloc struct {
 // is after the move and a function that reverts the move, or nil if no node fits.
 type Placer func(a *berthv1.Alloc, excluded []string) (moved *berthv1.Alloc, undo func())
 
-// Plan returns at most maxMoves moves. It first frees the GPUs of nodes and then whole nodes,
-// greedily: the node with the lowest priority, the fewest allocations and the least CPU first.
-// Nothing moves to a free node, and a node that cannot be freed keeps all its allocations. Plan
-// modifies nodes.
+// Plan returns at most maxMoves moves. It first frees the GPUs of nodes, and then whole nodes. It
+// is greedy, and starts with the nodes whose allocations have the lowest priority, then the lowest
+// count, then the least CPU. No allocation moves to a node that is already free, and a node that
+// cannot be freed keeps all its allocations. Plan modifies nodes.
 func Plan(nodes []*Node, place Placer, maxMoves int) *berthv1.RebalancePlan {
 	p := planner{nodes: map[string]*Node{}, place: place, movesLeft: maxMoves, plan: &berthv1.RebalancePlan{Kept: map[string]uint32{}}}
 	for _, n := range nodes {
@@ -115,7 +115,7 @@ func candidates(nodes []*Node, gpusOnly bool) (sorted []*Node) {
 	return sorted
 }
 
-// free moves all allocations that must leave the node, or none.
+// free moves all allocations that must leave the node. If any of them cannot move, it moves none.
 func (p *planner) free(n *Node, gpusOnly bool) {
 	allocs := n.toMove(gpusOnly)
 	if len(allocs) == 0 || len(allocs) > p.movesLeft {

@@ -3,18 +3,18 @@ package slotset
 import "iter"
 
 // Counts maps slots to non-negative counts. It is a hash table with linear probing, so a lookup
-// touches one cache line where a map touches two or three. The zero value is empty.
+// touches one cache line, whereas a Go map touches two or three. The zero value is empty.
 type Counts struct {
-	table []count // a power of two, at most 3/4 full
+	table []count // length is a power of two; at most 3/4 full
 	used  int
 	Total int // sum of all counts; read-only
-	// present marks the slots with a count. It is built on the first lookup in a large table,
-	// because it is far smaller. Most batch jobs never need it.
+	// present marks the slots with a count. It is far smaller than a large table, so it speeds up
+	// lookups. It is built on the first lookup in such a table, and most batch jobs never need it.
 	present Bitmap
 	touched int32 // keeps the compiler from removing the read in Touch
 }
 
-// bitmapThreshold is the number of slots from which lookups use the bitmap.
+// bitmapThreshold is the minimum number of counted slots at which lookups use the bitmap.
 const bitmapThreshold = 256
 
 // count is a table entry. It is vacant if n is 0.
@@ -52,8 +52,8 @@ func (c *Counts) makeBitmap() {
 // Len returns the number of slots with a count.
 func (c *Counts) Len() int { return c.used }
 
-// Touch reads the table where Add will look for a slot, so that the cache miss overlaps with the
-// caller's next ones.
+// Touch prefetches the table entry that Add will read for a slot, so that the cache miss overlaps
+// with the caller's other cache misses.
 func (c *Counts) Touch(slot int32) {
 	if c.used > 0 {
 		c.touched = c.table[c.home(slot)].n
@@ -65,7 +65,8 @@ func (c *Counts) home(slot int32) int {
 	return int(uint64(slot)*0x9E3779B97F4A7C15>>32) & (len(c.table) - 1)
 }
 
-// find returns the position of a slot, or the vacant one where it belongs.
+// find returns the table position of a slot, or the vacant position where the slot would be
+// inserted.
 func (c *Counts) find(slot int32) int {
 	i := c.home(slot)
 	for c.table[i].n != 0 && c.table[i].slot != slot {
@@ -74,7 +75,7 @@ func (c *Counts) find(slot int32) int {
 	return i
 }
 
-// Add changes a slot's count, which never falls below 0, and returns the previous one.
+// Add adds delta to a slot's count and returns the previous count. The count never falls below 0.
 func (c *Counts) Add(slot, delta int32) (previous int32) {
 	if 4*(c.used+1) > 3*len(c.table) {
 		c.grow()
@@ -104,7 +105,7 @@ func (c *Counts) Drop(slot int32) {
 	}
 }
 
-// remove deletes an entry, and shifts back those that it displaced.
+// remove deletes an entry, and shifts back the later entries of its probe sequence.
 func (c *Counts) remove(i int) {
 	mask := len(c.table) - 1
 	if c.used--; c.present != nil {

@@ -1,5 +1,5 @@
-// Package victim selects the cheapest set of allocations to preempt. It knows only what candidates
-// cost. The caller chooses the candidates and tests whether a set frees enough.
+// Package victim selects the cheapest set of allocations to preempt. It only compares costs. The
+// caller chooses the candidates and tests whether a set frees enough resources.
 package victim
 
 import (
@@ -11,7 +11,8 @@ import (
 // Candidate is an allocation, or a whole gang, that may be preempted.
 type Candidate struct {
 	Priority uint32
-	// Gang is equal for candidates that are preempted together, and empty otherwise.
+	// Gang identifies the candidate's gang, whose members are preempted together. It is empty if
+	// the candidate is not in a gang.
 	Gang string
 	// Losses is the number of allocations that stop if the candidate is preempted.
 	Losses int
@@ -19,7 +20,7 @@ type Candidate struct {
 	Weight uint64
 	// Created is the revision at which the candidate was created.
 	Created uint64
-	// Frees is what preempting the candidate releases.
+	// Frees is the amount of resources that preempting the candidate releases.
 	Frees Amounts
 }
 
@@ -32,10 +33,10 @@ type Cost struct {
 	LastResort bool
 	// Highest is the highest priority among the victims.
 	Highest uint32
-	// Sum adds up the priorities of all allocations that stop, and Lost counts them.
+	// Sum is the sum of the priorities of all allocations that stop, and Lost is their number.
 	Sum  uint64
 	Lost int
-	// Taken counts the candidates in the set, and Freed adds up their weights.
+	// Taken is the number of candidates in the set, and Freed is the sum of their weights.
 	Taken int
 	Freed uint64
 	// Oldest is the creation revision of the oldest victim. A later revision is cheaper.

@@ -2,8 +2,9 @@ package victim
 
 import "slices"
 
-// Gang is the search for the victims of a whole gang, across nodes. It assumes that freeing
-// more never makes the gang fit worse. Its methods restore every candidate that they remove.
+// Gang is the search for the victims of a whole gang, across nodes. It assumes that a gang that
+// fits still fits if more resources are freed. Its methods restore every candidate that they
+// remove.
 type Gang struct {
 	// Candidates has one entry for each victim gang, not one for each member.
 	Candidates []Candidate
@@ -11,15 +12,16 @@ type Gang struct {
 	Remove, Restore func(i int)
 	// Fits reports whether the gang fits without the removed candidates.
 	Fits func() bool
-	// Allowed reports whether the candidates may be preempted together. No superset of a
-	// forbidden set is allowed.
+	// Allowed reports whether the candidates may be preempted together. If it rejects a set, it
+	// must also reject every superset.
 	Allowed func(set []int) bool
 	// Tests is the remaining number of calls of Fits. Searches may share the counter.
 	Tests *int
 }
 
-// Minimize spares every candidate that is not needed, the most expensive first, and returns the
-// others. The gang must fit if all candidates are preempted. Minimize stops when Tests reaches 0.
+// Minimize returns a minimal set of victims. It starts from all candidates and drops each one that
+// is not needed, the most expensive first. The gang must fit if all candidates are preempted.
+// Minimize stops dropping candidates when Tests reaches 0.
 func (g *Gang) Minimize() (set []int) {
 	order := g.removeAll()
 	for _, i := range order {
@@ -35,7 +37,7 @@ func (g *Gang) Minimize() (set []int) {
 }
 
 // Cheapest returns the cheapest allowed set that costs less than bound, which may be nil. The
-// result is optimal if tests remain afterwards.
+// result is optimal unless Tests reaches 0.
 func (g *Gang) Cheapest(bound *Cost) (set []int, found bool) {
 	s := branchAndBound{Gang: g, order: g.removeAll(), bound: bound}
 	if g.test() {

@@ -18,7 +18,7 @@ type Node struct {
 	// Candidates are sorted by ascending priority. Preempting all of them makes the instance fit,
 	// and every sufficient set includes a candidate of the highest priority.
 	Candidates []Candidate
-	// Lacking is how much the victims must free at least.
+	// Lacking is the minimum amount of resources that the victims must free.
 	Lacking Amounts
 	// FitsWithout reports whether the instance fits once the given candidates have exited.
 	FitsWithout func(set []int) bool

@@ -1,6 +1,6 @@
-// Package bench measures placement under steady churn on a generated fleet. The scheduler and
-// reference policies take turns, each on its own copy of the fleet with the same stream of asks.
-// The package is deterministic apart from the caller's Meter.
+// Package bench measures placement under steady churn on a generated fleet. Berth's scheduler (the
+// engine) and the reference policies take turns, each on its own copy of the fleet with the same
+// stream of asks. The package is deterministic apart from the caller's Meter.
 package bench
 
 import (
@@ -16,7 +16,7 @@ import (
 type Config struct {
 	Nodes   int     `json:"nodes"`
 	Cells   string  `json:"cells"` // mixed, 1, 2, 4, 8
-	Asks    int     `json:"asks"`  // placed during the measurement
+	Asks    int     `json:"asks"`  // number of asks placed during the measurement
 	Shapes  int     `json:"shapes"`
 	Util    float64 `json:"util"` // fraction of CPU or memory in use
 	JobSize int     `json:"job_size"`
@@ -24,7 +24,8 @@ type Config struct {
 	Spread  bool    `json:"spread"`
 	Verify  bool    `json:"verify"`
 	Seed    uint64  `json:"seed"`
-	// References names the reference policies to measure. Nil means all, and an empty list none.
+	// References names the reference policies to measure. Nil selects all of them, and an empty
+	// list selects none.
 	References []string `json:"-"`
 }
 
@@ -74,20 +75,24 @@ func referenceNamed(name string) *policy {
 }
 
 const (
-	// perSlice is the number of the engine's placements between two clock readings.
+	// perSlice is the number of the engine's placements in a slice, which is a batch that is timed
+	// as a whole.
 	perSlice = 64
-	// perTurn is the number of consecutive slices of one contender, a few milliseconds. Much shorter
-	// turns would measure refilling the CPU caches after the other contenders.
+	// perTurn is the number of consecutive slices that one contender runs, which takes a few
+	// milliseconds. With much shorter turns, the results would mostly measure refilling the CPU
+	// caches after the other contenders.
 	perTurn = 32
-	// countEvery is the interval, in slices, for counting heap allocations, which stops the world.
+	// countEvery is the interval, in slices, at which heap allocations are counted. Counting them
+	// stops the world.
 	countEvery = 16
-	// visitsPerSlice limits the nodes that a reference visits in a slice, so slow ones place fewer
-	// asks.
+	// visitsPerSlice limits the nodes that a reference policy visits in a slice, so slow policies
+	// place fewer asks.
 	visitsPerSlice = perSlice * 256
 	// maxWarmup is the maximum number of warm-up slices.
 	maxWarmup = 64
-	// maxVisits limits the node visits for a reference to fill its own fleet and place every
-	// ask. A slower one starts from the engine's fleet and places fewer.
+	// maxVisits is the budget of node visits for a reference policy to fill its own fleet and
+	// place every ask. A policy that would exceed it starts from a copy of the engine's fleet and
+	// places fewer asks.
 	maxVisits = 120_000_000
 	// fragmentationUtil is the utilisation at which fragmentation is measured.
 	fragmentationUtil = 0.7
@@ -223,7 +228,8 @@ func (c *contender) allocs() int {
 	return n
 }
 
-// referenceContenders builds the references' contenders. Slow ones start from a copy of the engine's fleet.
+// referenceContenders builds a contender for each reference policy. Slow policies start from a
+// copy of the engine's fleet.
 func (b *benchmark) referenceContenders(first *contender, progress func(string, ...any)) ([]*contender, error) {
 	var contenders []*contender
 	for i := range references {
@@ -272,8 +278,9 @@ func (b *benchmark) churn(contenders []*contender, progress func(string, ...any)
 	return nil
 }
 
-// verify enables the comparison with a full scan, if configured, and returns the contender that scans
-// for the engine. Verifying distorts the count of heap allocations, so they are counted first.
+// verify enables the comparison with a full scan, if configured. It returns the shadow contender,
+// which repeats the engine's placements with a full scan. Verification distorts the count of heap
+// allocations, so verify counts them first.
 func (b *benchmark) verify(contenders []*contender) (*contender, error) {
 	if !b.cfg.Verify {
 		return nil, nil
@@ -292,7 +299,7 @@ func (b *benchmark) verify(contenders []*contender) (*contender, error) {
 	return shadow, err
 }
 
-// warm runs slices without measuring them, so that reusable buffers reach their size.
+// warm runs slices without measuring them, so that reusable buffers grow to their final size.
 func (b *benchmark) warm(contenders []*contender, count int) {
 	for _, s := range contenders {
 		for number := range count {
@@ -302,8 +309,8 @@ func (b *benchmark) warm(contenders []*contender, count int) {
 	}
 }
 
-// perSlice returns the number of asks in a slice. A contender that filled its own fleet places all of
-// them, so that its fragmentation is comparable.
+// perSlice returns the number of asks in a slice. A contender that filled its own fleet places
+// every ask, so that its fragmentation can be compared with that of the engine.
 func (c *contender) perSlice() int {
 	if c.filledOwn {
 		return perSlice

@@ -8,8 +8,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// queueLength is the length of the queue of released asks. The queue keeps an ask from finding the gap
-// that an identical one has just left.
+// queueLength is the number of released asks that wait to be placed again. The delay prevents an
+// ask from simply reusing the capacity that an identical ask has just released.
 const queueLength = 128
 
 // fill places random shapes until the given fraction of the fleet's CPU or memory is in use. GPUs
@@ -54,8 +54,9 @@ func (c *contender) settle(part float64) {
 	c.fill(part)
 }
 
-// slice releases n asks and places n. Most slices measure all releases and then all placements.
-// Every fourth alternates them one by one, to measure single placements.
+// slice releases n asks and places n asks. Most slices time all releases together and then all
+// placements together. Every fourth slice alternates between releasing and placing, to time single
+// placements.
 func (c *contender) slice(n, number int, shadow *contender) {
 	if n = min(n, len(c.live)); n == 0 {
 		return
@@ -116,7 +117,7 @@ func (c *contender) measureBatch() {
 	}
 }
 
-// alternate alternates releases and placements, and measures each.
+// alternate alternates between releasing and placing an ask, and times each operation.
 func (c *contender) alternate(shadow *contender) {
 	m, f := &c.w.meter, &c.figures
 	for i := range c.ready {
@@ -161,8 +162,8 @@ func (c *contender) countMismatches(got, want *scheduler.Result) {
 	}
 }
 
-// compare places an ask on the shadow's identical fleet and compares every instance. It then
-// applies the contender's placements to the shadow.
+// compare places an ask on shadow, which has an identical fleet, and compares every instance with
+// got. It then applies the placements in got to shadow, to keep the fleets identical.
 func (c *contender) compare(shadow *contender, ask *scheduler.Ask, got *scheduler.Result) {
 	want := &shadow.results[0]
 	shadow.place(shadow, want, ask)

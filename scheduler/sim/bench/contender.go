@@ -13,8 +13,8 @@ import (
 // policy places one ask on a contender's fleet.
 type policy struct {
 	name string
-	// visits estimates the nodes that a placement visits in a fleet of n. Slow policies get fewer
-	// asks.
+	// visits estimates how many nodes a placement visits in a fleet of n nodes. Slow policies get
+	// fewer asks.
 	visits func(n int) int
 	place  func(s *contender, res *scheduler.Result, ask *scheduler.Ask)
 }
@@ -26,7 +26,8 @@ func engine(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 
 var enginePolicy = policy{name: "engine", visits: func(int) int { return 1 }, place: engine}
 
-// references lists the full scan, which the engine must match, and policies of other schedulers.
+// references lists the reference policies: the full scan, whose results the engine must match, and
+// models of other schedulers.
 var references = []policy{
 	{"full_scan", func(n int) int { return n }, scan},
 	// Like Nomad for services: the best of the first log2(n) nodes that fit, in a random order.
@@ -37,8 +38,8 @@ var references = []policy{
 	{"power_of_two", func(int) int { return 2 }, func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, 2, &s.shuffle)
 	}},
-	// Like kube-scheduler in large clusters: the best of the first 5 % that fit, continuing where
-	// the last search ended.
+	// Like kube-scheduler in large clusters: the best of the first 5 % of nodes that fit,
+	// continuing where the last search stopped.
 	{"sample_5_percent", func(n int) int { return n / 20 }, func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, max(s.fleet.Len()/20, 1), &s.round)
 	}},
@@ -78,7 +79,7 @@ func (s *shuffle) Next() (int32, bool) {
 	return s.order[i], true
 }
 
-// roundRobin yields all slots in order, continuing where the last search ended.
+// roundRobin yields all slots in order, continuing where the last search stopped.
 type roundRobin struct{ at, slots, remaining int32 }
 
 // Start implements scheduler.Sampler.
@@ -117,7 +118,7 @@ type contender struct {
 	one      [1]*scheduler.Ask
 	released []placedAsk        // released in the current slice
 	ready    []pendingAsk       // placed in the current slice
-	results  []scheduler.Result // for ready; reused
+	results  []scheduler.Result // one per element of ready; reused
 	best     scheduler.Result   // the full scan's result
 }
 
@@ -147,10 +148,10 @@ type benchmark struct {
 	nodes    []*berthv1.Node
 	shapes   []shape
 	capacity amount
-	overhead time.Duration      // of one clock reading
+	overhead time.Duration      // cost of one clock reading
 	demand   []scheduler.Wanted // GPU demand, equal for all shapes
-	span     *scheduler.Group   // counted by spans_left
-	gpuSet   *scheduler.Group   // counted by gpu_sets_left; nil without GPUs
+	span     *scheduler.Group   // spans_left counts how many of these still fit
+	gpuSet   *scheduler.Group   // gpu_sets_left counts how many of these still fit; nil without GPUs
 }
 
 func (b *benchmark) newContender(p policy, salt uint64) (*contender, error) {
@@ -208,7 +209,7 @@ func (c *contender) account(l *placedAsk, sign int32) {
 	}
 }
 
-// pick removes a random ask from the live ones and returns it.
+// pick removes a random ask from c.live and returns it.
 func (c *contender) pick() placedAsk {
 	k := c.stream.below(len(c.live))
 	l := c.live[k]

@@ -31,8 +31,8 @@ var mixedHardware = []hardware{
 	{weight: 5, arch: "amd64", cells: 2, cores: 28, threads: 2, memory: 512 * gib, gpus: 8},
 }
 
-// hardwareOf returns the node types for -cells. A number means 64 cores and 512 GiB in that many
-// cells.
+// hardwareOf returns the node types for -cells. A number selects one type with 64 cores and 512
+// GiB, divided over that many cells.
 func hardwareOf(cells string) ([]hardware, error) {
 	n := map[string]int{"1": 1, "2": 2, "4": 4, "8": 8}[cells]
 	switch {
@@ -92,7 +92,8 @@ func distance(a, b, cells int) uint32 {
 // feature.
 const features = 64
 
-// drawNodes generates the nodes, in racks of 40. Each has about half of the classes' features.
+// drawNodes generates the nodes, in racks of 40. Each node has about half of the features that the
+// constraint classes require.
 func drawNodes(n, classes int, types []hardware, d *rng) []*berthv1.Node {
 	var pick []int
 	messages := make([]*berthv1.Hardware, len(types))

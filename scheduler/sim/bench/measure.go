@@ -22,10 +22,10 @@ type Meter struct {
 // measurements accumulates the measurements of a contender.
 type measurements struct {
 	placeCPU, releaseCPU time.Duration
-	placed, released     int // instances measured in those times
+	placed, released     int // instances covered by placeCPU and releaseCPU
 	single               []int32
 	mallocs              uint64
-	counted              int // placements measured in mallocs, with as many releases
+	counted              int // placements covered by mallocs, each paired with a release
 	mismatches, compared int
 	asks, unplaced       int
 }
@@ -40,7 +40,8 @@ func overhead(cpu func() time.Duration) time.Duration {
 	return least
 }
 
-// quantile returns a quantile of the single placements in nanoseconds, or 0 if none was measured.
+// quantile returns a quantile of the individually timed placements in nanoseconds, or 0 if none
+// was timed.
 func (f *measurements) quantile(q float64) float64 {
 	if len(f.single) == 0 {
 		return 0

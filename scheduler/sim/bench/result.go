@@ -11,7 +11,7 @@ type Result struct {
 	Reference map[string]*Figures `json:"reference"`
 }
 
-// Figures holds one policy's measurements. Those that were not taken are null in JSON.
+// Figures holds one policy's measurements. Measurements that were skipped are null in JSON.
 type Figures struct {
 	PlaceCPUNS   float64 `json:"place_cpu_ns"`
 	ReleaseCPUNS float64 `json:"release_cpu_ns"`
@@ -28,11 +28,13 @@ type Figures struct {
 	// With -verify, Mismatches counts how many of the Compared placements differ from a full scan.
 	Mismatches *int `json:"mismatches"`
 	Compared   int  `json:"compared"`
-	// Asks counts the measured asks, Unplaced those that did not fit, and Placed the instances.
+	// Asks is the number of measured asks, Unplaced is the number that did not fit, and Placed is
+	// the number of placed instances.
 	Asks     int `json:"asks"`
 	Placed   int `json:"placed"`
 	Unplaced int `json:"unplaced"`
-	// These are nil if the policy was too slow to fill its own fleet and place every ask.
+	// The fragmentation figures are nil if the policy was too slow to fill its own fleet and place
+	// every ask.
 	EmptyNodesAt70 *int `json:"empty_nodes_at_70"`
 	SpansLeft      *int `json:"spans_left"`
 	GPUSetsLeft    *int `json:"gpu_sets_left"`
@@ -78,5 +80,5 @@ func (c *contender) fitting(g *scheduler.Group) int {
 	return len(res.Placed)
 }
 
-// maxPerNode is an upper bound of fitting for one node.
+// maxPerNode is an upper bound on the instances per node that contender.fitting counts.
 const maxPerNode = 64

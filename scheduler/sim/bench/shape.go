@@ -7,8 +7,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// amount is the resources of a shape or of the fleet. The benchmark uses it to measure
-// utilisation.
+// amount is a quantity of resources, either requested by a shape or provided by the fleet. The
+// benchmark uses it to measure utilisation.
 type amount struct {
 	milli  int64 // millicores
 	memory int64 // MiB
@@ -60,7 +60,7 @@ type shape struct {
 	groups      []*scheduler.Group
 }
 
-// kinds lists the kinds of shapes, which repeat every ten shapes. The amounts are random.
+// kinds lists the generators of shapes. Shape i uses kinds[i%len(kinds)], with random amounts.
 var kinds = []struct {
 	name string
 	draw func(t *berthv1.Task, p *berthv1.TopologyPolicy, fleet *fleetLimits, d *rng)
@@ -79,8 +79,8 @@ var kinds = []struct {
 
 // fleetLimits describes the fleet's nodes to the functions that generate shapes.
 type fleetLimits struct {
-	cores int // of the smallest cell
-	cells int // in the largest node
+	cores int // number of cores in the smallest cell
+	cells int // maximum number of cells in a node
 	gpus  bool
 	pages bool
 }
@@ -202,8 +202,8 @@ func amountOf(r *berthv1.Resources) amount {
 	return a
 }
 
-// compile returns a batch group. All asks of a shape use one group, and a service would spread
-// them over nodes.
+// compile compiles a group of a batch job. It does not use a service job, because all asks of a
+// shape share one group and a service would spread them over nodes.
 func compile(name string, task *berthv1.Task, policy *berthv1.TopologyPolicy, class int, cfg *Config) (*scheduler.Group, error) {
 	count := uint32(cfg.JobSize)
 	group := &berthv1.Group{Name: "all", Count: &count, Tasks: []*berthv1.Task{task}, Topology: policy}

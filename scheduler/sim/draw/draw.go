@@ -17,7 +17,8 @@ type Fleet struct {
 	// Title is the heading.
 	Title string
 	Nodes []Node
-	// Allocs hold grants. Those on nodes that are not in Nodes are ignored.
+	// Allocs are the allocations that hold grants. Allocations on nodes that are not in Nodes are
+	// ignored.
 	Allocs []Alloc
 	// ByPriority colours by priority instead of by job.
 	ByPriority bool

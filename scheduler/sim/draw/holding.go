@@ -49,7 +49,7 @@ type part struct {
 	amount uint64
 }
 
-// deviceHolding records the holders of a device, in thousandths.
+// deviceHolding records the holders of a device, with their shares in thousandths.
 type deviceHolding struct {
 	name    string
 	kind    string

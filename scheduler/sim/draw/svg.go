@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// style is the style sheet. Job colours are distinguishable on light and dark backgrounds. New
-// items have a strong outline, and leaving ones are faded.
+// style is the style sheet. Job colours are distinguishable on light and dark backgrounds. Added
+// items have a strong outline, and items that will be removed are faded.
 const style = `<style>
 svg{background:#fff;color:#1f2933;font-family:ui-sans-serif,system-ui,sans-serif}
 text{fill:currentColor}
@@ -103,7 +103,8 @@ func titleElement(title string) string {
 	return "<title>" + escape(title) + "</title>"
 }
 
-// clip truncates text to the width of its box. A character is about 0.6 of the font size wide.
+// clip truncates text to the width of its box. It assumes that a character is 0.6 times as wide as
+// the font size.
 func clip(text string, width, size int) string {
 	maxChars := max(width*10/(size*6), 1)
 	if utf8.RuneCountInString(text) <= maxChars {

@@ -1,6 +1,6 @@
-// Package events replays a cluster's event stream. It applies node changes as recorded, places
-// each allocation again with a policy when it was created, and releases it when it exited. All
-// times come from the events.
+// Package events replays a cluster's event stream. It applies node changes as recorded. When the
+// stream creates an allocation, the replay places it with the chosen policy, and releases it when
+// the stream reports its exit. All times come from the events.
 package events
 
 import (
@@ -27,7 +27,7 @@ type Result struct {
 	Unplaced int `json:"unplaced"`
 	// Moved counts the allocations on a different node than recorded.
 	Moved int `json:"moved"`
-	// Skipped counts the allocations whose job or node was not known yet.
+	// Skipped counts how often an allocation was skipped because its group was unknown or invalid.
 	Skipped int `json:"skipped"`
 	// Violations counts the grants that an independent check rejected.
 	Violations int      `json:"violations"`

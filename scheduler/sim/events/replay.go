@@ -66,7 +66,8 @@ func (p *replay) drop(node string) {
 	}
 }
 
-// arrive places an allocation that holds its grant in the recording, unless it has arrived before.
+// arrive places an allocation that holds its grant in the recorded stream. It ignores allocations
+// that it has already processed.
 func (p *replay) arrive(a *berthv1.Alloc) {
 	if p.seen[a.GetId()] {
 		return

@@ -11,10 +11,11 @@ import (
 // wholeGPU is one GPU in milli-GPUs.
 const wholeGPU = 1000
 
-// maxPods is the pod limit per node in the paper's evaluation.
+// maxPods is the pod limit per node in the FGD paper's evaluation.
 const maxPods = 1001
 
-// cluster is the free capacity as the paper's policies see it. Nodes are in tie-break order.
+// cluster is the free capacity in the model that the FGD paper's policies use. Nodes are in
+// tie-break order.
 type cluster struct {
 	nodes []node
 	order []int // each node's index in the trace
@@ -29,14 +30,14 @@ type node struct {
 	pods        int
 	// version counts placements, to invalidate cached scores.
 	version int32
-	// fragments is cached as of fragmentVersion.
+	// fragments caches the node's fragmentation. It is valid while fragmentVersion equals version.
 	fragments       float64
 	fragmentVersion int32
-	// classes counts pods by their number of whole GPUs. Key 0 counts shares.
+	// classes counts pods by their number of whole GPUs. Key 0 counts the pods that share a GPU.
 	classes map[int]int
 }
 
-// shape is a pod's request. Pods with equal requests share one.
+// shape is a pod's resource request. Pods with equal requests have the same shape.
 type shape struct {
 	cpu, memory int64
 	gpus, milli int
@@ -112,7 +113,8 @@ func (n *node) gpusWith(milli int) int {
 	return count
 }
 
-// tightest returns the first GPU with the least free capacity that suffices.
+// tightest returns the GPU with the least free capacity among those with at least milli free. Ties
+// go to the first GPU.
 func (n *node) tightest(milli int) int {
 	best := -1
 	for i, free := range n.freeMilli {
@@ -123,7 +125,8 @@ func (n *node) tightest(milli int) int {
 	return best
 }
 
-// choose returns the pod's GPUs: the given one, or the lowest free ones.
+// choose returns the GPUs for a pod. A share uses the given GPU. Other requests use the free GPUs
+// with the lowest indexes.
 func (n *node) choose(s *shape, gpu int) []int {
 	if s.shared() {
 		return []int{gpu}

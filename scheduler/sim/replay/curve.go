@@ -2,7 +2,7 @@ package replay
 
 import "math"
 
-// Percent is the end of the curves' x axis: the GPU demand in percent of capacity.
+// Percent is the maximum of the curves' x axis, which is the GPU demand in percent of capacity.
 const Percent = 130
 
 // curve averages values by the percentage of GPU capacity that has been requested.
@@ -19,8 +19,8 @@ func (c *curve) add(arrived, capacity int64, y float64) {
 	}
 }
 
-// points returns the averages. A point without data takes the nearest lower one's value, or else
-// the nearest higher one's.
+// points returns the averages. A point without data takes the value of the nearest lower point
+// with data or, if there is none, of the nearest higher point.
 func (c *curve) points() []float64 {
 	out := make([]float64, Percent+1)
 	for x := range out {

@@ -19,7 +19,8 @@ type typical struct {
 // coverage is the fraction of all pods that the typical shapes cover.
 const coverage = 0.95
 
-// newTypical counts each pod of the trace once, regardless of the arrival order.
+// newTypical computes the distribution. It counts each pod of the trace once, regardless of the
+// arrival order.
 func newTypical(pods []trace.Pod) *typical {
 	bare := slices.Clone(pods)
 	for i := range bare {
@@ -53,7 +54,8 @@ func newTypical(pods []trace.Pod) *typical {
 		}
 		t.level = append(t.level, at)
 	}
-	// Divide twice, as the paper's simulator does: the last bit decides between close scores.
+	// Divide twice, as the FGD paper's simulator does, because rounding can change the order of
+	// close scores.
 	all := float64(len(pods))
 	for i := range t.weights {
 		t.weights[i] = (t.weights[i] / all) / (float64(covered) / all)
@@ -61,8 +63,8 @@ func newTypical(pods []trace.Pod) *typical {
 	return t
 }
 
-// Fragments are summed in these buckets first, as in the paper's simulator. The order of
-// floating-point additions decides between close scores.
+// Fragments are first summed in these buckets, as in the FGD paper's simulator. The order of
+// floating-point additions can change the order of close scores.
 const (
 	lacksBoth = iota
 	lacksGPU
@@ -106,8 +108,8 @@ func (t *typical) fragment(n *node, cpu int64, free []int16, scratch *fragmentSc
 	return sum
 }
 
-// fragmentScratch holds, for each level, the number of GPUs with that much free and the total free
-// on the others.
+// fragmentScratch holds per-node counts for each element of typical.levels. with is the number of
+// GPUs with at least that much free, and below is the total free capacity of the other GPUs.
 type fragmentScratch struct {
 	with, below []int
 	total       int

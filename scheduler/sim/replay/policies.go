@@ -5,20 +5,20 @@ import (
 	"slices"
 )
 
-// rule scores a node that fits. The first node with the highest score wins. gpu is the GPU for a
-// share, or -1 for the tightest.
+// rule scores a node that fits. The first node with the highest score is chosen. The result gpu is
+// the GPU for a share, or -1 to use the fullest GPU that fits.
 type rule interface {
 	score(n *node, s *shape) (score, gpu int)
 }
 
-// The largest capacities of a node in the paper's cluster.
+// The largest capacities of a node in the FGD paper's cluster.
 const (
 	maxNodeCPU  = 128_000.0
 	maxNodeGPUs = 8_000.0
 )
 
-// bestFit prefers the node with the least left over. The paper's simulator then normalises the
-// scores to 0..100, which does not change the winner.
+// bestFit prefers the node with the least free capacity after the placement. The paper's simulator
+// also normalises the scores to 0..100, which does not change the chosen node.
 type bestFit struct{}
 
 func (bestFit) score(n *node, s *shape) (int, int) {
@@ -64,8 +64,8 @@ func (gpuPacking) score(n *node, s *shape) (int, int) {
 	return max(50, 100-used/10), -1
 }
 
-// gpuClustering keeps pods of one class together. Shares form a class, and so does each number of
-// GPUs.
+// gpuClustering keeps pods of one class together. Pods that share a GPU form one class. Other pods
+// are classified by their number of GPUs.
 type gpuClustering struct{}
 
 func (gpuClustering) score(n *node, s *shape) (int, int) {

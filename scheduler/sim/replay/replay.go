@@ -131,7 +131,8 @@ func (l *ledger) record(s *shape, g grant) bool {
 	return true
 }
 
-// validGPUs reports whether gpus are distinct, as many as the pod requests, and each free enough.
+// validGPUs reports whether gpus lists as many distinct GPUs as the pod requests, each with enough
+// free capacity.
 func (n *node) validGPUs(s *shape, gpus []int) bool {
 	for i, gpu := range gpus {
 		if gpu < 0 || gpu >= len(n.freeMilli) || int(n.freeMilli[gpu]) < s.milli || slices.Contains(gpus[:i], gpu) {

@@ -1,7 +1,7 @@
 package replay
 
-// scored places by a rule. It caches scores by shape and node, because a placement changes only
-// one node.
+// scored is a placer that chooses nodes by a rule. It caches scores by shape and node, because a
+// placement changes only one node.
 type scored struct {
 	c      *cluster
 	shapes []shape

@@ -69,8 +69,8 @@ type Draws interface {
 // capacity.
 const Tune = 1.3
 
-// skippedDraws is the number of random numbers that FGD's simulator consumes between ordering pods and
-// nodes. It was found by comparing results.
+// skippedDraws is the number of random numbers that FGD's simulator consumes between ordering pods
+// and nodes. The value was determined by comparing results with that simulator's output.
 const skippedDraws = 10
 
 // Draw samples an order as FGD's simulator does. It shuffles all pods, then adds or removes pods

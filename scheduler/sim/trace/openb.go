@@ -15,12 +15,12 @@ type Node struct {
 	Model string
 }
 
-// Pod is an ask of the openb trace.
+// Pod is a workload of the openb trace, with its resource request.
 type Pod struct {
 	Name                string
 	CPUMilli, MemoryMiB int64
-	// GPUs is the number of GPUs, and GPUMilli the request for each. Only a single GPU can be
-	// requested in part.
+	// GPUs is the number of GPUs, and GPUMilli is the milli-GPUs requested of each. Only a pod
+	// with a single GPU can request a fraction.
 	GPUs     int
 	GPUMilli int
 	// Models lists the acceptable GPU models. An empty list accepts any.

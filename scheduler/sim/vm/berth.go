@@ -8,8 +8,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// berth places with the servers' scheduler. Each VM group is a job, in which identical VMs form
-// one group.
+// berth places VMs with the servers' scheduler. Each VM group of the trace becomes a job, and
+// identical VMs in it become one group of that job.
 type berth struct {
 	fleet  *scheduler.Fleet
 	index  map[string]int // hosts by node ID
@@ -19,7 +19,7 @@ type berth struct {
 	placed map[int]scheduler.Placement
 }
 
-// kind is equal for identical VMs.
+// kind is a key that is equal for identical VMs.
 type kind struct {
 	group  groupID
 	size   Room
@@ -57,8 +57,8 @@ func nodeOf(h *Host, i int) *berthv1.Node {
 	return n
 }
 
-// compile builds the jobs. It collects all kinds of a VM group first, because the constraints
-// between fault domains name each other's groups.
+// compile builds the jobs. It creates all groups of a job before compiling any, because the
+// constraints between fault domains refer to the other groups by name.
 func (b *berth) compile(vms []Machine, rules Rules) error {
 	jobs, order := map[groupID]*berthv1.Job{}, []groupID(nil)
 	names, specs := map[kind]string{}, map[kind]*berthv1.Group{}

@@ -28,7 +28,8 @@ type Sample struct {
 	Seconds    int64 `json:"seconds"` // since the first arrival
 	Machines   int   `json:"machines"`
 	EmptyHosts int   `json:"empty_hosts"`
-	// CPUPercent covers all hosts, and PackingPercent the hosts in use.
+	// CPUPercent is the CPU utilisation of all hosts. PackingPercent is the CPU utilisation of the
+	// hosts that run a VM.
 	CPUPercent     float64 `json:"cpu_percent"`
 	MemoryPercent  float64 `json:"memory_percent"`
 	PackingPercent float64 `json:"packing_percent"`

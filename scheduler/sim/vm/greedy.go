@@ -2,8 +2,8 @@ package vm
 
 import "cmp"
 
-// greedy scans all hosts and takes the first that fits or, with an order, the first best one. It
-// obeys the same group rules as Berth.
+// greedy is a baseline policy that scans all hosts. It takes the first host that fits or, if order
+// is set, the best host by that order. It obeys the same group rules as Berth.
 type greedy struct {
 	hosts  []Host
 	free   [][]Room
@@ -71,7 +71,8 @@ func (g *greedy) place(i int) (location, bool) {
 	return best, found
 }
 
-// pickCells picks a host's cells: the first that fit or, with an order, the best one at a time.
+// pickCells picks count cells of a host. It takes the first cells that fit or, if order is set,
+// repeatedly takes the best remaining cell.
 func (g *greedy) pickCells(h, count int, part Room) (picked []int, remaining Room, ok bool) {
 	for range count {
 		best := -1

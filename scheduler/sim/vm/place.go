@@ -23,8 +23,8 @@ type Placed struct {
 	// CPUPercent and MemoryPercent are relative to the capacity that was free at the start.
 	CPUPercent    float64 `json:"cpu_percent"`
 	MemoryPercent float64 `json:"memory_percent"`
-	// FragmentationPercent is the share of the free CPUs on hosts that a VM from the trace does
-	// not fit, averaged over all VMs. It ignores group rules.
+	// FragmentationPercent is the percentage of free CPUs that are on hosts where a VM does not
+	// fit, averaged over all VMs of the trace. It ignores group rules.
 	FragmentationPercent float64 `json:"fragmentation_percent"`
 }
 

@@ -1,6 +1,7 @@
-// Package vm replays VM traces: one with affinity groups, anti-affinity groups and fault domains
-// on two-cell hosts, and one with lifetimes. Policy "berth" uses the servers' scheduler. First
-// fit, best fit and worst fit serve as baselines. Every placement is checked independently.
+// Package vm replays two kinds of VM traces. The first has affinity groups, anti-affinity groups
+// and fault domains on hosts with two NUMA cells. The second has VM lifetimes. Policy "berth" uses
+// the servers' scheduler. First fit, best fit and worst fit serve as baselines. Every placement is
+// checked independently.
 //
 // The package opens no files and reads no clock.
 package vm
@@ -45,7 +46,8 @@ type Machine struct {
 	// Cells is the number of cells that the VM is divided evenly over.
 	Cells    int
 	Strategy Strategy
-	// Group numbers the groups of one strategy, and Domain the fault domains of a group.
+	// Group identifies the VM's group among the groups with the same strategy. Domain identifies
+	// the VM's fault domain within the group.
 	Group, Domain int
 	// From and Until are the arrival and exit times in seconds. Until is 0 if the VM never exits.
 	From, Until int64
@@ -59,7 +61,7 @@ func (m *Machine) part() Room {
 
 func (r Room) holds(o Room) bool { return r.CPU >= o.CPU && r.Memory >= o.Memory }
 
-// Rules defines the semantics that a trace leaves open.
+// Rules defines the semantics that a trace does not specify.
 type Rules struct {
 	// SameHost makes affinity mean one host instead of one rack.
 	SameHost bool

@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// ask is an ask with its job and reason.
+// ask is a scheduler.Ask with its job and the reason why it needs placing.
 type ask struct {
 	scheduler.Ask
 	job    *berthv1.Job
@@ -48,7 +48,8 @@ func (w *simulation) asks() ([]*ask, error) {
 	return slices.DeleteFunc(out, func(a *ask) bool { return a.Count == 0 && len(a.Nodes) == 0 }), nil
 }
 
-// appendAsk skips an invalid group, which the servers cannot place either.
+// appendAsk appends an ask for count instances. It skips an invalid group, which the servers
+// cannot place either.
 func (w *simulation) appendAsk(out []*ask, job *berthv1.Job, g *berthv1.Group, reason string, count int) []*ask {
 	if count == 0 {
 		return out

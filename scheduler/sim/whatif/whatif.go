@@ -1,6 +1,6 @@
 // Package whatif predicts the effect of adding, removing or draining nodes, or of running a job.
-// It applies the change to a copy of the cluster state and places with the servers' scheduler. It
-// is pure.
+// It applies the change to a copy of the cluster state and places instances with the servers'
+// scheduler. It does no I/O and has no side effects.
 package whatif
 
 import (
@@ -22,27 +22,27 @@ type State struct {
 	Allocs []*berthv1.Alloc
 	// Jobs are the latest versions.
 	Jobs []*berthv1.Job
-	// Namespaces carry the quotas. Reservations are the active ones.
+	// Namespaces provide the quotas. Reservations lists only the active reservations.
 	Namespaces   []*berthv1.Namespace
 	Reservations []*berthv1.Reservation
 }
 
 // Question is a change to a cluster.
 type Question struct {
-	// Add is the number of nodes to add, as copies of the node with the name or ID Like.
+	// Add is the number of nodes to add. Like is the name or ID of the node to copy.
 	Add  int
 	Like string
 	// Remove and Drain are node names or IDs.
 	Remove, Drain []string
-	// Job is an optional job to run. If it exists, its instances are stopped first.
+	// Job is an optional job to run. If the job already exists, its instances are stopped first.
 	Job *berthv1.Job
 }
 
 // Reasons why an instance needs placing.
 const (
-	ForJob    = "job"       // it belongs to Question.Job
-	Displaced = "displaced" // its node is removed or drained
-	Waiting   = "waiting"   // it is already pending
+	ForJob    = "job"       // the instance belongs to Question.Job
+	Displaced = "displaced" // the instance's node is removed or drained
+	Waiting   = "waiting"   // the instance is already pending
 )
 
 // Placement is an instance that fits.
@@ -52,7 +52,7 @@ type Placement struct {
 	Assignment                 *berthv1.Assignment
 }
 
-// Unplaced is the instances of a group that do not fit.
+// Unplaced describes the instances of a group that do not fit.
 type Unplaced struct {
 	Namespace, Job, Group, Why string
 	Count                      int
@@ -111,7 +111,8 @@ type simulation struct {
 	tallies  map[scheduler.GroupKey]tally
 }
 
-// tally counts a group's instances. up is the running part of staying.
+// tally counts a group's instances by state. up is the number of staying instances that are
+// running.
 type tally struct{ displaced, staying, up, complete int }
 
 // changeNodes computes the resulting set of nodes.
@@ -197,8 +198,8 @@ func (w *simulation) find(flag string, names []string) ([]*berthv1.Node, error) 
 	return slices.Compact(found), nil
 }
 
-// build creates the fleet as the servers do, without displaced allocations and those of the job's
-// previous version.
+// build creates the fleet as the servers do. It omits displaced allocations and the allocations of
+// the job's previous version.
 func (w *simulation) build() {
 	for _, a := range w.Allocs {
 		older := w.q.Job != nil && a.GetNamespace() == w.q.Job.GetNamespace() && a.GetJob() == w.q.Job.GetName()
