@@ -174,13 +174,28 @@ func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 	if d.liveness.noneExpired(now, ttl) {
 		return nil
 	}
-	expired := d.liveness.expired(d.cfg.Store.View(), now, ttl, listening, d.cfg.Timing)
-	for batch := range slices.Chunk(expired, sweepBatch) {
-		d.log.Warn("marking nodes as down after missed heartbeats", "nodes", len(batch), "first", batch[0], "limit", ttl)
+	view := d.cfg.Store.View()
+	var silent, stopped []string
+	for _, id := range d.liveness.expired(view, now, ttl, listening, d.cfg.Timing) {
+		if view.Node(id).GetStatus() == berthv1.Node_initializing {
+			stopped = append(stopped, id)
+		} else {
+			silent = append(silent, id)
+		}
+	}
+	if err := d.markDown(ctx, now, silent, fmt.Sprintf("no heartbeat for %s", ttl)); err != nil {
+		return err
+	}
+	return d.markDown(ctx, now, stopped, fmt.Sprintf("the agent stopped and did not restart within %s", max(ttl, d.cfg.Timing.Restart)))
+}
+
+func (d *Dispatcher) markDown(ctx context.Context, now time.Time, nodes []string, reason string) error {
+	for batch := range slices.Chunk(nodes, sweepBatch) {
+		d.log.Warn("marking nodes as down", "nodes", len(batch), "first", batch[0], "reason", reason)
 		down := berthv1.Node_down
 		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
-				NodeIds: batch, Status: &down, Reason: fmt.Sprintf("no heartbeat for at least %s", ttl),
+				NodeIds: batch, Status: &down, Reason: reason,
 			}}
 		})
 		if _, err := d.propose(ctx, entry); err != nil {

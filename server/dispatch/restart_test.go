@@ -44,6 +44,9 @@ func TestAnnouncedRestartExtendsTimeout(t *testing.T) {
 		after(19*time.Second, berthv1.Node_initializing)
 		announce("s2") // a repeated announcement does not extend the timeout
 		after(2*time.Second, berthv1.Node_down)
+		if got, want := w.store.View().Node("n1").GetStatusReason(), "the agent stopped and did not restart within 20s"; got != want {
+			t.Errorf("reason = %q, want %q", got, want)
+		}
 	})
 }
 
