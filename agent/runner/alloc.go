@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -28,7 +29,9 @@ type alloc struct {
 	terminalOnly bool   // terminated before the store was rebuilt; nothing else is known
 	states       map[string]*berthv1.TaskState
 	// stopReason is the servers' reason for stopping the group, or empty.
-	stopReason  string
+	stopReason string
+	// interrupted is the stopReason that cut a main task short. Unlike stopReason, it is stored.
+	interrupted string
 	monitor     monitor
 	status      berthv1.Alloc_Status
 	statusSince time.Time // time of the last status change
@@ -67,6 +70,7 @@ func newAlloc(m *Manager, p assignedAlloc, stored *store.Content) *alloc {
 		t := newTask(a, def.GetName(), stored.Tasks[store.TaskKey{Alloc: a.id, Task: def.GetName()}])
 		a.tasks = append(a.tasks, t)
 		a.states[t.name] = proto.CloneOf(t.rec.State)
+		a.interrupted = cmp.Or(a.interrupted, t.rec.Interrupted)
 	}
 	a.restoreHealth(stored.Health[a.id])
 	a.status, _ = allocStatus(a.members())
@@ -309,6 +313,8 @@ func (a *alloc) buildStatus() *berthv1.AllocStatusUpdate {
 	status, reason := allocStatus(a.members())
 	if a.invalid != "" {
 		status, reason = berthv1.Alloc_failed, a.invalid
+	} else if status == berthv1.Alloc_complete && a.interruptedBatch() {
+		status, reason = berthv1.Alloc_failed, "stopped before it completed: "+a.interrupted
 	}
 	if status != a.status {
 		a.status, a.statusSince = status, time.Now()

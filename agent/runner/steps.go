@@ -351,6 +351,7 @@ func (t *task) applyDecision(decision restartDecision, now time.Time) {
 		return
 	}
 	t.rec.Phase, st.Phase, st.Failed = store.Dead, berthv1.TaskState_dead, decision.failed
+	t.rec.Interrupted = t.alloc.recordInterruption(t.name)
 	st.FinishTime = timestamppb.New(now)
 	if t.rec.Exit != nil && !t.rec.Exit.At.IsZero() {
 		st.FinishTime = timestamppb.New(t.rec.Exit.At)

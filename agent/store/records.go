@@ -73,6 +73,8 @@ type Task struct {
 	Stop      time.Time `json:"stop,omitzero"`
 	// GiveUp is the reason not to restart the task, regardless of its policy.
 	GiveUp string `json:"give_up,omitempty"`
+	// Interrupted is the reason for which the allocation was stopped before this main task had exited.
+	Interrupted string `json:"interrupted,omitempty"`
 	// Arrived is set once an incoming live migration has handed the task over.
 	Arrived bool `json:"arrived,omitempty"`
 	// Setup holds the results of the allocation hooks, by hook name.
