@@ -187,8 +187,8 @@ func (o *Replay) events(out Output) error {
 		r.Policy, r.Arrived-r.Unplaced, r.Arrived, r.Moved, r.Violations, r.Skipped)
 }
 
-// maxTraceBytes limits the uncompressed size of a gzipped trace.
-const maxTraceBytes = 4 << 30
+// maxTraceBytes limits the uncompressed size of a gzipped trace. Tests lower it.
+var maxTraceBytes int64 = 4 << 30
 
 // readFile parses the plain or gzipped file that a flag names. Errors name the flag or the file.
 func readFile[T any](flag, path string, parse func(io.Reader) (T, error)) (T, error) {
@@ -203,16 +203,20 @@ func readFile[T any](flag, path string, parse func(io.Reader) (T, error)) (T, er
 	defer func() { _ = f.Close() }()
 	in := bufio.NewReader(f)
 	var text io.Reader = in
+	unpacked := &io.LimitedReader{N: maxTraceBytes + 1}
 	if magic, _ := in.Peek(2); bytes.Equal(magic, []byte{0x1f, 0x8b}) {
 		z, err := gzip.NewReader(in)
 		if err != nil {
 			return zero, problem.New(problem.Invalid, path, "invalid gzip file: %w", err)
 		}
-		text = io.LimitReader(z, maxTraceBytes)
+		unpacked.R, text = z, unpacked
 	}
 	v, err := parse(text)
 	var p *problem.Error
 	switch {
+	case unpacked.N == 0: // the parser saw a truncated file
+		return zero, problem.New(problem.Invalid, path, "the uncompressed file exceeds %d bytes", maxTraceBytes).
+			WithRemedy("uncompress it first")
 	case errors.As(err, &p):
 		return zero, problem.New(p.Kind, path+": "+p.Field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
 	case err != nil:

@@ -61,13 +61,23 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 // U15,|,U14,C46,|": the number is a bin, and C marks a VM that outlives the trace.
 func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifetimes map[int]int64) ([]Machine, error) {
 	var vms []Machine
-	next := newLines(durations)
+	durationLines := newLineReader(durations)
+	next := func() (textLine, bool, error) {
+		l, ok, err := durationLines.next()
+		if err != nil {
+			err = problem.New(problem.Invalid, "durations", "%w", err)
+		}
+		return l, ok, err
+	}
 	err := forEachLine(arrivals, func(line int, first, rest string) error {
 		at, err := strconv.ParseInt(first, 10, 40)
 		if err != nil || at < 0 {
 			return lineError(line, "invalid time %q: expected seconds", clip(first))
 		}
-		duration, ok := next()
+		duration, ok, err := next()
+		if err != nil {
+			return err
+		}
 		bins := strings.Split(duration.rest, ",")
 		tokens := strings.Split(rest, ",")
 		if !ok || duration.first != first || len(bins) != len(tokens) {
@@ -93,7 +103,9 @@ func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifeti
 		return nil
 	})
 	if err == nil {
-		if rest, more := next(); more {
+		if rest, more, err := next(); err != nil {
+			return nil, err
+		} else if more {
 			return nil, problem.New(problem.Invalid, "durations", "the durations at %s s have no arrivals", clip(rest.first))
 		}
 	}
@@ -128,43 +140,47 @@ type textLine struct{ first, rest string }
 // maxLine is the maximum length of a line in bytes.
 const maxLine = 16 << 20
 
-// newLines returns an iterator over the non-empty lines.
-func newLines(r io.Reader) func() (textLine, bool) {
+// lineReader reads the non-empty lines of a file.
+type lineReader struct {
+	in   *bufio.Scanner
+	line int // the number of the last line read
+}
+
+func newLineReader(r io.Reader) *lineReader {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
-	return func() (textLine, bool) {
-		for in.Scan() {
-			if text := strings.TrimSpace(in.Text()); text != "" {
-				first, rest, _ := strings.Cut(text, " ")
-				return textLine{first, strings.TrimSpace(rest)}, true
-			}
+	return &lineReader{in: in}
+}
+
+// next returns the next line, or false at the end of the file or after an error.
+func (r *lineReader) next() (textLine, bool, error) {
+	// After a read error, Scan still returns the incomplete last line.
+	for r.in.Scan() && r.in.Err() == nil {
+		r.line++
+		if text := strings.TrimSpace(r.in.Text()); text != "" {
+			first, rest, _ := strings.Cut(text, " ")
+			return textLine{first, strings.TrimSpace(rest)}, true, nil
 		}
-		return textLine{}, false
 	}
+	if errors.Is(r.in.Err(), bufio.ErrTooLong) {
+		return textLine{}, false, lineError(r.line+1, "the line exceeds %d bytes", maxLine)
+	}
+	return textLine{}, false, r.in.Err()
 }
 
 func forEachLine(r io.Reader, fn func(line int, first, rest string) error) error {
-	in := bufio.NewScanner(r)
-	in.Buffer(nil, maxLine)
-	n := 0
-	for in.Scan() {
-		n++
-		text := strings.TrimSpace(in.Text())
-		if text == "" {
-			continue
+	for lines := newLineReader(r); ; {
+		l, ok, err := lines.next()
+		if err == nil && lines.line == 0 {
+			return problem.New(problem.Invalid, "line 1", "the file is empty")
 		}
-		first, rest, _ := strings.Cut(text, " ")
-		if err := fn(n, first, strings.TrimSpace(rest)); err != nil {
+		if !ok {
+			return err
+		}
+		if err := fn(lines.line, l.first, l.rest); err != nil {
 			return err
 		}
 	}
-	if errors.Is(in.Err(), bufio.ErrTooLong) {
-		return lineError(n+1, "the line exceeds %d bytes", maxLine)
-	}
-	if in.Err() == nil && n == 0 {
-		return problem.New(problem.Invalid, "line 1", "the file is empty")
-	}
-	return in.Err()
 }
 
 func lineError(line int, format string, args ...any) error {

@@ -1,11 +1,14 @@
 package vm
 
 import (
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"pgregory.net/rapid"
 )
@@ -177,6 +180,27 @@ func TestReaderErrors(t *testing.T) {
 	} {
 		if err := test.read(test.text); err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%q: %v, want %q", test.text, err, test.want)
+		}
+	}
+}
+
+func TestReadArrivalsReportsUnreadableDurations(t *testing.T) {
+	long := strings.Repeat("U", maxLine+1)
+	failAfter := func(text string) io.Reader {
+		return io.MultiReader(strings.NewReader(text), iotest.ErrReader(errors.New("disk failure")))
+	}
+	for name, test := range map[string]struct {
+		durations io.Reader
+		want      string
+	}{
+		"long first line":            {strings.NewReader(long), "durations: line 1: the line exceeds"},
+		"long line after the last":   {strings.NewReader("300 U1,|\n\n" + long), "durations: line 3: the line exceeds"},
+		"error within a line":        {failAfter("300 U"), "durations: disk failure"},
+		"error after the last match": {failAfter("300 U1,|\n"), "durations: disk failure"},
+	} {
+		_, err := ReadArrivals(strings.NewReader("300 g,|\n"), test.durations, map[string]Room{"g": {1, 1}}, map[int]int64{1: 450})
+		if err == nil || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%s: got %v, want %q", name, err, test.want)
 		}
 	}
 }
