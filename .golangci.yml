@@ -128,6 +128,7 @@ linters:
           allow:
             - github.com/berthd/berth/diskimage
             - github.com/berthd/berth/drivers
+            - github.com/berthd/berth/internal/atomicfile
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/persist
@@ -141,6 +142,7 @@ linters:
           files: ["**/plugins/**", "!$test"]
           allow:
             - github.com/berthd/berth/drivers
+            - github.com/berthd/berth/internal/atomicfile
             - github.com/berthd/berth/plugins
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -67,15 +68,9 @@ func (l login) write(path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".login")
+	data, err := json.MarshalIndent(l, "", "  ")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
-	encoder := json.NewEncoder(f)
-	encoder.SetIndent("", "  ")
-	if err := errors.Join(encoder.Encode(l), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Write(path, append(data, '\n'), 0o600, atomicfile.SyncFile)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -267,29 +268,8 @@ func writeFile(name string, data []byte) error {
 	if info, err := os.Stat(name); err == nil {
 		mode = info.Mode().Perm()
 	}
-	writeError := func(err error) error {
+	if err := atomicfile.Write(name, data, mode, atomicfile.SyncFile); err != nil {
 		return problem.New(problem.Invalid, name, "cannot write the file: %w", ui.PathCause(err))
-	}
-	tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
-	if err != nil {
-		return writeError(err)
-	}
-	defer os.Remove(tmp.Name())
-	_, err = tmp.Write(data)
-	if err == nil {
-		err = tmp.Chmod(mode)
-	}
-	if err == nil {
-		err = tmp.Sync()
-	}
-	if closeErr := tmp.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Rename(tmp.Name(), name)
-	}
-	if err != nil {
-		return writeError(err)
 	}
 	return nil
 }

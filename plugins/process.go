@@ -16,6 +16,7 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -205,10 +206,7 @@ func (p *Plugin) writeRecord(c *goplugin.ReattachConfig, protocol int) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(p.file()+".new", b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(p.file()+".new", p.file())
+	return atomicfile.Write(p.file(), b, 0o600, atomicfile.NoSync)
 }
 
 // readRecord returns the recorded process if it is alive.

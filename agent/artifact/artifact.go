@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -153,10 +154,7 @@ func (j *download) upToDate() bool {
 func (j *download) recordDone(placed []string) error {
 	b, err := json.Marshal(placed)
 	if err == nil {
-		err = os.WriteFile(j.marker+".new", b, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(j.marker+".new", j.marker)
+		err = atomicfile.Write(j.marker, b, 0o600, atomicfile.NoSync)
 	}
 	if err != nil {
 		return fmt.Errorf("recording the downloaded artifact: %w", err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -94,7 +95,7 @@ func (l Layout) writeHandle(key store.TaskKey, h *drivers.Handle) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return store.WriteFile(path, b, 0o600)
+	return atomicfile.Write(path, b, 0o600, atomicfile.SyncFile)
 }
 
 // readHandle returns the backup copy of a handle, or nil if it is missing or unreadable.

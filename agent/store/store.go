@@ -22,6 +22,7 @@ import (
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -192,23 +193,13 @@ func (s *Store) loadNodeID(path string) error {
 	if plain != "" {
 		s.log.Warn("the node-id file differs from the store; the store's id is kept", "file", path, "node", s.nodeID)
 	}
-	if err := WriteFile(path, []byte(s.nodeID+"\n"), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(s.nodeID+"\n"), 0o600, atomicfile.SyncFile); err != nil {
 		return fmt.Errorf("writing the node's id: %w", err)
 	}
 	return nil
 }
 
-// WriteFile replaces a small file atomically.
+// WriteFile replaces a small file atomically. Code in this module calls atomicfile.Write instead.
 func WriteFile(path string, data []byte, mode os.FileMode) error {
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // no-op after a successful rename
-	_, err = f.Write(data)
-	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
-	if err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Write(path, data, mode, atomicfile.SyncFile)
 }

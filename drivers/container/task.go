@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 const recordFile = "container.json"
@@ -71,11 +72,7 @@ func (c *task) save() error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(c.dir, recordFile)
-	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
+	return atomicfile.Write(filepath.Join(c.dir, recordFile), data, 0o600, atomicfile.NoSync)
 }
 
 func (c *task) handle() *drivers.Handle {

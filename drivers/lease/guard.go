@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 // A guard is a process that runs a program under a lease and outlives its starter. It is this
@@ -115,9 +117,7 @@ func watch(l *Lease) {
 }
 
 func writeState(message string) {
-	if os.WriteFile(guardState+".part", []byte(message+"\n"), 0o600) == nil {
-		_ = os.Rename(guardState+".part", guardState)
-	}
+	_ = atomicfile.Write(guardState, []byte(message+"\n"), 0o600, atomicfile.NoSync)
 }
 
 // openWakeFIFO creates the FIFO. It is opened read-write, so reads never return EOF.

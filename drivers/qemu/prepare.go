@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -369,7 +370,7 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	return replaceFile(to, b)
+	return atomicfile.Write(to, b, 0o600, atomicfile.SyncFile)
 }
 
 // supportsDirectIO reports whether a directory's file system supports direct I/O.

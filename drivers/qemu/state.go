@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -84,29 +85,16 @@ type record struct {
 
 func (s stateDir) path(file string) string { return filepath.Join(string(s), file) }
 
-// write replaces a file atomically and durably.
+// write replaces a file atomically.
 func (s stateDir) write(file string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	if err := replaceFile(s.path(file), b); err != nil {
+	if err := atomicfile.Write(s.path(file), b, 0o600, atomicfile.SyncFile); err != nil {
 		return unavailable("saving the VM's state", err)
 	}
 	return nil
-}
-
-// replaceFile writes a file atomically. After a failure, such as a full disk, the file is unchanged.
-func replaceFile(path string, content []byte) error {
-	f, err := os.OpenFile(path+partSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), path)
 }
 
 // read decodes a file into v and reports whether the file exists.

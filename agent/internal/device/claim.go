@@ -15,6 +15,7 @@ import (
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
 	"github.com/berthd/berth/agent/internal/device/pcibus"
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 // claim records that a task holds a device, and how to undo the host changes made for it.
@@ -59,15 +60,7 @@ func WriteFile(path string, data []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return atomicfile.Write(path, data, 0o600, atomicfile.SyncFile)
 }
 
 // loadClaims reads the stored claims. It deletes those of an earlier boot, because a reboot
@@ -80,7 +73,7 @@ func (m *Manager) loadClaims() {
 		path, c := filepath.Join(m.cfg.Dir, e.Name()), &claim{}
 		data, err := os.ReadFile(path)
 		switch {
-		case filepath.Ext(path) == ".tmp":
+		case filepath.Ext(path) == atomicfile.TempExt:
 			_ = os.Remove(path)
 		case err != nil || json.Unmarshal(data, c) != nil || c.Device == nil || c.Device.Device == nil:
 			m.loadWarnings = append(m.loadWarnings, fmt.Sprintf("device claim %s is unreadable; restore the device's driver by hand and delete the file", path))

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 // Name is the name under which the binary is re-executed as the child.
@@ -167,7 +169,5 @@ func save(cache, boot string, r Result) {
 	if err != nil || os.MkdirAll(filepath.Dir(cache), 0o700) != nil {
 		return
 	}
-	if temp := cache + ".new"; os.WriteFile(temp, b, 0o600) == nil {
-		_ = os.Rename(temp, cache)
-	}
+	_ = atomicfile.Write(cache, b, 0o600, atomicfile.NoSync)
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -187,11 +188,7 @@ func (s *Store) recordSource(rs *resolvedSource, digest string) error {
 	if err != nil {
 		return err
 	}
-	path := s.path("refs", rs.ref)
-	if err := os.WriteFile(path+".new", b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
+	return atomicfile.Write(s.path("refs", rs.ref), b, 0o600, atomicfile.NoSync)
 }
 
 func syncFile(path string) error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -169,6 +170,7 @@ func (m *Manager) purgeEntry(e *record) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !exists(m.binData(e.ID)) { // an allocation has taken the data, so only the record is left
+		atomicfile.Clean(m.binDir(e.ID))
 		_ = os.Remove(filepath.Join(m.binDir(e.ID), recordFile))
 		_ = os.Remove(m.binDir(e.ID))
 	}

@@ -166,3 +166,14 @@ func TestRetention(t *testing.T) {
 		})
 	}
 }
+
+func TestPurgeRemovesAnEmptyEntryAfterAnInterruptedWrite(t *testing.T) {
+	f := newFixture(t)
+	dir := f.binDir("taken")
+	f.must((&record{ID: "taken"}).write(dir))
+	f.must(os.WriteFile(filepath.Join(dir, ".berth-atomic-1.tmp"), []byte("{"), 0o600))
+	f.must(f.purge())
+	if exists(dir) {
+		t.Error("the entry's directory was not removed")
+	}
+}

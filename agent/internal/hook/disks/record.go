@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -136,7 +136,7 @@ func (r *record) write(dir string) error {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	if err == nil {
-		err = store.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
+		err = atomicfile.Write(filepath.Join(dir, recordFile), b, 0o600, atomicfile.SyncFile)
 	}
 	if err != nil {
 		return fmt.Errorf("writing the disk record of %s: %w", r.ID, err)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -94,12 +95,9 @@ func (m *Manager) writeIdentities(r *record) error {
 // writeJSON atomically writes a file in a directory that tasks can write to, without following
 // their symbolic links.
 func writeJSON(dir, name string, v any) error {
-	f, err := os.CreateTemp(dir, name+".*")
+	b, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(json.NewEncoder(f).Encode(v), f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), filepath.Join(dir, name))
+	return atomicfile.Write(filepath.Join(dir, name), append(b, '\n'), 0o600, atomicfile.SyncFile)
 }

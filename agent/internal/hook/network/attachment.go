@@ -17,8 +17,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/netns"
-	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 const recordFile = "attachment.json"
@@ -69,7 +69,7 @@ func (a *attachment) save() error {
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return err
 	}
-	return store.WriteFile(a.path(recordFile), b, 0o600)
+	return atomicfile.Write(a.path(recordFile), b, 0o600, atomicfile.SyncFile)
 }
 
 func (a *attachment) path(file string) string    { return filepath.Join(a.dir, file) }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/taskfile"
-	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/atomicfile"
 )
 
 const (
@@ -99,7 +99,7 @@ func (r *renderer) markApplied(t *hook.Task, files []file) error {
 	if err := os.MkdirAll(filepath.Dir(appliedPath(t)), 0o700); err != nil {
 		return err
 	}
-	return store.WriteFile(appliedPath(t), b, 0o600)
+	return atomicfile.Write(appliedPath(t), b, 0o600, atomicfile.SyncFile)
 }
 
 // splay returns a random delay, up to the longest splay of the files.

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/berthd/berth/agent/internal/metal/netboot"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -86,7 +87,7 @@ func loadCertificate(path string) (tls.Certificate, error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if data, err = newCertificate(); err == nil {
-			err = netboot.WriteFile(path, data)
+			err = atomicfile.Write(path, data, 0o600, atomicfile.SyncFile)
 		}
 	}
 	if err != nil {

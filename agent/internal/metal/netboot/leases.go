@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -89,7 +90,7 @@ func (l *leases) store(mac string, address netip.Addr) error {
 	if l.path != "" {
 		data, err := json.Marshal(all)
 		if err == nil {
-			err = WriteFile(l.path, data)
+			err = atomicfile.Write(l.path, data, 0o600, atomicfile.SyncFile)
 		}
 		if err != nil {
 			return fmt.Errorf("storing the DHCP leases: %w", err)
@@ -97,17 +98,4 @@ func (l *leases) store(mac string, address netip.Addr) error {
 	}
 	l.all = all
 	return nil
-}
-
-// WriteFile replaces a private file atomically.
-func WriteFile(path string, data []byte) error {
-	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
 }
