@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copies creates the staging directory for disk copies, and deletes those that a previous agent
-// left.
+// copies creates the staging directory for disk copies, and deletes incomplete copies left by a
+// previous agent process.
 func (a *Agent) copies() (access.Copies, error) {
 	temp := filepath.Join(a.cfg.DataDir, "copies")
 	if err := os.RemoveAll(temp); err != nil {

@@ -36,7 +36,7 @@ type Devices struct {
 	KubeletPluginDir string
 	// NVIDIADriverRoot is where the NVIDIA driver is installed. Empty means "/".
 	NVIDIADriverRoot string
-	// FatalXids fail a GPU, in addition to the built-in list.
+	// FatalXids lists additional NVIDIA Xid errors that mark a GPU as unhealthy.
 	FatalXids []int
 	// FakeProfile replaces the node's hardware with a simulated profile.
 	FakeProfile string
@@ -50,7 +50,7 @@ type SRIOV struct {
 	VFs int
 	// Network is the name by which jobs request these VFs.
 	Network string
-	// Zero means untagged, unlimited and the driver's default respectively.
+	// VLAN, RateMbit and MTU default to untagged, unlimited and the driver's MTU respectively.
 	VLAN, RateMbit, MTU      int
 	Trust, DisableSpoofCheck bool
 	// FirstAddress is the address of VF 0. VF n gets that address plus n.
@@ -64,7 +64,8 @@ type nodeDevices struct {
 	fake   *fake.Provider   // nil on real hardware
 }
 
-// newDevices returns a manager without providers if cfg is nil. Without dataDir it only discovers.
+// newDevices returns the device manager for cfg, which has no providers if cfg is nil. If dataDir
+// is empty, the manager can only discover devices.
 func newDevices(cfg *Devices, root, dataDir string) (n nodeDevices, err error) {
 	c := device.Config{Bus: pcibus.Bus{Root: root}}
 	if dataDir != "" {

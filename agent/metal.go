@@ -33,7 +33,8 @@ type Metal struct {
 	ImageCacheMiB uint64
 }
 
-// MetalNetwork is a provisioning network. Without a range from First to Last, it gets proxy DHCP.
+// MetalNetwork is a provisioning network. If the range from First to Last is unset, the conductor
+// serves proxy DHCP.
 type MetalNetwork struct {
 	Interface   string
 	First, Last netip.Addr
@@ -95,8 +96,9 @@ func (c clusterImages) Fetch(ctx context.Context, digest string, offset int64, t
 	return c.a.client.Images().Fetch(ctx, digest, offset, to)
 }
 
-// runConductor starts the conductor, if there is one. It returns a context for the session that
-// is cancelled after ctx, once the conductor has handed its machines back over that session.
+// runConductor starts the conductor, if there is one. It returns the context for the session.
+// After ctx is cancelled, that context stays active until the conductor has released its machines
+// over the session.
 func (a *Agent) runConductor(ctx context.Context) (session context.Context, stop func()) {
 	if a.conductor == nil {
 		return ctx, func() {}

@@ -11,7 +11,7 @@ type Network struct {
 	Bridge string
 	// Subnet is the bridge's IPv4 subnet, by default 10.212.0.0/22. Subnet6 enables dual stack.
 	Subnet, Subnet6 string
-	// MTU of the bridge; 0 uses that of the default route.
+	// MTU is the bridge's MTU; 0 uses the MTU of the default route.
 	MTU int
 	// CNIPath lists the directories of CNI plugins. The default covers the usual packages.
 	CNIPath []string
@@ -29,6 +29,6 @@ func (a *Agent) newNetwork() (*network.Hook, error) {
 
 func (a *Agent) closeNetwork() {
 	if err := a.network.Close(); err != nil {
-		a.log.Warn("cannot add fallback name servers; tasks resolve no names until the agent restarts", "error", err)
+		a.log.Warn("cannot add fallback name servers; tasks cannot resolve names until the agent restarts", "error", err)
 	}
 }

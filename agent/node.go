@@ -187,8 +187,8 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	}
 }
 
-// reserve marks the system's resources as reserved: CPUs in their cells, and memory in proportion
-// to each cell's size.
+// reserve marks the resources in r as reserved for the host. CPUs are reserved in their cells, and
+// memory is spread over the cells in proportion to their size.
 func reserve(hw *berthv1.Hardware, r Reserved) {
 	reserved, _ := topology.ParseCPUSet(r.CPUs) // already validated
 	var total uint64

@@ -45,7 +45,7 @@ func makeSecretsDir(root, nodeID string) (string, error) {
 	if err := os.Mkdir(root, 0o711); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	// Any user can create entries in /dev/shm.
+	// Verify the owner and mode, because any user can create entries in /dev/shm.
 	var st unix.Stat_t
 	if unix.Lstat(root, &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o022 != 0 {
 		return "", fmt.Errorf("%s is not a directory that only this user can modify", root)

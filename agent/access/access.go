@@ -1,6 +1,7 @@
-// Package access serves user requests on allocations: logs, files, exec, signals and restarts, and
-// for VMs consoles, displays, power control, snapshots and disk copies. Orders arrive over the
-// agent's session, and each is served on a stream that the agent opens to the server.
+// Package access serves user requests on allocations: logs, files, exec, signals and restarts. For
+// VMs it also serves consoles, displays, power control, snapshots and disk copies. Each request
+// arrives as a StreamOrder over the agent's session, and is served on a stream that the agent
+// opens to the server.
 //
 // No path or symbolic link reaches outside an allocation's directory, and only regular files are
 // read. An exec is killed when its stream closes.

@@ -67,7 +67,8 @@ func (s *sender) sendResult(b *berthv1.Backup, err error) error {
 // progressInterval is the interval between progress updates.
 const progressInterval = 200 * time.Millisecond
 
-// progressFunc returns a rate-limited progress callback. A failed send is detected by the next one.
+// progressFunc returns a rate-limited progress callback. The callback ignores send errors, because
+// the next send on the stream fails too.
 func (s *sender) progressFunc() backup.Tell {
 	var mu sync.Mutex
 	var last time.Time

@@ -9,7 +9,7 @@ import (
 
 // migrationStream is the migration control stream to the successor's agent.
 type migrationStream struct {
-	ctx context.Context //nolint:containedctx // of the stream
+	ctx context.Context //nolint:containedctx // the stream's context
 	out *sender
 	in  <-chan *berthv1.StreamFrame
 }

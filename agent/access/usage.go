@@ -32,7 +32,7 @@ type taskMeter interface {
 func (s *Server) stats(ctx context.Context, req *berthv1.GetAllocStatsRequest, out *sender) error {
 	meter, ok := s.allocs.(taskMeter)
 	if !ok {
-		return problem.New(problem.Unsupported, "", "this agent does not measure tasks")
+		return problem.New(problem.Unsupported, "", "this agent does not report task resource usage")
 	}
 	stats, err := meter.Stats(ctx, req.GetAllocId())
 	if err != nil {

@@ -29,7 +29,7 @@ func capableDriver[P any](s *Server, allocID, task string, order *berthv1.Stream
 	}
 	p, ok := drivers.As[P](d, anyOf...)
 	if !ok {
-		return none, nil, problem.New(problem.Unsupported, t.Name, "the driver %q has no %s", d.Info().Name, strings.Join(needed, " or "))
+		return none, nil, problem.New(problem.Unsupported, t.Name, "the driver %q does not support %s", d.Info().Name, strings.Join(needed, " or "))
 	}
 	return p, t, nil
 }

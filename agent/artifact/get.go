@@ -109,8 +109,8 @@ func (j *download) fetch(ctx context.Context) (string, error) {
 	return tree, ctx.Err()
 }
 
-// sourceFile reads only the artifact's own, already checked source. go-getter would also read a
-// path in the query of a checksum URL.
+// sourceFile is a file getter that reads only the artifact's validated source path. The default
+// getter would also read a host path named in the query of a checksum URL.
 type sourceFile struct {
 	getter.FileGetter
 	source *url.URL
@@ -208,7 +208,7 @@ func (b *limitedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tooLargeError is the error for an artifact that exceeds this many bytes.
+// tooLargeError reports that an artifact exceeds its size limit. The value is the limit in bytes.
 type tooLargeError int64
 
 func errTooLarge(maxBytes int64) error { return tooLargeError(maxBytes) }
@@ -245,8 +245,8 @@ func oneLineError(err error) error {
 	return errors.New(text[:min(len(text), 500)])
 }
 
-// watch reports progress, and cancels a download that exceeds its size limit. git has no such
-// limit.
+// watch reports progress, and cancels a download that exceeds its size limit. This is the only
+// limit on a running clone, because git cannot enforce one.
 func (j *download) watch(ctx context.Context, cancel context.CancelCauseFunc) {
 	ticker := time.NewTicker(sizeCheckInterval)
 	defer ticker.Stop()

@@ -20,7 +20,7 @@ import (
 // gitProxy, because git itself cannot filter addresses.
 func (j *download) clone(ctx context.Context, tree string) error {
 	if _, err := exec.LookPath("git"); err != nil {
-		return problem.New(problem.Unsupported, "source", "this node has no git").
+		return problem.New(problem.Unsupported, "source", "git is not installed on this node").
 			WithRemedy("install git, or fetch an archive of the repository by https")
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -62,7 +62,7 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	s := &source{git: git, url: u, sub: sub, name: path.Base(u.Path)}
 	switch {
 	case u.Scheme == "file" && u.Host != "":
-		return nil, invalid("source", "write file:///path", "cannot fetch a file from another host (%q)", u.Host)
+		return nil, invalid("source", "use file:///path", "cannot fetch a file from another host (%q)", u.Host)
 	case u.Scheme != "http" && u.Scheme != "https" && u.Scheme != "file":
 		return nil, invalid("source", sources, "%q sources are not supported", u.Scheme)
 	case sub != "" && !filepath.IsLocal(sub):
@@ -91,7 +91,7 @@ func parse(a *berthv1.Artifact) (*source, error) {
 		return nil, invalid("source", "", "a subdirectory after // requires an archive or a repository, and %q is neither", s.name)
 	}
 	if a.GetMode() == "dir" && !git && (s.archive == "" || s.singleFile) {
-		return nil, invalid("mode", "if the name does not show its type, set options.archive", "%q is not an archive that can be unpacked into a directory", s.name)
+		return nil, invalid("mode", "set options.archive if the file extension does not match the archive type", "%q is not an archive that can be unpacked into a directory", s.name)
 	}
 	return s, nil
 }

@@ -7,10 +7,10 @@
 // The manifest is written last, and a backup without one does not exist. An incremental backup
 // holds the changes since its parent, whose files are its backing files
 // ("../<parent>/<disk>.qcow2"), so qemu-img alone can read it. Drivers create the files
-// (drivers.Copier) and track changes. If the tracked changes or the parent are in any doubt, the
-// next backup is full.
+// (drivers.Copier) and track changed blocks. If the change tracking or the parent cannot be
+// trusted, the next backup is a full backup.
 //
-// Package access calls it on behalf of users.
+// Package access calls this package to serve user requests.
 package backup
 
 import (
@@ -41,7 +41,7 @@ type Keeper struct {
 	Egress *egress.Policy
 }
 
-// Tell receives the progress of a step in bytes. 0 of 0 means unknown.
+// Tell receives the progress of a step in bytes. done and total are both 0 if it is unknown.
 type Tell func(step string, done, total uint64)
 
 // Make backs up a running task.
@@ -128,7 +128,8 @@ func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reaso
 	return last.GetId(), ""
 }
 
-// List returns the backups of one VM or of all, oldest first. Broken backups carry the reason.
+// List returns the backups of one VM, or of all VMs if machine is empty, oldest first. The Broken
+// field of an unusable backup holds the reason.
 func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Backup, error) {
 	machines := []string{machine}
 	if machine == "" {

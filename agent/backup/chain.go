@@ -55,22 +55,22 @@ func read(ctx context.Context, s location, id string) (*berthv1.Backup, error) {
 	defer r.Close()
 	text, err := io.ReadAll(io.LimitReader(r, maxManifest))
 	if err != nil {
-		return nil, fmt.Errorf("reading its manifest: %w", err)
+		return nil, fmt.Errorf("reading the manifest: %w", err)
 	}
 	b, err := decodeManifest(text)
 	if err != nil {
 		return b, err
 	}
 	if b.GetId() != id || len(b.GetDisks()) == 0 {
-		return nil, problem.New(problem.Invalid, "", "its manifest belongs to another backup")
+		return nil, problem.New(problem.Invalid, "", "the manifest belongs to another backup")
 	}
 	for _, d := range b.GetDisks() {
 		if !isPathElement(d.GetFile()) {
-			return nil, problem.New(problem.Invalid, "", "its manifest has an invalid file name %q", d.GetFile())
+			return nil, problem.New(problem.Invalid, "", "the manifest has an invalid file name %q", d.GetFile())
 		}
 		size, err := s.size(ctx, id, d.GetFile())
 		if err == nil && size != d.GetSize() {
-			err = problem.New(problem.Invalid, "", "its file %s has %d bytes, not %d", d.GetFile(), size, d.GetSize())
+			err = problem.New(problem.Invalid, "", "backup file %s has %d bytes, not %d", d.GetFile(), size, d.GetSize())
 		}
 		if err != nil {
 			b.Broken = problem.From(err).Reason
@@ -103,8 +103,9 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 	return nil, problem.New(problem.Invalid, "id", "backup %s is its own ancestor", id)
 }
 
-// prune deletes all backups except the latest keep and their ancestors; 0 keeps all. It deletes
-// nothing while a backup has a newer format, because its parents are unknown.
+// prune deletes all backups except the latest keep backups and their ancestors. If keep is 0, it
+// deletes nothing. It also deletes nothing if any backup has a newer format, because the parents
+// of that backup are unknown.
 func prune(ctx context.Context, s location, all []*berthv1.Backup, keep int) (removed []string, err error) {
 	if keep == 0 || len(all) <= keep || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil

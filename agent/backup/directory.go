@@ -50,7 +50,7 @@ func (d *directory) size(_ context.Context, id, file string) (uint64, error) {
 		return 0, problem.New(problem.NotFound, "", "its file %s is missing", file)
 	}
 	if !info.Mode().IsRegular() {
-		return 0, problem.New(problem.Invalid, "", "its file %s is not a regular file", file)
+		return 0, problem.New(problem.Invalid, "", "backup file %s is not a regular file", file)
 	}
 	return uint64(info.Size()), nil
 }
@@ -58,7 +58,7 @@ func (d *directory) size(_ context.Context, id, file string) (uint64, error) {
 func (d *directory) open(_ context.Context, id, file string) (io.ReadCloser, error) {
 	f, err := os.OpenFile(d.path(id, file), os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, problem.New(problem.NotFound, "", "its file %s is missing", file)
+		return nil, problem.New(problem.NotFound, "", "backup file %s is missing", file)
 	}
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "", "opening a backup: %w", err)

@@ -211,7 +211,7 @@ func (w *httpLocation) commit(ctx context.Context, b *berthv1.Backup, dir string
 func (w *httpLocation) deletePartial(ctx context.Context, complete []string) {
 	resp, err := w.do(ctx, http.MethodGet, latestUploadFile, nil, 0)
 	if err != nil {
-		return // there is none, or the next request will fail too
+		return // no earlier upload, or an error that the next request reports
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
@@ -220,7 +220,8 @@ func (w *httpLocation) deletePartial(ctx context.Context, complete []string) {
 	}
 }
 
-// sendAll uploads a backup: first the list of files to delete on failure, and last the manifest.
+// sendAll uploads a backup. It first writes latestUploadFile, which lists the files to delete
+// after a crash, then the disks, and finally the manifest.
 func (w *httpLocation) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, dir string, progress Tell) error {
 	if err := w.putText(ctx, latestUploadFile, text); err != nil {
 		return err

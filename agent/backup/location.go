@@ -37,7 +37,7 @@ type location interface {
 func (k *Keeper) resolveLocation(name string) (string, error) {
 	if len(k.Places) == 0 {
 		return "", problem.New(problem.Unsupported, "place", "the node has no backup location").
-			WithRemedy(`name directories or URLs in its agent's configuration: agent { backups = ["/srv/backups"] }`)
+			WithRemedy(`list directories or URLs in the agent's configuration: agent { backups = ["/srv/backups"] }`)
 	}
 	if name == "" {
 		return k.Places[0], nil
@@ -71,7 +71,7 @@ func (k *Keeper) location(name, machine string) (location, error) {
 	}
 	parts := strings.Split(machine, "/")
 	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !isPathElement(p) }) {
-		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("write namespace/job.group[0]/task")
+		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("use namespace/job.group[0]/task")
 	}
 	if !isURL(place) {
 		return &directory{root: filepath.Join(place, filepath.Join(parts...))}, nil

@@ -29,11 +29,11 @@ func decodeManifest(text []byte) (*berthv1.Backup, error) {
 	}
 	if json.Unmarshal(text, &header) == nil && header.Version > manifestVersion {
 		return &berthv1.Backup{FormatVersion: header.Version}, problem.New(problem.Unsupported, "",
-			"its manifest has version %d, but this agent supports up to %d: upgrade the agent", header.Version, manifestVersion)
+			"the manifest has version %d, but this agent supports up to %d: upgrade the agent", header.Version, manifestVersion)
 	}
 	b := &berthv1.Backup{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, b); err != nil {
-		return nil, problem.New(problem.Invalid, "", "its manifest cannot be read: %w", err)
+		return nil, problem.New(problem.Invalid, "", "the manifest cannot be read: %w", err)
 	}
 	b.FormatVersion = max(b.GetFormatVersion(), 1)
 	return b, nil

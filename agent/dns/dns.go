@@ -1,6 +1,6 @@
 // Package dns is the authoritative server for the zone "berth.". It resolves services, nodes and
 // addresses from the agent's cache (package discovery), and refuses other names. A Forwarder is
-// the resolver of one allocation, and also relays those other queries.
+// the resolver of one allocation, and relays queries for other names to upstream servers.
 //
 // Answers contain only ready instances, in random order. An answer that exceeds the client's UDP
 // size is marked as truncated, and is complete over TCP. Cached answers are served while no server

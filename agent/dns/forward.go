@@ -18,15 +18,16 @@ const (
 	maxInFlight = 256
 )
 
-// Forwarder answers for berth. like its Server, and relays other queries without caching.
+// Forwarder answers queries for the zone "berth." through Server, and relays other queries without
+// caching.
 type Forwarder struct {
 	Server *Server
 	// Upstreams returns the name servers to try for a client, in order.
 	Upstreams func(client netip.Addr) []netip.AddrPort
 	// Dial connects to an upstream server.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Host, if valid, replaces IPv4 loopback addresses in answers for berth. It is the address at
-	// which clients in another network namespace reach the node.
+	// Host, if valid, replaces IPv4 loopback addresses in answers for the zone "berth.". It is the
+	// address at which clients in another network namespace reach the node.
 	Host netip.Addr
 }
 

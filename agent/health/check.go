@@ -9,8 +9,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// pendingInterval is the maximum interval of a check that is still pending, so that a task that starts
-// within a second is ready within two. Failures still count at most once per configured interval.
+// pendingInterval is the maximum interval of a pending check, so that a task that starts within
+// one second is ready within two seconds. Failures still count at most once per configured
+// interval.
 const pendingInterval = time.Second
 
 // Pool limits how many of a node's checks run concurrently.

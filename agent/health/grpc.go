@@ -24,7 +24,7 @@ type grpcCheck struct {
 func newGRPC(c *berthv1.Check, address string) Prober {
 	g := &grpcCheck{address: address, service: c.GetGrpcService(), creds: insecure.NewCredentials()}
 	if c.GetTls() {
-		g.creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: c.GetTlsSkipVerify()}) //nolint:gosec // tls_skip_verify of the spec
+		g.creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: c.GetTlsSkipVerify()}) //nolint:gosec // set by tls_skip_verify in the job spec
 	}
 	return g
 }

@@ -1,5 +1,5 @@
 // Package health runs http, tcp, grpc and script checks, and reports changes of their status. The
-// runner decides what to do about them.
+// runner decides how to react to a change.
 //
 // A Prober produces one outcome, and the pure function State.After derives the status from
 // outcomes. A Check schedules probes with a timer instead of a goroutine. A Pool limits their
@@ -35,7 +35,7 @@ type Rules struct {
 	Interval, Timeout time.Duration
 	// StartPeriod is the initial period in which failures are ignored.
 	StartPeriod time.Duration
-	// Successes and Failures are the consecutive outcomes that change the status.
+	// Successes and Failures are the numbers of consecutive outcomes that change the status.
 	Successes, Failures int
 }
 
@@ -77,13 +77,14 @@ type State struct {
 	Output string
 	// Since is the time of the last status change; zero while pending.
 	Since time.Time
-	// streak counts consecutive outcomes that contradict the status: successes while it is not
-	// passing, and failures while it is. While it is pending, failures are counted separately.
+	// streak counts consecutive outcomes that contradict the status: failures of a passing check,
+	// and successes otherwise. failures counts the consecutive failures of a pending check.
 	streak, failures int
 }
 
-// After returns the state after one more outcome. A failure that does not count, because it came
-// too early, only updates the output and resets the consecutive successes.
+// After returns the state after one more outcome. counts is false for a failure that came too
+// early. For a pending check, such a failure only updates the output and resets the consecutive
+// successes.
 func (s State) After(o Outcome, r Rules, counts bool, now time.Time) State {
 	s.Output = o.Output
 	transition := func(status berthv1.CheckState_Status) {

@@ -31,7 +31,7 @@ func newClients() clients {
 				// Contact the service directly, without a proxy or a protocol upgrade.
 				Proxy:                  nil,
 				MaxResponseHeaderBytes: maxBody,
-				TLSClientConfig:        &tls.Config{InsecureSkipVerify: lax}, //nolint:gosec // tls_skip_verify of the spec
+				TLSClientConfig:        &tls.Config{InsecureSkipVerify: lax}, //nolint:gosec // set by tls_skip_verify in the job spec
 			},
 			CheckRedirect: redirect,
 		}
@@ -39,8 +39,8 @@ func newClients() clients {
 	return clients{client(false), client(true)}
 }
 
-// redirect follows a few redirects on the same host, because a check tests one instance. Otherwise
-// the redirect is the response.
+// redirect follows up to five redirects, and only on the same host, because a check tests one
+// instance. Any other redirect is treated as the final response.
 func redirect(req *http.Request, via []*http.Request) error {
 	if req.URL.Host != via[0].URL.Host || len(via) > 5 {
 		return http.ErrUseLastResponse

@@ -81,8 +81,8 @@ var Attributes = []Attribute{
 	{AttrVirtualization, `Hypervisor that the node runs on (kvm, vmware, ...), or "none".`},
 }
 
-// flags are the CPU features that become attributes. The hundreds of others would only enlarge the
-// node.
+// flags are the CPU features that become attributes. The hundreds of other features are omitted to
+// keep the node record small.
 var flags = map[string]bool{
 	"aes": true, "avx": true, "avx2": true, "avx512f": true, "avx512bw": true, "avx512vl": true, "avx512_vnni": true,
 	"avx512_bf16": true, "amx_tile": true, "amx_int8": true, "amx_bf16": true, "bmi2": true, "fma": true, "sha_ni": true,

@@ -6,7 +6,7 @@
 // fails: unreadable data is omitted. The result is consistent: no CPU is in two cells, and lists
 // are in the kernel's order.
 //
-// The agent reads it periodically and reports changes to the servers.
+// The agent reads the inventory periodically and reports changes to the servers.
 package inventory
 
 import (
@@ -43,7 +43,7 @@ func New(root, dataDir string) *Inventory { return &Inventory{path: root, dataDi
 // Reading is the result of one read.
 type Reading struct {
 	Hostname, Arch, BootID string
-	// Attributes are named as in the table Attributes.
+	// Attributes holds the node attributes, by the names in the package variable Attributes.
 	Attributes map[string]string
 	Hardware   *berthv1.Hardware
 }
@@ -69,7 +69,8 @@ func (i *Inventory) Read(ctx context.Context) *Reading {
 	return r
 }
 
-// warnIfEmpty explains hardware on which nothing can be placed.
+// warnIfEmpty adds a warning if the hardware has no CPUs or no memory, because no work can then be
+// placed on it.
 func warnIfEmpty(hw *berthv1.Hardware) {
 	if !slices.ContainsFunc(hw.GetCells(), func(c *berthv1.Cell) bool { return len(c.GetCores()) > 0 }) {
 		hw.Warnings = append(hw.Warnings, "no CPUs found: sys/devices/system/cpu is missing or unreadable")

@@ -10,7 +10,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// numaNode is a NUMA node as the kernel reports it, before it is converted to a cell.
+// numaNode is a NUMA node as the kernel reports it, before it is converted to a cell. In this
+// file, "node" always means a NUMA node.
 type numaNode struct {
 	id        int
 	cpus      topology.CPUSet
@@ -109,8 +110,8 @@ func gpuMemoryNodes(t tree) (nodes topology.CPUSet) {
 	return nodes
 }
 
-// adoptCPUs assigns the CPUs that no online node lists to a node of their socket. A socket without
-// an online node gets a memoryless one, because no memory is local to it.
+// adoptCPUs assigns each CPU that no online NUMA node lists to a NUMA node of the same socket. If
+// the socket has none, adoptCPUs adds a NUMA node without memory.
 func adoptCPUs(nodes []*numaNode, c *cpus, orphans topology.CPUSet) []*numaNode {
 	for cpu := range orphans.All() {
 		i := slices.IndexFunc(nodes, func(n *numaNode) bool { return !n.cpus.Empty() && c.socket[n.cpus.First()] == c.socket[cpu] })
@@ -158,7 +159,8 @@ func (n *numaNode) distance(to *numaNode) uint32 {
 	return remoteDistance
 }
 
-// socket returns the socket of the node's CPUs, of its initiator, or of the nearest CPUs.
+// socket returns the socket of the NUMA node's CPUs. For a NUMA node without CPUs, it returns the
+// socket of its initiator, or else of the nearest CPUs.
 func (n *numaNode) socket(c *cpus, nodes []*numaNode) (socket uint32) {
 	if !n.cpus.Empty() {
 		return c.socket[n.cpus.First()]
@@ -195,7 +197,8 @@ func (l locator) node(id int32) int32 {
 	return l.cpus(nodePath(int(id))+"/cpulist", nodePath(int(id))+"/cpumap")
 }
 
-// cpus returns the only cell that has CPUs of a list or mask file, or -1.
+// cpus returns the cell that contains the CPUs in a list or mask file, or -1 unless exactly one
+// cell does.
 func (l locator) cpus(list, mask string) int32 {
 	set, _ := l.t.cpus(list, mask)
 	found := int32(-1)

@@ -8,8 +8,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// consoleVendors make the display adapters of BMCs and hypervisors: Cirrus, Matrox, QEMU, Silicon
-// Motion, Hyper-V, VMware, Huawei iBMC, ASPEED, virtio, QXL, Amazon and VirtualBox.
+// consoleVendors are the PCI vendor IDs of the display adapters in BMCs and hypervisors: Cirrus,
+// Matrox, QEMU, Silicon Motion, Hyper-V, VMware, Huawei iBMC, ASPEED, virtio, QXL, Amazon and
+// VirtualBox.
 var consoleVendors = []string{"1013", "102b", "1234", "126f", "1414", "15ad", "19e5", "1a03", "1af4", "1b36", "1d0f", "80ee"}
 
 func isConsole(t tree, f *berthv1.PciFunction, dir string) bool {

@@ -96,9 +96,10 @@ func addAddresses(nics []*berthv1.Nic) {
 	}
 }
 
-// diskSpace is the disk capacity offered to allocations: the free space plus what allocations
-// already use. Measuring it continuously would update the node with every write, so it is measured
-// again only when the filesystem is resized or has clearly more free space than is offered.
+// diskSpace is the disk capacity offered to allocations: the free space plus the space that
+// allocations already use. Measuring it continuously would update the node with every write. It is
+// therefore measured again only when the filesystem is resized, or when the free space exceeds the
+// offered capacity by more than 25%.
 type diskSpace struct{ total, mib uint64 }
 
 func (d *diskSpace) readMiB(dataDir string) uint64 {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// alarm calls fire at the most recently set time, in a goroutine that wg tracks. Its owner's lock
-// guards it.
+// alarm calls fire at the most recently set time, in a goroutine that wg tracks. The owner's lock
+// guards the fields.
 type alarm struct {
 	wg    *sync.WaitGroup
 	fire  func()

@@ -38,7 +38,7 @@ type alloc struct {
 	lastReport  *berthv1.AllocStatusUpdate
 
 	removed    bool           // the servers have deleted it
-	collected  bool           // removed by their garbage collection, not merely absent; guarded by Manager.mu
+	collected  bool           // garbage-collected by the servers, not just unknown to them; guarded by Manager.mu
 	reassigned *assignedAlloc // reassigned while it was being removed
 	cleaned    bool           // cleanup has started
 	launched   bool           // its goroutines were started; guarded by Manager.mu
@@ -116,7 +116,7 @@ func (a *alloc) validate() string {
 			return err.Error()
 		}
 		if seen[t.GetName()] {
-			return fmt.Sprintf("the group %q has two tasks %q", a.cur.GetGroup(), t.GetName())
+			return fmt.Sprintf("the group %q has two tasks named %q", a.cur.GetGroup(), t.GetName())
 		}
 		seen[t.GetName()] = true
 	}
@@ -185,9 +185,9 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 	return true
 }
 
-// stop stops the group permanently. It is deregistered from discovery immediately, and then its
-// tasks are stopped. If graceful is set, shutdown_delay passes in between, provided that clients
-// may still be using it.
+// stop stops the group permanently. The allocation is deregistered from discovery immediately, and
+// then its tasks are stopped. If graceful is set and a main task is running, the tasks are stopped
+// only after shutdown_delay.
 func (a *alloc) stop(reason string, graceful bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -209,8 +209,8 @@ func (a *alloc) stop(reason string, graceful bool) {
 	a.scheduleTick()
 }
 
-// stopOrderedAt returns when the stop was ordered, which may predate an agent restart because tasks persist
-// it. It is called with mu held.
+// stopOrderedAt returns when the stop was ordered. Tasks persist this time, so it may predate an
+// agent restart. The caller holds mu.
 func (a *alloc) stopOrderedAt(now time.Time) time.Time {
 	earliest := now
 	for _, t := range a.tasks {
@@ -293,7 +293,7 @@ func (a *alloc) resendStatus(serverCopy *berthv1.Alloc) {
 	a.mu.Lock()
 	defer a.mu.Unlock() // held during Report to keep reports in order
 	u := a.buildStatus()
-	// The servers' copy of its service instances cannot be compared here.
+	// Always resend services, because they cannot be compared with the servers' copy here.
 	healthDiffers := u.GetHealth() != serverCopy.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
 	if u.GetStatus() != serverCopy.GetStatus() || !sameStates(u.GetTasks(), serverCopy.GetTasks()) || healthDiffers || u.GetHasServices() {
 		a.lastReport = u

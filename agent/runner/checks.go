@@ -38,7 +38,7 @@ type monitor struct {
 	// stopAt is the end of the group's shutdown_delay.
 	stopAt          time.Time
 	checks          map[checkKey]*runningCheck
-	restored        map[checkKey]health.State // as stored by the previous agent
+	restored        map[checkKey]health.State // states stored by the previous agent process
 	instances       []*berthv1.ServiceInstance
 	hasServices     bool // the allocation has or had services
 	healthTracker   healthTracker
@@ -52,7 +52,7 @@ type runningCheck struct {
 	service *berthv1.Service
 	spec    *berthv1.Check
 	target  health.Target
-	run     string // identifies the run of its tasks
+	run     string // identifies the current run of the checked tasks; see runID
 	check   *health.Check
 	state   health.State
 }
@@ -267,7 +267,7 @@ func (a *alloc) scheduleTick() {
 	if t.verdict == berthv1.Alloc_undecided || t == mon.healthTracker {
 		mon.healthTracker = t
 	} else {
-		wake = now // decided; it must be stored before it is reported
+		wake = now // the result is decided, but tick must store it before it is reported
 	}
 	soonest(wake)
 	soonest(mon.retrySaveAt)
@@ -291,7 +291,7 @@ func later(a, b time.Time) time.Time {
 }
 
 // tick performs the due actions. Check states and health are stored before they are reported, so
-// that a restarted agent neither deregisters a ready instance nor decides twice.
+// that a restarted agent neither deregisters a ready instance nor decides its health again.
 func (a *alloc) tick() {
 	a.mu.Lock()
 	mon := &a.monitor
@@ -309,7 +309,7 @@ func (a *alloc) tick() {
 	}
 	mon.healthTracker = evaluated
 	u := a.buildStatus()
-	mon.healthTracker = before // until it is stored
+	mon.healthTracker = before // keep the old result until the new one is stored
 	save := !proto.Equal(u, a.lastReport) || !mon.retrySaveAt.IsZero()
 	a.mu.Unlock()
 	var retry time.Time
@@ -375,7 +375,8 @@ func (a *alloc) restoreHealth(u *berthv1.AllocStatusUpdate) {
 	mon.hasServices = u.GetHasServices()
 	for _, i := range u.GetServices() {
 		for _, c := range i.GetChecks() {
-			// A failing check must fail again before it has any effect.
+			// Restore only passing checks. A failing check must fail again before it has any
+			// effect.
 			if c.GetStatus() == berthv1.CheckState_passing {
 				if mon.restored == nil {
 					mon.restored = map[checkKey]health.State{}

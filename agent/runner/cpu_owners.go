@@ -10,9 +10,9 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// cpuOwners tracks the exclusive CPUs that running tasks actually hold. The servers grant CPUs to the
-// next task as soon as the previous one is resized, but it may use them only after the driver has
-// released them.
+// cpuOwners tracks the exclusive CPUs that running tasks actually hold. The servers may grant CPUs
+// to another task as soon as the previous holder is resized. The new task may use them only after
+// the driver has released them.
 type cpuOwners struct {
 	mu   sync.Mutex
 	cpus map[*task]topology.CPUSet
@@ -44,8 +44,8 @@ func (o *cpuOwners) set(t *task, cpus topology.CPUSet) {
 
 const (
 	cpuPollInterval = 20 * time.Millisecond // polling interval while CPUs are held by another task
-	// cpuWaitTimeout limits how long a running task waits for CPUs, because two tasks may be waiting
-	// for each other's.
+	// cpuWaitTimeout limits how long a running task waits for CPUs, because two tasks may each be
+	// waiting for CPUs that the other holds.
 	cpuWaitTimeout = 5 * time.Second
 )
 

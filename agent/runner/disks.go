@@ -66,7 +66,8 @@ func (a *alloc) trackDisks() {
 
 // removeDirs removes an allocation's directories, after moving its persistent data to the recycle bin.
 func (m *Manager) removeDirs(o *disks.Owner, collected bool) error {
-	// The directories hold the hooks' undo records. If the store was lost, no task has used them.
+	// Run Teardown before deleting the hooks' undo records. If the store was lost, it has not run
+	// yet.
 	ctx, cancel := context.WithTimeout(context.Background(), orphanTimeout)
 	defer cancel()
 	if err := m.teardown(ctx, hook.Alloc{ID: o.Alloc.GetId(), Node: m.cfg.Node()}); err != nil {
@@ -86,12 +87,12 @@ func (m *Manager) removeOrphan(id string) error {
 	return m.removeDirs(&disks.Owner{Alloc: &berthv1.Alloc{Id: id}}, false)
 }
 
-// SendDisks writes the persistent data that the order names to w, as a tar.
+// SendDisks writes the persistent data that the order specifies to w, as a tar archive.
 func (m *Manager) SendDisks(ctx context.Context, order *berthv1.SendDiskOrder, w io.Writer) error {
 	return m.disks.Send(ctx, order.GetAllocId(), order.GetLineage(), w)
 }
 
-// Recycle carries out an operator's request about persistent disks.
+// Recycle executes an operator's recycle bin request.
 func (m *Manager) Recycle(ctx context.Context, order *berthv1.RecycleOrder) error {
 	if err := m.disks.Serve(ctx, m.cfg.Node().GetId(), order); err != nil {
 		return err

@@ -61,8 +61,8 @@ func (m *Manager) diskLimits() (limits []diskwatch.Alloc) {
 	return limits
 }
 
-// diskLimit returns the alloc's disk size. A group with VM disks has none, because those disks
-// are stored in its directory and have sizes of their own.
+// diskLimit returns the allocation's disk limit. A group with VM disks has no limit, because those
+// disks are stored in the allocation directory and are sized separately.
 func (a *alloc) diskLimit() diskwatch.Alloc {
 	a.mu.Lock()
 	defer a.mu.Unlock()

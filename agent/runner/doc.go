@@ -9,8 +9,8 @@
 // Before each start, the allocation hooks (package hook) set up directories, disks, volumes, the
 // network, devices and files. They are torn down when the last task has exited.
 //
-// The pure function directives orders prestart, sidecar, main and poststop tasks from their
-// published states.
+// The pure function directives decides, from the tasks' published states, when prestart, sidecar,
+// main and poststop tasks start and stop.
 //
 // Service instances and the allocation's health are likewise derived from task states and from the
 // checks that package health runs. This needs one timer per allocation, and no goroutine.

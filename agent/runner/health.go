@@ -10,10 +10,10 @@ import (
 
 // healthStrategy holds the rules for deciding an allocation's health.
 type healthStrategy struct {
-	// minHealthy is how long the allocation must be continuously healthy. It is unhealthy after
-	// deadline.
+	// minHealthy is how long the allocation must be continuously healthy. If it has not become
+	// healthy within deadline, it is unhealthy.
 	minHealthy, deadline time.Duration
-	checks               bool // readiness checks count
+	checks               bool // readiness checks must also pass
 }
 
 // strategyFor returns a group's strategy, or nil if it has no update strategy or manual health.
@@ -57,8 +57,8 @@ type healthInput struct {
 	now time.Time
 }
 
-// evaluate returns the state after new evidence, and the time of the next evaluation or zero. It is
-// pure.
+// evaluate returns the tracker's state after the input e, and the time of the next evaluation or
+// zero. It has no side effects.
 func (t healthTracker) evaluate(s *healthStrategy, e healthInput) (healthTracker, time.Time) {
 	if t.version != e.version || t.startedAt.IsZero() && t.verdict == berthv1.Alloc_undecided {
 		if t.version != e.version {

@@ -49,7 +49,8 @@ type allocHooks struct {
 	finished map[string]bool // tasks that will not start again
 }
 
-// call runs f, a method of h, when no other task is in a hook that shares state between tasks.
+// call runs f, which calls a method of h. Unless h is PerTask, it first waits for the other tasks'
+// hook calls to finish.
 func (s *allocHooks) call(ctx context.Context, h hook.Hook, f func() error) error {
 	if _, ok := h.(hook.PerTask); !ok {
 		select {
@@ -74,7 +75,7 @@ func (s *allocHooks) finish(task string) int {
 }
 
 // release tears the allocation down if task is the last one to finish. It runs before the task is
-// stored as dead, so a crash repeats it, and the grants are held until it has succeeded.
+// stored as dead, so it is repeated after a crash, and the grants are held until it has succeeded.
 func (a *alloc) release(ctx context.Context, task string) error {
 	if a.hooks.finish(task) < len(a.tasks) {
 		return nil

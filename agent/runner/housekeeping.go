@@ -109,7 +109,7 @@ func (m *Manager) stopDisconnected() time.Duration {
 
 // allocEnded is called when an allocation's last task has terminated.
 func (m *Manager) allocEnded(a *alloc) {
-	m.log.Info("alloc ended", "alloc", a.id)
+	m.log.Info("alloc terminated", "alloc", a.id)
 	m.mu.Lock()
 	running := m.ctx != nil && m.ctx.Err() == nil
 	if running && hasExclusiveCPUs(a.current().GetAssignment()) {
@@ -234,8 +234,8 @@ func (m *Manager) deleteOldDirs() {
 	}
 }
 
-// hasNoFiles reports whether a terminated allocation has no files left. The result is cached, because
-// there may be thousands of them.
+// hasNoFiles reports whether a terminated allocation has no files left. The result is cached,
+// because a node may have thousands of terminated allocations.
 func (m *Manager) hasNoFiles(a *alloc) bool {
 	if !m.cfg.Layout.isEmpty(a.id) {
 		return false
@@ -255,8 +255,8 @@ func (a *alloc) endedAt() time.Time {
 	return a.statusSince
 }
 
-// sweep deletes orphaned directories, which neither the store nor the servers know. It keeps a
-// directory in which a task may still be running.
+// sweep deletes orphaned directories, which are unknown to both the store and the servers. It
+// keeps a directory in which a task may still be running.
 func (m *Manager) sweep() {
 	known := map[string]bool{}
 	m.mu.Lock()

@@ -61,7 +61,7 @@ func (m member) failed() bool { return m.dead() && m.state.GetFailed() }
 // ran reports whether the task has started at least once.
 func (m member) ran() bool { return m.state.GetStartTime() != nil }
 
-// up reports whether tasks that wait for this one's start may proceed.
+// up reports whether the task has started or is dead, so that tasks that wait for it may proceed.
 func (m member) up() bool { return m.ran() || m.dead() }
 
 // directive is the group's instruction to one task.
@@ -76,8 +76,8 @@ type directive struct {
 // group, or empty. It is a pure function of the tasks' published states, so a restarted agent
 // continues where the previous one stopped.
 //
-//   - Prestart tasks start immediately. Main tasks start when those have exited, or for sidecars
-//     started. Poststart tasks start when all main tasks have started.
+//   - Prestart tasks start immediately. Main tasks start when all prestart tasks have exited and
+//     all prestart sidecars have started. Poststart tasks start when all main tasks have started.
 //   - A group stops on request, when a task fails permanently, when its leader exits, or when all
 //     main tasks have exited. All tasks except sidecars are then stopped concurrently.
 //   - Sidecars are stopped afterwards, one at a time in reverse start order.

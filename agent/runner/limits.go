@@ -59,7 +59,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 		t.resetRetry()
 	}
 	if applied {
-		t.m.cpuOwners.set(t, exclusiveCPUs(limits)) // otherwise it keeps both sets until it exits
+		t.m.cpuOwners.set(t, exclusiveCPUs(limits)) // if not applied, the task holds the old and new CPUs until it exits
 	}
 	if t.rec.Limits == limits || !applied && !changed {
 		return nil // only its shared CPUs or its config changed

@@ -55,7 +55,7 @@ type Config struct {
 	Catalog *discovery.Catalog
 	// Hooks run after the directories exist, and before artifacts and templates.
 	Hooks []hook.Hook
-	// Egress restricts what artifact URLs may reach.
+	// Egress is the access policy for artifact URLs.
 	Egress *egress.Policy
 	// Rebooted is set if the host has rebooted since the agent last ran.
 	Rebooted bool
@@ -170,8 +170,8 @@ func (m *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// launch starts an allocation's goroutines; mu is held and Run is running. It is idempotent,
-// because both Run and Apply see an allocation that is added while Run starts.
+// launch starts an allocation's goroutines. The caller holds mu, and Run must be running. launch
+// is idempotent, because both Run and Apply see an allocation that is added while Run starts.
 func (m *Manager) launch(a *alloc) {
 	if a.launched {
 		return

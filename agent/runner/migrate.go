@@ -18,8 +18,9 @@ import (
 
 // Live migration (ADR 15). The successor's agent requests the task through the servers, and the
 // two agents exchange control messages until the handover. The source task's record decides
-// ownership. Until MovedTo is stored, the task stays with the source whatever happens. Afterwards
-// only the successor may run it, and every repeated request is answered accordingly.
+// ownership. Until MovedTo is stored, the source owns the task, regardless of failures. Afterwards
+// only the successor may run the task, and the source confirms the handover to every repeated
+// request.
 
 // Talk is the control stream between the two agents of a migration. Recv returns errors from
 // either side and from the transport.
@@ -36,10 +37,10 @@ const (
 	progressInterval = time.Second
 )
 
-// outgoingMigration is a request to send a task to the destination of an offer.
+// outgoingMigration is a request to send a task to the successor that made the offer.
 type outgoingMigration struct {
 	ctx        context.Context //nolint:containedctx // closing the control stream cancels the transfer
-	to         string          // the successor
+	to         string          // allocation ID of the successor
 	offer      []byte
 	onProgress func(drivers.MoveProgress)
 	done       chan error
@@ -76,9 +77,10 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, control Ta
 	return t.handOver(ctx, successor, control)
 }
 
-// migratingTask returns the index of the task that migrates live. The group's other tasks are restarted on
-// the destination. The servers never migrate a group with several such tasks. If there is none, an
-// arbitrary task is returned, and reports that it cannot migrate. It is called with mu held.
+// migratingTask returns the index of the task that migrates live. The group's other tasks are
+// restarted on the destination. The servers never migrate a group with several migratable tasks.
+// If there is none, it returns the first task, which then reports that it cannot migrate. The
+// caller holds mu.
 func (a *alloc) migratingTask() int {
 	return max(0, slices.IndexFunc(a.tasks, func(t *task) bool {
 		d := a.m.cfg.Driver(findTask(a.group, t.name).GetDriver())
@@ -241,7 +243,7 @@ func (t *task) commitHandover(to string) error {
 	t.rec, t.attached = rec, false
 	t.unwatchCondition()
 	t.event("migration", "migrated to allocation "+to)
-	t.publish(true) // before any repeated request: a successor that gets another answer discards its copy
+	t.publish(true) // publish before a repeated request arrives, or the successor would discard its copy
 	return nil
 }
 
@@ -269,8 +271,8 @@ type arrival struct {
 	downtime *durationpb.Duration // downtime so far; nil if unknown
 }
 
-// receive receives the task instead of preparing it. The allocation fails only if the task
-// certainly stays on the source. Uncertain outcomes are retried.
+// receive receives the task from the source node instead of preparing it. The allocation fails
+// only if the task is known to stay on the source. Uncertain outcomes are retried.
 func (t *task) receive(ctx context.Context, wakes uint64, d drivers.Driver, dt *drivers.Task) error {
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	err := t.takeOver(opCtx, d, dt)
@@ -301,8 +303,8 @@ func (t *task) receive(ctx context.Context, wakes uint64, d drivers.Driver, dt *
 	return nil
 }
 
-// definitiveKinds lists the problem kinds that end a migration definitively, whether they come from the
-// source, or from this side before it has made an offer.
+// definitiveKinds lists the problem kinds that abort a migration without a retry. They come from
+// the source, or from this agent before it has made an offer.
 var definitiveKinds = []problem.Kind{problem.Conflict, problem.Unsupported, problem.Invalid, problem.NotFound, problem.Denied}
 
 // takeOver requests the task from the source, and returns when it has been handed over.
@@ -327,8 +329,8 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 		}
 		switch body := f.GetBody().(type) {
 		case *berthv1.MoveFrame_Description:
-			// The source has the task and no transfer is in flight. Only now is it safe to give
-			// up.
+			// The source has the task and no transfer is in flight, so this is the only point at
+			// which it is safe to give up.
 			if t.receiveAttempts++; t.receiveAttempts > migrationAttempts {
 				return problem.New(problem.Conflict, "", "%d attempts failed; the last error was: %s", migrationAttempts, t.lastReason)
 			}

@@ -18,11 +18,13 @@ import (
 const (
 	// firstConditionTimeout is how long to wait for a driver's first condition report.
 	firstConditionTimeout = 2 * time.Second
-	// A driver may report a burst of conditionBurst conditions, and then one per conditionInterval. Each is
-	// stored and reported, and guests can trigger them.
+	// A driver may report a burst of conditionBurst conditions, and then one per
+	// conditionInterval. The limit is needed because each condition is stored and reported, and
+	// guests can trigger them.
 	conditionBurst    = 20
 	conditionInterval = time.Second
-	// maxGuestText limits each string from a guest, in bytes. maxAddresses limits its addresses.
+	// maxGuestText limits each string from a guest, in bytes. maxAddresses limits the number of
+	// guest addresses.
 	maxGuestText = 255
 	maxAddresses = 16
 	// notReady is the condition of a running task that has not met its config's ready setting.
@@ -85,7 +87,7 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 			onReport()
 		})
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
-			return // the task has exited, and Wait reports how
+			return // the task has exited; Wait returns its exit status
 		}
 		sleep(ctx, backoff.NextBackOff())
 	}
@@ -148,7 +150,7 @@ func applyCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.
 	return &berthv1.TaskEvent{Type: "resumed", Message: text}, true
 }
 
-// guestOf returns the guest's self-description, or nil.
+// guestOf returns the hostname, OS and addresses that the guest reports, or nil.
 func guestOf(c drivers.Condition) *berthv1.Guest {
 	g := &berthv1.Guest{Hostname: sanitize(c.Hostname), Os: sanitize(c.OS)}
 	for _, a := range c.Addresses[:min(len(c.Addresses), maxAddresses)] {

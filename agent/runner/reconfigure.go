@@ -15,10 +15,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A task whose driver restarts in place takes a new config in three steps: the driver prefetches
-// the image while the old task serves, the allocation leaves service discovery for its shutdown
-// delay, and the task restarts. Only the digest of the running config is stored, so an agent that
-// restarts, or a job that is reverted, starts again from the comparison.
+// A task whose driver restarts in place applies a new config in three steps: the driver prefetches
+// the image while the old task keeps serving, the allocation leaves service discovery for its
+// shutdown delay, and the task restarts. Only the digest of the running config is stored. After an
+// agent restart or a job revert, the process starts again by comparing digests.
 
 // reconfiguration prepares the restart of a task in the background.
 type reconfiguration struct {
@@ -31,12 +31,12 @@ type reconfiguration struct {
 
 type reconfigureStatus struct {
 	progress        string
-	failure         string // permanent
+	failure         string // reason for a permanent failure
 	draining, ready bool
 }
 
-// configDigest identifies the parts of a task that change by a restart in place. It returns ""
-// for tasks of other drivers.
+// configDigest returns a digest of the task fields that a restart in place can change. It returns
+// "" if the task's driver does not restart in place.
 func configDigest(t *berthv1.Task) string {
 	if !t.RestartsInPlace() {
 		return ""

@@ -17,12 +17,12 @@ import (
 // checkKey names a check of a group.
 type checkKey struct{ service, check string }
 
-// isReadiness and isLiveness report the effects of a check.
+// isReadiness and isLiveness report whether a check affects readiness and liveness respectively.
 func isReadiness(c *berthv1.Check) bool { return c.GetOn() != "liveness" }
 func isLiveness(c *berthv1.Check) bool  { return c.GetOn() == "liveness" || c.GetOn() == "both" }
 
-// targets returns the tasks of a check. It runs while they are running, and a liveness failure
-// restarts them.
+// targets returns the tasks that a check applies to. The check runs while these tasks are running,
+// and a liveness failure restarts them.
 func targets(group *berthv1.Group, c *berthv1.Check) []string {
 	if c.GetTask() != "" {
 		return []string{c.GetTask()}
@@ -93,7 +93,7 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 	}
 	address, port := s.address(service, name)
 	if port == 0 {
-		return health.Target{Why: fmt.Sprintf("the group was granted no port %q", name)}
+		return health.Target{Why: fmt.Sprintf("the group was not granted a port named %q", name)}
 	}
 	target := health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10))}
 	if address == s.attached.address && !s.attached.portsMapped {
@@ -102,8 +102,8 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 	return target
 }
 
-// services returns the static part of the allocation's service instances. The servers add their
-// owner.
+// services returns the static part of the allocation's service instances. The servers fill in the
+// job, allocation and node.
 func (s *spec) services() []*berthv1.ServiceInstance {
 	var list []*berthv1.ServiceInstance
 	n := interpolator{node: s.node, env: s.environment()}

@@ -102,7 +102,8 @@ func nextOp(s stepInput) op {
 	return opIdle
 }
 
-// nextDeadline returns when the result of nextOp changes through time alone, or zero.
+// nextDeadline returns the next time at which the result of nextOp changes without any new input,
+// or zero.
 func (s stepInput) nextDeadline() time.Time {
 	var at time.Time
 	sooner := func(t time.Time) {
@@ -165,7 +166,7 @@ func restartPolicyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task
 type restartDecision struct {
 	restart bool
 	at      time.Time // earliest start
-	counts  bool      // against the policy's attempts
+	counts  bool      // the restart counts against the policy's attempts
 	failed  bool
 	reason  string
 }

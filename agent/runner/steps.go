@@ -243,7 +243,7 @@ func (t *task) wait(ctx context.Context, wakes uint64, s stepInput) error {
 	case interrupted:
 		return nil
 	}
-	// The driver has lost track, for example after a plugin restart. Recover the task.
+	// The driver has lost track of the task, for example after a plugin restart. Recover the task.
 	t.attached, t.stopped = false, false
 	t.retry(ctx, "wait", err)
 	return nil
@@ -358,7 +358,7 @@ func (t *task) applyDecision(decision restartDecision, now time.Time) {
 	}
 	if decision.failed {
 		t.event("failed", decision.reason)
-		t.log.Warn("task failed permanently", "why", decision.reason)
+		t.log.Warn("task failed permanently", "reason", decision.reason)
 	}
 }
 
@@ -366,11 +366,11 @@ func formatPID(h *drivers.Handle) string {
 	if h.PID > 0 {
 		return fmt.Sprintf("pid %d", h.PID)
 	}
-	return "no process of its own"
+	return "no PID"
 }
 
 func formatKill(dt *drivers.Task, reason string) string {
-	text := fmt.Sprintf("%s, and after %s SIGKILL", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
+	text := fmt.Sprintf("sending %s, then SIGKILL after %s", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
 	if reason != "" {
 		text = reason + ": " + text
 	}

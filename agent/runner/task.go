@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/internal/delay"
 )
 
-// task is one task of an allocation. Other goroutines direct it through its mailbox. Only its own
+// task is one task of an allocation. Other goroutines control it through its mailbox. Only its own
 // goroutine (run) accesses rec and the fields after it.
 type task struct {
 	m     *Manager

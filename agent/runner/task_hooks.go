@@ -62,8 +62,8 @@ func (s *taskHooks) collect(ctx context.Context, i int, d drivers.Driver, method
 	})
 }
 
-// setup runs every hook's Setup, and reports whether the task can start. Otherwise it has handled
-// the failure. Its only errors are those of failpoints.
+// setup runs every hook's Setup, and reports whether the task can start. If a hook fails, setup
+// handles the failure and returns false. It returns an error only for a failpoint.
 func (s *taskHooks) setup(ctx context.Context, wakes uint64, d drivers.Driver) (bool, error) {
 	t := s.t
 	for i, h := range t.m.hooks {
@@ -125,7 +125,7 @@ func (s *taskHooks) recover(ctx context.Context, d drivers.Driver) {
 	}
 }
 
-// update runs the hooks that follow in-place updates.
+// update runs the hooks that support in-place updates.
 func (s *taskHooks) update(ctx context.Context, d drivers.Driver) error {
 	for i, h := range s.t.m.hooks {
 		if u, ok := h.(hook.Updater); ok {

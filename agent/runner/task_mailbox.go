@@ -80,8 +80,8 @@ func (b *mailbox) failLiveness(reason string, runStart time.Time) {
 	b.order(func() { b.liveness = livenessFailure{reason, runStart} })
 }
 
-// interruptible returns a context that a new order cancels, or if stopOnly is set, only a stop.
-// wakes is the count at which the operation was chosen.
+// interruptible returns a context that is cancelled by any new order or, if stopOnly is set, only
+// by a stop order. wakes is the wake-up count at the time when the operation was chosen.
 func (b *mailbox) interruptible(ctx context.Context, wakes uint64, stopOnly bool) (context.Context, func()) {
 	opCtx, cancel := context.WithCancel(ctx)
 	b.mu.Lock()

@@ -50,7 +50,8 @@ func (t *task) event(kind, message string) *berthv1.TaskEvent {
 	return e
 }
 
-// progress keeps one event of a kind up to date, so that it does not push others out.
+// progress adds an event, replacing the last event if it has the same kind. Progress updates
+// therefore do not evict older events.
 func (t *task) progress(kind, message string) {
 	if n := len(t.rec.State.Events); n > 0 && t.rec.State.Events[n-1].GetType() == kind {
 		t.rec.State.Events = t.rec.State.Events[:n-1]

@@ -11,8 +11,9 @@ import (
 
 const (
 	variableTimeout = 30 * time.Second
-	// absentGrace covers a cached "not found" from before the node had an allocation in the
-	// namespace, and so could read its variables.
+	// absentGrace is how long to wait for a variable that is cached as not found. The cache entry
+	// may predate the node's first allocation in the namespace, which it needs to read the
+	// variables.
 	absentGrace = 2 * time.Second
 )
 

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// welcomeTimeout is how long a server may take to welcome the agent.
+	// welcomeTimeout is how long the agent waits for the server's Welcome message.
 	welcomeTimeout = 10 * time.Second
 	// The session is closed after silentPeriods heartbeat intervals without a message, but not
 	// before minSilenceTimeout.
@@ -151,12 +151,12 @@ func (s *session) handle(ctx context.Context, m *berthv1.ServerMessage) error {
 
 func (s *session) handleWelcome(w *berthv1.Welcome) error {
 	if p := w.GetProtocol(); p > maxProtocol {
-		return problem.New(problem.Unsupported, s.addr, "the server chose protocol version %d, this agent speaks %d to %d", p, minProtocol, maxProtocol).
+		return problem.New(problem.Unsupported, s.addr, "the server chose protocol version %d, but this agent supports %d to %d", p, minProtocol, maxProtocol).
 			WithRemedy("upgrade the agent")
 	}
 	mem := s.c.cfg.Memory
 	if have := mem.ClusterID(); have != "" && w.GetClusterId() != "" && have != w.GetClusterId() {
-		return problem.New(problem.Conflict, s.addr, "the server belongs to cluster %s, this node to %s", w.GetClusterId(), have).
+		return problem.New(problem.Conflict, s.addr, "the server belongs to cluster %s, but this node belongs to %s", w.GetClusterId(), have).
 			WithRemedy("correct the agent's servers; to move the node to that cluster, stop the agent and delete its data directory")
 	} else if have == "" && w.GetClusterId() != "" {
 		if err := mem.SetClusterID(w.GetClusterId()); err != nil {
@@ -191,7 +191,7 @@ func (s *session) handleAssignments(as *berthv1.Assignments) error {
 	case as.GetAppliesTo() != held:
 		return problem.New(problem.Conflict, "assignments", "revision gap: the delta applies to revision %d, but the agent is at %d", as.GetAppliesTo(), held)
 	}
-	s.silenceTimer.Stop() // do not blame the server for a slow disk
+	s.silenceTimer.Stop() // a slow local disk must not count as server silence
 	if err := c.cfg.Assignments.Apply(as); err != nil {
 		return fmt.Errorf("applying assignments: %w", err)
 	}
@@ -210,9 +210,10 @@ func (s *session) handleAssignments(as *berthv1.Assignments) error {
 	return nil
 }
 
-// checkFresh refuses a server whose state is older than the agent's, because it would stop
-// allocations that it does not know yet. If no server has anything newer for staleTimeout, the
-// cluster was restored from a snapshot, and the agent accepts its state.
+// checkFresh rejects a server whose state is older than the agent's, because the agent would stop
+// allocations that the server does not know about yet. If no server has a newer state for
+// staleTimeout, the agent assumes that the cluster was restored from a snapshot, and accepts the
+// older state.
 func (c *Client) checkFresh(revision uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -21,7 +21,8 @@ type topicSender struct {
 	sent      map[string]bool
 }
 
-// newTopicSender sends the list immediately, because a new server has no state for this agent.
+// newTopicSender returns a sender that sends the list immediately, because a new server has no
+// state for this agent.
 func newTopicSender(discovery Discovery) *topicSender {
 	t := &topicSender{discovery: discovery, timer: time.NewTimer(0), sent: map[string]bool{}}
 	if discovery == nil {

@@ -196,7 +196,7 @@ func checkAll(db *bbolt.DB) error {
 		var first error
 		for err := range tx.Check() { // drain the channel, or its goroutine leaks
 			if first == nil {
-				first = corruptf("its pages are inconsistent: %v", err)
+				first = corruptf("the pages are inconsistent: %v", err)
 			}
 		}
 		return first

@@ -45,7 +45,7 @@ type Input struct {
 
 // Output is the result of a rendering.
 type Output struct {
-	// Text is the output. It is meaningless if anything is missing.
+	// Text is the output. It is valid only if Missing and Unknown are empty.
 	Text []byte
 	// Topics are the topics that the template read, sorted by key.
 	Topics []*berthv1.Topic
@@ -89,8 +89,8 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", formatError(err))
 }
 
-// quotedValue matches the errors that print a value. Errors become task events, and the value may
-// come from a variable.
+// quotedValue matches the errors that print a value. The value is redacted, because errors become
+// task events and the value may come from a secret variable.
 var quotedValue = regexp.MustCompile(`(?s)(can't iterate over|can't use|non-comparable types?|invalid character|cannot unmarshal number) .*`)
 
 // formatError converts a text/template error to the form "line 3: ...".

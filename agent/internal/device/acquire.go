@@ -78,7 +78,7 @@ func (m *Manager) awaitClaim(ctx context.Context, t *hook.Task, granted *berthv1
 	}
 }
 
-// tryClaim returns the task's claim on a device, or the obstacle to it.
+// tryClaim returns the task's claim on a device, or the reason why the device cannot be claimed.
 func (m *Manager) tryClaim(t *hook.Task, granted *berthv1.DeviceGrant) (c *claim, obstacle string, permanent bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -37,8 +37,8 @@ func (m *Manager) Discover(hw *berthv1.Hardware) {
 	m.failHolders()
 }
 
-// merge returns the held devices and those of found that can be offered in addition. The caller
-// holds m.mu.
+// merge returns the claimed devices, plus the discovered devices in found that can be offered. The
+// caller holds m.mu.
 func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Device) {
 	kinds := map[string]bool{}
 	for _, c := range m.claims {
@@ -55,7 +55,7 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 		if slices.ContainsFunc(seen, d.overlaps) {
 			continue
 		}
-		seen = append(seen, d) // even if excluded, or the next provider would offer it
+		seen = append(seen, d) // record excluded devices too, or the next provider would offer them
 		switch {
 		case !m.cfg.Selection.Offers(d):
 		case len(devices) >= topology.MaxDevices || !kinds[d.GetKind()] && len(kinds) >= topology.MaxKinds:
@@ -108,7 +108,7 @@ func (d *Device) covers(other *Device) bool {
 }
 
 // linkBySwitch links GPUs behind one PCIe switch, so that the scheduler prefers them to GPUs that
-// share only a root complex. GPUs with a faster interconnect are ranked by that alone.
+// share only a root complex. It skips GPUs that have a faster interconnect, such as NVLink.
 func linkBySwitch(devices []*Device) {
 	for _, d := range devices {
 		upstream := d.GetAttributes()["pci.switch"]

@@ -72,9 +72,9 @@ func (m *Manager) prepare(ctx context.Context, p Provider, r *Request, running b
 	return nil
 }
 
-// Update attaches the devices that a running VM has gained, and releases those that it has lost
-// once they are unplugged. It does not prepare unchanged devices again, because a device plugin
-// may reset them.
+// Update attaches the devices that were added to a running VM, and releases removed devices once
+// they are unplugged. Unchanged devices are not prepared again, because a device plugin may reset
+// them.
 func (m *Manager) Update(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	return m.attach(ctx, t, true)
 }

@@ -12,7 +12,8 @@ import (
 
 // Config configures a Manager.
 type Config struct {
-	// Providers are in order of precedence, for hardware that several of them report.
+	// Providers are in order of precedence: if several report the same hardware, the first one
+	// wins.
 	Providers []Provider
 	Selection Selection
 	Bus       pcibus.Bus

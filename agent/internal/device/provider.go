@@ -1,6 +1,6 @@
 // Package device discovers a node's devices and attaches granted devices to tasks.
 //
-// A Provider knows one family of devices. The Manager merges the providers' devices into the
+// A Provider supports one family of devices. The Manager merges the providers' devices into the
 // node's hardware, and is the allocation hook that attaches and releases them. It records every
 // host change on disk before making it, so the change can be undone after a crash.
 package device
@@ -40,7 +40,7 @@ type Runner interface {
 	Run(ctx context.Context, host Host)
 }
 
-// Host is the Manager as seen by a Runner.
+// Host is the part of the Manager that a Runner uses.
 type Host interface {
 	// Changed schedules another discovery.
 	Changed()
@@ -69,10 +69,11 @@ type Partitioner interface {
 // Device is a device as its provider reports it.
 type Device struct {
 	*berthv1.Device
-	// Function is the address of the PCI function that the device is, or is a part of.
+	// Function is the address of the PCI function that provides the device.
 	Function string `json:"function,omitempty"`
-	// Covers is a PCI vendor ID. The device may be any GPU or accelerator of that vendor, so
-	// other providers must not offer those.
+	// Covers is a PCI vendor ID, set if the device's PCI function may be unknown. The device could
+	// be any GPU or accelerator of that vendor, so other providers must not offer that vendor's
+	// devices.
 	Covers string `json:"covers,omitempty"`
 	// Optional devices are offered only if the operator includes them.
 	Optional bool `json:"-"`
@@ -120,12 +121,12 @@ func (d *Device) Set(attribute, value string) {
 	}
 }
 
-// Withhold keeps new work off the device. Its current holders keep running.
+// Withhold excludes the device from scheduling. Allocations that hold it keep running.
 func (d *Device) Withhold(reason string) {
 	if !d.failed {
 		d.Healthy, d.HealthReason = false, reason
 	}
 }
 
-// Fail keeps new work off the device and fails the allocations that hold it.
+// Fail excludes the device from scheduling and fails the allocations that hold it.
 func (d *Device) Fail(reason string) { d.Healthy, d.HealthReason, d.failed = false, reason, true }

@@ -23,7 +23,7 @@ type Request struct {
 }
 
 // Previous returns the result of an earlier Prepare for the same devices, or nil. The result for
-// VFIO devices is not reused, because a VM may have lost some of them since.
+// VFIO devices is not reused, because some of them may have been removed from the VM.
 func (r *Request) Previous() *cdi.ContainerEdits {
 	if slices.ContainsFunc(r.Grants, func(g *Grant) bool { return !g.Attached() }) ||
 		!slices.ContainsFunc(r.Grants, func(g *Grant) bool { return !g.VFIO }) {
@@ -166,7 +166,7 @@ func assignAsks(grants []*Grant, asks []*berthv1.DeviceAsk) {
 	fits := func(g *Grant, ask *berthv1.DeviceAsk) bool {
 		return g.GetKind() == ask.GetKind() && (ask.GetNetwork() == "" || ask.GetNetwork() == g.GetAttributes()["network"])
 	}
-	if !slices.EqualFunc(grants, slots, fits) { // an external scheduler: serve named networks first
+	if !slices.EqualFunc(grants, slots, fits) { // an external scheduler may use another order: match named networks first
 		slices.SortStableFunc(slots, func(a, b *berthv1.DeviceAsk) int { return strings.Compare(b.GetNetwork(), a.GetNetwork()) })
 	}
 	for _, ask := range slots {

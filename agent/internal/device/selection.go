@@ -22,8 +22,8 @@ func (s Selection) Offers(d *Device) bool {
 	return !matches(s.Exclude, d) && (len(s.Include) == 0 && !d.Optional || matches(s.Include, d))
 }
 
-// warnings describes the patterns that have no effect. A mistyped exclusion would otherwise hand
-// out a device unnoticed.
+// warnings describes the patterns that have no effect. Without a warning, a mistyped exclusion
+// would silently leave a device available to jobs.
 func (s Selection) warnings(found []*Device, hw *berthv1.Hardware) (warnings []string) {
 	check := func(setting string, patterns []string) {
 		for _, pattern := range patterns {

@@ -24,7 +24,8 @@ func (m *Manager) WatchKernel(ctx context.Context) error {
 	buf := make([]byte, 4096)
 	for {
 		n, err := socket.Read(buf)
-		// An event starts with "action@path". Every container creates virtual devices.
+		// An event starts with "action@path". Ignore virtual devices, which every container
+		// creates.
 		header, _, _ := strings.Cut(string(buf[:n]), "\x00")
 		switch {
 		case ctx.Err() != nil:

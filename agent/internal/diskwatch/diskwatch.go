@@ -24,7 +24,8 @@ const (
 type Alloc struct {
 	ID, Dir    string
 	LimitBytes uint64
-	// Persistent is true if its data is kept after an eviction, which then frees little space.
+	// Persistent is true if the allocation's data is kept after an eviction. Evicting it frees
+	// little space.
 	Persistent bool
 }
 
@@ -47,7 +48,7 @@ type Watcher struct {
 	evicting string // allocation last evicted for pressure
 }
 
-// Run checks the disk until ctx is cancelled. Scanning takes at most a tenth of the time.
+// Run checks the disk until ctx is cancelled. It spends at most 10% of the time scanning.
 func (w *Watcher) Run(ctx context.Context) {
 	for {
 		start := time.Now()
@@ -61,7 +62,7 @@ func (w *Watcher) Run(ctx context.Context) {
 }
 
 func (w *Watcher) check(ctx context.Context) {
-	// The first period of pressure is left to garbage collection, which may free enough.
+	// Do not evict during the first period of pressure: garbage collection may free enough space.
 	sustained := w.pressure
 	w.updatePressure()
 	switch {
@@ -101,7 +102,7 @@ func (w *Watcher) evictWorst(ctx context.Context) {
 	allocs := w.Allocs()
 	if w.evicting != "" {
 		if !slices.ContainsFunc(allocs, func(a Alloc) bool { return a.ID == w.evicting }) {
-			w.evicting = "" // its directory is collected during the next period
+			w.evicting = "" // wait one period for its directory to be garbage-collected
 		}
 		return
 	}

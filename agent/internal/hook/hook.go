@@ -1,6 +1,6 @@
 // Package hook is the contract between the runner and the steps that set up an allocation:
 // directories, disks, volumes, network, devices, artifacts and templates. Each hook is a
-// subpackage, and is written once for all drivers.
+// subpackage, and works with all drivers.
 //
 // The runner calls hooks in a fixed order, and tears them down in reverse. The agent may crash at
 // any point and repeat a call, so every method is idempotent.
@@ -29,9 +29,9 @@ type Hook interface {
 	// Transient error is retried with backoff. Any other error is a failed start under the
 	// task's restart policy.
 	Setup(ctx context.Context, t *Task) (Result, error)
-	// Recover runs after an agent restart for each task that is still running, to resume
-	// whatever the agent process provides for it. The runner has stored the Result of Setup.
-	// An error is reported, and the task keeps running.
+	// Recover runs after an agent restart for each task that is still running. It resumes the
+	// services that the agent process provides to the task, such as DNS. The runner has stored the
+	// Result of Setup. An error is reported, and the task keeps running.
 	Recover(ctx context.Context, t *Task) error
 	// Teardown undoes Setup after the allocation's last task has exited, before the servers
 	// learn that its grants are free. It also runs when Setup failed or never ran, and is
@@ -46,17 +46,17 @@ type PerTask interface{ PerTask() }
 // EventNamer is a hook that reports failures with an event type other than "setup failed".
 type EventNamer interface{ FailureEvent() string }
 
-// Updater is a hook that follows in-place updates.
+// Updater is a hook that supports in-place updates.
 type Updater interface {
 	// Update runs before the driver's Update, whenever the grant or job version of a running task
 	// may have changed. Its Result replaces that of Setup. Errors are retried with backoff.
 	Update(ctx context.Context, t *Task) (Result, error)
 }
 
-// Refresher is a hook that keeps something up to date while a task runs.
+// Refresher is a hook that keeps its output, such as rendered files, up to date while a task runs.
 type Refresher interface {
-	// Refresh runs after Task.Wake, and at the time that it last returned. It may signal the
-	// task or run commands in it through d. Its only errors are those of Task.Fault.
+	// Refresh runs after a call to Task.Wake, and at the time in the last Refreshed.Next. It may
+	// signal the task or run commands in it through d. It returns only errors from Task.Fault.
 	Refresh(ctx context.Context, t *Task, d drivers.Driver) (Refreshed, error)
 }
 
@@ -84,18 +84,18 @@ type Alloc struct {
 	// needed. It survives reboots, and is deleted with the allocation.
 	StateDir string
 	Node     *berthv1.Node
-	// Assigned, Job and Group are nil in the Teardown that precedes the deletion of StateDir,
-	// which also covers allocations that the agent's store has lost.
+	// Assigned, Job and Group are nil in the final Teardown, which runs before StateDir is
+	// deleted. That Teardown also runs for allocations that are missing from the agent's store.
 	Assigned *berthv1.Alloc
 	Job      *berthv1.Job
 	Group    *berthv1.Group
 	// Fail stops the allocation and marks it as failed. It may be kept and called from any
-	// goroutine. It is nil when Assigned is.
+	// goroutine. It is nil if Assigned is nil.
 	Fail func(reason string)
 }
 
-// Task describes one task of an allocation. Hooks must not modify it, and may call its functions
-// only until they return.
+// Task describes one task of an allocation. Hooks must not modify it. Unless noted otherwise, its
+// function fields are valid only until the hook method returns.
 type Task struct {
 	Alloc
 	Spec   *berthv1.Task
@@ -105,7 +105,8 @@ type Task struct {
 	Resolved *drivers.Task
 	// Expand interpolates ${...} in text. field locates text in the job, for errors.
 	Expand func(field, text string) (string, error)
-	// Event adds a task event. Progress also replaces the last event if it has the same kind.
+	// Event adds a task event. Progress does the same, but replaces the last event if it has the
+	// same kind.
 	Event, Progress func(kind, message string)
 	// Fault is a failpoint for crash tests. The hook returns its error immediately.
 	Fault func(point string) error
@@ -115,14 +116,14 @@ type Task struct {
 	Wake func()
 }
 
-// Result is what a hook adds to the fields of drivers.Task that have the same names.
+// Result holds a hook's additions to the drivers.Task fields of the same names.
 type Result struct {
 	Network     drivers.Network      `json:"network,omitzero"`
 	Mounts      []drivers.Mount      `json:"mounts,omitempty"`
 	DeviceNodes []drivers.DeviceNode `json:"device_nodes,omitempty"`
 	OCIHooks    []drivers.OCIHook    `json:"oci_hooks,omitempty"`
 	GIDs        []uint32             `json:"gids,omitempty"`
-	// Env overrides the task's env block, which can also refer to it.
+	// Env overrides the task's env block. Values in that block can refer to these variables.
 	Env map[string]string `json:"env,omitempty"`
 }
 

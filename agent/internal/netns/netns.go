@@ -58,7 +58,8 @@ func (n Namespace) Remove() error {
 	return nil
 }
 
-// Do runs f in the namespace. Sockets and processes that f creates stay there; goroutines do not.
+// Do runs f in the namespace. Sockets and processes that f creates belong to the namespace, but
+// goroutines that f starts run outside it.
 func (n Namespace) Do(f func() error) error {
 	if n == "" {
 		return f()

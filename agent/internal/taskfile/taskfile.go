@@ -20,7 +20,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Private is a mode for Write: 0600 if the file can be given to the task's user, otherwise 0644.
+// Private is a mode for Write: 0600 if the task's user can be made the owner, otherwise 0644.
 const Private = fs.ModeExclusive
 
 // RecordDir returns the directory where hooks record what they wrote for a task.
@@ -31,7 +31,7 @@ func Write(dir, name string, text []byte, perms fs.FileMode, user string) error 
 	name = path.Clean(name)
 	if !fs.ValidPath(name) || name == "." {
 		return problem.New(problem.Invalid, "", "%.80q is not a file in the task's directory", name).
-			WithRemedy(`write a relative path such as "conf/app.conf"`)
+			WithRemedy(`use a relative path such as "conf/app.conf"`)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -97,7 +97,7 @@ func makeParents(root *os.Root, dir string) error {
 	return root.Chmod(dir, 0o777) // override the umask
 }
 
-// setOwner gives a file to a numeric user, and sets its mode. Only drivers can resolve user
+// setOwner sets a file's mode, and its owner if user is numeric. Only drivers can resolve user
 // names, which may come from an image.
 func setOwner(f *os.File, user string, perms fs.FileMode) error {
 	uid, gid, _ := strings.Cut(user, ":")

@@ -95,7 +95,7 @@ func (h *Host) store(path, value string) error {
 	return os.WriteFile(path, []byte(value), 0o644)
 }
 
-// Manager returns a manager as after an agent start, including the first discovery.
+// Manager returns a new manager that has completed its first discovery, as after an agent start.
 func (h *Host) Manager(providers ...device.Provider) *device.Manager {
 	m := device.NewManager(device.Config{Providers: providers, Bus: h.Bus, Dir: filepath.Join(h.Root, "claims")})
 	h.Discover(m)
@@ -141,7 +141,7 @@ func (h *Host) Run(m *device.Manager) (stop func()) {
 	return stop
 }
 
-// Task returns a task that was granted whole devices. Failing its allocation fails the test.
+// Task returns a task that was granted whole devices. The test fails if the allocation fails.
 func (h *Host) Task(alloc, driver, kind string, ids ...string) *hook.Task {
 	grant := &berthv1.TaskGrant{}
 	for _, id := range ids {

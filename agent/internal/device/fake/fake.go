@@ -1,5 +1,6 @@
 // Package fake simulates the hardware of GPU and SR-IOV servers, so that topology placement can be
-// tried on any host. Its devices have no PCI address, so nothing can bind a real function for them.
+// tried on any host. Simulated devices have no PCI address, so they never affect a real PCI
+// function.
 package fake
 
 import (

@@ -12,7 +12,7 @@ import (
 
 const computeSlices = 7
 
-// migProfiles are those of an 80 GB A100 or H100.
+// migProfiles lists the MIG profiles of an 80 GB A100 or H100.
 var migProfiles = map[string]struct{ compute, memoryMiB uint64 }{
 	"1g.10gb": {1, 10 << 10}, "1g.20gb": {1, 20 << 10}, "2g.20gb": {2, 20 << 10},
 	"3g.40gb": {3, 40 << 10}, "4g.40gb": {4, 40 << 10}, "7g.80gb": {7, 80 << 10},

@@ -13,7 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// maxDevices keeps one plugin from crowding out the node's other devices.
+// maxDevices limits the devices per plugin, so that one plugin cannot exhaust the node's limit.
 const maxDevices = 1024
 
 var deviceID = regexp.MustCompile(`^[[:print:]]{1,128}$`)

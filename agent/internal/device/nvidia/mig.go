@@ -30,8 +30,8 @@ func (p *Provider) Partition(ctx context.Context, host device.Host, id string, p
 	host.Changed()
 	p.op.Lock()
 	defer p.op.Unlock()
-	p.helper.stop() // its event registration would prevent the GPU reset of a mode change
-	// A client that disconnects must not leave half a layout.
+	p.helper.stop() // the helper's event registration would block the GPU reset that a mode change needs
+	// Ignore cancellation, so that a client disconnect cannot leave a partial layout.
 	if err := p.call(context.WithoutCancel(ctx), gpuwire.Request{Partition: g.UUID, Profiles: profiles}); err != nil {
 		return "", problem.New(problem.Conflict, "", "cannot partition GPU %s: %w", g.Address, err)
 	}

@@ -20,7 +20,7 @@ import (
 
 const (
 	pollInterval = 2 * time.Second
-	// retryInterval separates attempts while NVML is absent or failing.
+	// retryInterval is the delay between attempts while NVML is absent or failing.
 	retryInterval = 30 * time.Second
 	// callTimeout allows for initializing many GPUs without persistence mode.
 	callTimeout = time.Minute
@@ -53,12 +53,13 @@ type Provider struct {
 
 	mu     sync.Mutex
 	state  *gpuwire.Response // immutable; the last successful response
-	err    error             // of the last call
+	err    error             // error of the last call
 	faults map[string]string // fatal Xids by GPU UUID
-	// bound lists the functions that have the nvidia driver. NVML must restart when it changes.
+	// bound lists the PCI functions bound to the nvidia driver. NVML must restart when the list
+	// changes.
 	bound   []string
 	rebound bool
-	// restored has the result of restoring a GPU's stored MIG layout, by UUID.
+	// restored holds the result of restoring each GPU's stored MIG layout, by UUID.
 	restored map[string]error
 }
 

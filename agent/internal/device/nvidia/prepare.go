@@ -20,7 +20,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// libraryDirs are searched without an ld.so.cache entry on Debian and Red Hat systems respectively.
+// libraryDirs are the directories that the dynamic linker searches without an ld.so.cache entry,
+// on Debian and Red Hat systems respectively.
 var libraryDirs = []string{"/usr/lib/" + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + "-linux-gnu", "/usr/lib64"}
 
 // Prepare implements device.Provider.
@@ -58,7 +59,8 @@ func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.Contain
 	return edits, nil
 }
 
-// bindVFIO stops the helper first. Unbinding the driver blocks while any process has the GPU open.
+// bindVFIO binds a GPU to vfio-pci. It stops the helper first, because unbinding the driver blocks
+// while any process has the GPU open.
 func (p *Provider) bindVFIO(g *device.Grant, edits *cdi.ContainerEdits) error {
 	if gpu, ok := p.find(g.GetId()); ok && !g.Attached() {
 		p.op.Lock()

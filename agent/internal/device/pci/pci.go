@@ -43,7 +43,7 @@ func (p Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, _ []
 	return devices, nil
 }
 
-// kindOf returns "" for a function that is never offered.
+// kindOf returns the device kind of a PCI function, or "" if the function is never offered.
 func kindOf(f *berthv1.PciFunction) string {
 	switch class := f.GetClass(); {
 	case class == "", f.GetVendorId() == "", class == "0600", class == "0601", class == "0604":

@@ -12,7 +12,7 @@ import (
 	"syscall"
 )
 
-// VFIO is the driver that hands a function to a VM or a userspace driver.
+// VFIO is the driver that passes a PCI function through to a VM or a userspace driver.
 const VFIO = "vfio-pci"
 
 // Bus is the PCI bus of the host below Root.
@@ -90,8 +90,9 @@ func (b Bus) Binding(address string) Binding {
 	return Binding{address, b.Link(address, "driver"), strings.TrimPrefix(b.Read(address, "driver_override"), "(null)")}
 }
 
-// Bind detaches a function from its driver and attaches it to driver, or to the kernel's choice
-// if driver is empty. Only a function that stays with vfio-pci is not detached.
+// Bind detaches a function from its driver and attaches it to driver, or to the kernel's default
+// driver if driver is empty. Binding to vfio-pci is a no-op if the function is already bound to
+// it.
 func (b Bus) Bind(address, driver string) error {
 	if driver == VFIO {
 		if b.Link(address, "driver") == VFIO {

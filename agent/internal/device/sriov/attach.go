@@ -30,7 +30,7 @@ type attachment struct {
 	request *device.Request
 	pf      *berthv1.PciFunction
 	config  PF
-	number  int // among the PF's VFs
+	number  int // index among the PF's VFs
 	address netip.Prefix
 }
 
@@ -125,11 +125,11 @@ func (p *Provider) connect(a *attachment, link netlink.Link, edits *cdi.Containe
 	// A name that is unique on the host prevents a collision with eth0 in the namespace.
 	name := fmt.Sprintf("%s%d", interfacePrefix, link.Attrs().Index)
 	if err := errors.Join(netlink.LinkSetDown(link), netlink.LinkSetName(link, name)); err != nil {
-		return fmt.Errorf("renaming its interface: %w", err)
+		return fmt.Errorf("renaming the VF's interface: %w", err)
 	}
 	handle, err := p.move(a, link)
 	if err != nil {
-		return fmt.Errorf("moving it into the network namespace: %w", err)
+		return fmt.Errorf("moving the VF into the network namespace: %w", err)
 	}
 	defer handle.Close()
 	link, err = handle.LinkByName(name)
@@ -153,7 +153,8 @@ func (p *Provider) connect(a *attachment, link netlink.Link, edits *cdi.Containe
 	return nil
 }
 
-// move returns a handle for the namespace that the VF ends up in.
+// move moves the VF into the group's network namespace, if there is one, and returns a netlink
+// handle for the namespace that contains the VF.
 func (p *Provider) move(a *attachment, link netlink.Link) (*netlink.Handle, error) {
 	if a.request.NetNS == "" {
 		return netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -164,7 +165,7 @@ func (p *Provider) move(a *attachment, link netlink.Link) (*netlink.Handle, erro
 	}
 	defer ns.Close()
 	for _, name := range p.bus.List(a.Function, "infiniband") {
-		if mode, _ := netlink.RdmaSystemGetNetnsMode(); mode != "exclusive" { // otherwise every namespace sees it
+		if mode, _ := netlink.RdmaSystemGetNetnsMode(); mode != "exclusive" { // in shared mode, RDMA devices are visible in every namespace
 			break
 		}
 		rdma, err := netlink.RdmaLinkByName(name)
@@ -181,7 +182,8 @@ func (p *Provider) move(a *attachment, link netlink.Link) (*netlink.Handle, erro
 	return netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
 }
 
-// addressOf returns the job's address, or else the PF's first address plus the VF's number.
+// addressOf returns the address that the job requested, or else the PF's first address plus the
+// VF's number.
 func addressOf(first netip.Prefix, number int, requested string) (netip.Prefix, error) {
 	if requested != "" {
 		return netip.ParsePrefix(requested)

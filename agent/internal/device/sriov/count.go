@@ -13,10 +13,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// retryInterval separates attempts to set a VF count that the driver has rejected.
+// retryInterval is the delay before retrying a VF count that the driver has rejected.
 const retryInterval = 5 * time.Minute
 
-var errRejected = errors.New("the driver rejected it")
+var errRejected = errors.New("the driver rejected the count")
 
 // Run applies the configured VF counts after each discovery.
 func (p *Provider) Run(ctx context.Context, host device.Host) {
@@ -61,7 +61,7 @@ func (p *Provider) setCount(host device.Host, hw *berthv1.Hardware, pf *berthv1.
 		return nil
 	}
 	if current != strconv.Itoa(len(pf.GetVfs())) {
-		return errors.New("another program is changing it")
+		return errors.New("another program is changing the count")
 	}
 	for _, vf := range pf.GetVfs() {
 		if device.FindFunction(hw, vf).GetProtected() != "" || p.inUse(vf) {

@@ -83,7 +83,7 @@ func (p *Provider) apply(want settings) error {
 	return errors.Join(errs...)
 }
 
-// with returns s changed by the agent's configuration and the job.
+// with returns s with the agent's configuration and the job's request applied.
 func (s settings) with(config PF, ask *berthv1.DeviceAsk) (settings, error) {
 	if config.Name != "" {
 		s.VLAN, s.QoS, s.RateMbit, s.SpoofCheck, s.Trust = config.VLAN, 0, config.RateMbit, !config.DisableSpoofCheck, config.Trust
@@ -101,8 +101,8 @@ func (s settings) with(config PF, ask *berthv1.DeviceAsk) (settings, error) {
 	return s, err
 }
 
-// derivedMAC returns a stable, locally administered unicast address. It follows the VF, as the
-// default IP address does, so that neighbors' ARP entries stay valid.
+// derivedMAC returns a stable, locally administered unicast address. Like the default IP address,
+// it depends on the VF and not on the task, so that neighbors' ARP entries stay valid.
 func derivedMAC(host, vf string) net.HardwareAddr {
 	sum := sha256.Sum256([]byte(host + "/" + vf))
 	return append(net.HardwareAddr{sum[0]&0xfc | 0x02}, sum[1:6]...)

@@ -50,7 +50,7 @@ func New(bus pcibus.Bus, pfs []PF) *Provider {
 // Name implements device.Provider.
 func (*Provider) Name() string { return "sriov" }
 
-// config returns the configuration of a PF, which is zero if the operator manages it.
+// config returns the configuration of a PF, or the zero value if the PF is managed outside Berth.
 func (p *Provider) config(f *berthv1.PciFunction) PF {
 	if i := slices.IndexFunc(p.pfs, func(pf PF) bool { return pf.matches(f) }); i >= 0 {
 		return p.pfs[i]

@@ -27,7 +27,7 @@ func TestVFCount(t *testing.T) {
 		{"too many", 8, "", "the adapter supports 7 VFs"},
 		{"claimed", 4, "", "in use by allocation a"},
 		{"in another namespace", 4, "", "VF " + vf + " is in use"},
-		{"rejected", 5, "051", "the driver rejected it: out of MMIO space"},
+		{"rejected", 5, "051", "the driver rejected the count: out of MMIO space"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h, writes := devicetest.NewHost(t), ""

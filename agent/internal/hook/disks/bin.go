@@ -16,13 +16,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// minRetention is the shortest stay in the bin under the default retention. It applies when a job
-// is purged long after it was stopped.
+// minRetention is the minimum time that data stays in the bin under the default retention. It
+// applies when a job is purged long after it was stopped.
 const minRetention = 24 * time.Hour
 
 const reasonRestored = "replaced by a restore"
 
-// newBinEntry returns a new bin entry for data that is taken from r's allocation now.
+// newBinEntry returns a bin entry for data that is being removed from r's allocation.
 func (r *record) newBinEntry(reason string) *record {
 	return &record{
 		ID: uuid.NewString(), Namespace: r.Namespace, Job: r.Job, Group: r.Group, Index: r.Index, Created: r.Created,
@@ -30,7 +30,7 @@ func (r *record) newBinEntry(reason string) *record {
 	}
 }
 
-// retire fills in why, and until when, the data of an ended allocation is retained.
+// retire sets the reason and the expiry time for the retained data of a terminated allocation.
 func (r *record) retire(o *Owner) {
 	const maxReason = 80
 	r.Reason, r.Expires = "the allocation ended", r.expiry(o.Ended)
@@ -43,8 +43,8 @@ func (r *record) retire(o *Owner) {
 }
 
 // Release moves an allocation's persistent data to the bin, after which its directories may be
-// removed. collected is true if the servers garbage-collected the allocation. Otherwise they
-// merely no longer know it, and its data is kept until an operator deletes it.
+// removed. collected is true if the servers garbage-collected the allocation. If it is false, the
+// allocation is unknown to the servers, and the data is kept until an operator deletes it.
 func (m *Manager) Release(o *Owner, collected bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,7 +55,7 @@ func (m *Manager) Release(o *Owner, collected bool) error {
 	if err := m.seal(r, o.ran()); err != nil {
 		return err
 	}
-	if collected && !r.Discard { // otherwise replaced disks are kept, or deleted, with the directory
+	if collected && !r.Discard { // otherwise replaced disks stay in the directory and share its retention
 		if err := m.collectReplaced(r); err != nil {
 			return err
 		}
@@ -75,8 +75,8 @@ func (m *Manager) Release(o *Owner, collected bool) error {
 	return m.put(r, m.dataDir(r.ID))
 }
 
-// rekeyEntry gives a new id to the entry that an allocation left in the bin before a snapshot
-// restore assigned it again. Its directories on shared storage return to the allocation.
+// rekeyEntry assigns a new ID to the bin entry of an allocation that a snapshot restore has
+// assigned to this node again. The entry's directories on shared storage return to the allocation.
 func (m *Manager) rekeyEntry(id string) error {
 	e := m.entry(id)
 	if e == nil {
@@ -89,8 +89,8 @@ func (m *Manager) rekeyEntry(id string) error {
 	return persist.Move(m.binDir(id), m.binDir(uuid.NewString()))
 }
 
-// put adds an entry to the bin; m.mu is held. The directory from may be absent if the entry
-// stands for directories on shared storage, which stay in place.
+// put adds an entry to the bin. The caller holds m.mu. The source directory may be absent if the
+// entry represents directories on shared storage, which stay in place.
 func (m *Manager) put(e *record, from string) error {
 	m.scheduleScan()
 	if err := e.write(m.binDir(e.ID)); err != nil || !exists(from) {
@@ -156,7 +156,7 @@ func (m *Manager) purge() error {
 
 func (m *Manager) purgeEntry(e *record) error {
 	if !e.Discard && m.cfg.Owner(e.ID) != nil {
-		return nil // a snapshot restore brought its allocation back
+		return nil // a snapshot restore has reassigned the entry's allocation
 	}
 	cause := e.cause()
 	for _, s := range e.Shared {
@@ -177,9 +177,9 @@ func (m *Manager) purgeEntry(e *record) error {
 	return nil
 }
 
-// purgeShared deletes a directory on shared storage if the cause is valid, and reports whether it
-// is still retained. A directory whose lease another allocation has taken belongs to that
-// allocation.
+// purgeShared deletes a directory on shared storage if the cause is valid, and reports whether the
+// directory is still retained. If another allocation has taken the lease, the directory belongs to
+// that allocation and is not deleted.
 func (m *Manager) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err error) {
 	root := m.cfg.Storage[s.Storage]
 	if root == "" { // no longer configured on this node

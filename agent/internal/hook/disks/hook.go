@@ -31,7 +31,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 	return hook.Result{}, hook.Transient(m.setup(ctx, t))
 }
 
-// Recover starts to track allocations that an earlier release started.
+// Recover starts tracking the data of allocations that an older agent version started.
 func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Track(m.cfg.Owner(t.ID)) }
 
 // Teardown leaves the data in place, and schedules a report of it.
@@ -81,8 +81,8 @@ type remoteDisks struct {
 	// required is set if the disks are known to have existed, even if the servers have no record
 	// of them.
 	required bool
-	// disk is the allocation's own id if it had the disks before a snapshot restore, which makes
-	// those of its predecessors outdated.
+	// disk is the allocation's own ID if the allocation had the disks before a snapshot restore.
+	// The disks of its predecessors are then outdated.
 	disk string
 }
 
@@ -112,8 +112,8 @@ func (m *Manager) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err er
 	return nil, err
 }
 
-// inherit walks back through the allocation's predecessors on this node, past those that never
-// ran, and takes the first disks it finds.
+// inherit takes over the disks of the allocation's most recent predecessor on this node, skipping
+// predecessors that never ran. It returns a non-nil remoteDisks if the disks must be fetched.
 func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 	var lineage []string
 	for p := o; p != nil; p = m.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
@@ -169,7 +169,7 @@ func (m *Manager) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDi
 	defer stream.Close()
 	limit := int64(min(t.Group.GetDiskMib(), 1<<40)) << 20
 	if t.Group.HasPersistentDisks() {
-		limit = 0 // VM disks have sizes of their own, and images and snapshots add to those
+		limit = 0 // no limit: VM disks are sized separately, and images and snapshots need extra space
 	}
 	part := filepath.Join(m.allocDir(t.ID), "data.part")
 	if err := receive(ctx, stream, part, limit, func(message string) { t.Progress(eventKind, message) }); err != nil {

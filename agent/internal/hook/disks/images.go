@@ -18,15 +18,16 @@ import (
 
 const manifestFile = ".berth-disks.json"
 
-// manifest lists the VM disks in a persistent directory with their images. It travels with the data.
+// manifest lists the VM disks in a persistent directory with their images. It is stored in that
+// directory, so it moves with the data.
 type manifest struct {
 	// Set identifies the directory across allocations.
 	Set   string                   `json:"set"`
 	Disks []berthv1.PersistentDisk `json:"disks"`
 }
 
-// readManifest returns the manifest in data. If there is no valid one, it returns an empty
-// manifest named set, which causes no disk to be replaced.
+// readManifest returns the manifest in the directory data. If there is no valid one, it returns an
+// empty manifest with the given Set, so that no disk is replaced.
 func readManifest(data, set string) *manifest {
 	f, err := os.OpenFile(filepath.Join(data, manifestFile), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -50,9 +51,9 @@ func (m *manifest) update(data string, disks []berthv1.PersistentDisk) error {
 	return writeJSON(data, manifestFile, m)
 }
 
-// applyImages moves the disks that the spec has dropped, or given another image, to the bin; the
-// driver then creates new ones. A disk that an earlier update replaced returns when the spec asks
-// for its image again, so reverting a job also reverts its disks.
+// applyImages moves disks to the bin if the spec no longer lists them or specifies another image.
+// The driver then creates new ones. A disk that an earlier update replaced is restored when the
+// spec specifies its image again, so reverting a job also reverts its disks.
 func (m *Manager) applyImages(r *record, t *hook.Task) error {
 	data := m.dataDir(r.ID)
 	contents := readManifest(data, r.ID)
@@ -104,7 +105,7 @@ func (m *Manager) recycleDisk(e *record, data string) (found bool, err error) {
 	return true, m.put(e, detached)
 }
 
-// returnDisk moves a single disk from its own directory back among a task's disks.
+// returnDisk moves a single disk from a bin or staging directory into a task's disk directory.
 func (m *Manager) returnDisk(from, to, name string) error {
 	if err := persist.LinkDisk(from, to, name); err != nil {
 		return err

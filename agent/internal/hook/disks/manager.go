@@ -1,12 +1,12 @@
 // Package disks manages the persistent data of a node's allocations: sticky disks and the disks of
-// service VMs. Its hook hands the data from one allocation of an instance to the next, and its
-// recycle bin takes whatever a deleted allocation leaves behind. See docs/disks.md.
+// service VMs. Its hook transfers the data from one allocation of an instance to the next. The
+// data of a deleted allocation moves to the recycle bin. See docs/disks.md.
 //
 // Paths, relative to the agent's data directory:
 //
 //	allocs/<id>/shared/data    the allocation's persistent directory
 //	allocs/<id>/data.part      a copy in progress
-//	allocs/<id>/data.restore   data from the bin, swapped in once the allocation has ended
+//	allocs/<id>/data.restore   data from the bin, swapped in once the allocation has terminated
 //	private/<id>/disks.json    the allocation's record
 //	recycle/<id>/data          data in the bin, next to its record
 //
@@ -33,9 +33,9 @@ type Owner struct {
 	Alloc *berthv1.Alloc
 	// Job is nil if the agent's store was lost.
 	Job *berthv1.Job
-	// Started is true once this agent has started one of its tasks.
+	// Started is true once this agent has started one of the allocation's tasks.
 	Started bool
-	// Ended is when its last task exited; zero until then.
+	// Ended is when the allocation's last task exited; zero until then.
 	Ended time.Time
 	// MovedTo is the target of a completed live migration.
 	MovedTo string
@@ -54,9 +54,10 @@ type Config struct {
 	Log     *slog.Logger
 	// Owner returns an allocation of this node, or nil.
 	Owner func(id string) *Owner
-	// Fetch streams disks from another node as a tar: those of the allocation's predecessor, or
-	// the retained disk with the given id. The allocation's own id selects the orphan that
-	// continues its disks. NotFound permits a start with empty disks.
+	// Fetch streams disks from another node as a tar archive. If disk is empty, it fetches the
+	// disks of the allocation's predecessor, and otherwise the retained disk with that ID. If disk
+	// is the allocation's own ID, it fetches the orphaned bin entry that holds the instance's
+	// latest data. A NotFound error permits a start with empty disks.
 	Fetch func(ctx context.Context, alloc, disk string) (io.ReadCloser, error)
 	// Report receives the node's retained disks whenever they change.
 	Report func([]*berthv1.RetainedDisk)
@@ -69,7 +70,7 @@ type Manager struct {
 	// mu serializes changes to records and renames. It is not held during copies, deletions or
 	// calls to shared storage.
 	mu sync.Mutex
-	// purging and restoring serialize those operations.
+	// purging and restoring are semaphores that allow one purge and one restore at a time.
 	purging, restoring chan struct{}
 }
 

@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Serve carries out an operator's request. node is the id of this node.
+// Serve executes an operator's recycle bin request. node is the ID of this node.
 func (m *Manager) Serve(ctx context.Context, node string, order *berthv1.RecycleOrder) error {
 	defer m.scheduleScan()
 	switch d := order.GetRestore(); {
@@ -34,7 +34,7 @@ func (m *Manager) Serve(ctx context.Context, node string, order *berthv1.Recycle
 	return nil
 }
 
-// withRecord calls f with the record of an allocation and m.mu held.
+// withRecord calls f with the record of an allocation, while holding m.mu.
 func (m *Manager) withRecord(id string, f func(*record) error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -46,8 +46,9 @@ func (m *Manager) withRecord(id string, f func(*record) error) error {
 	return problem.New(problem.NotFound, "alloc_id", "the node has no allocation %s with persistent disks", id)
 }
 
-// discard marks data for deletion. An allocation's data is deleted when the servers collect the
-// allocation. A bin entry takes precedence, so that an allocation with the same id is unaffected.
+// discard marks data for deletion. An allocation's data is deleted when the servers
+// garbage-collect the allocation. If a bin entry and an allocation have the same ID, only the
+// entry is marked.
 func (m *Manager) discard(id string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -114,7 +115,7 @@ func (m *Manager) checkRestore(r *record, d *berthv1.RetainedDisk) error {
 		return problem.New(problem.Invalid, "disk_id", "invalid disk name %q", d.GetDisk())
 	case exists(m.restoreDir(r.ID)):
 		return problem.New(problem.Conflict, "disk_id", "the restore of %s is waiting for allocation %s to stop", r.RestoreID, r.ID).
-			WithRemedy("berth alloc stop %s", r.ID)
+			WithRemedy("run berth alloc stop %s", r.ID)
 	case d.GetDisk() != "" && !m.hasData(r):
 		return problem.New(problem.Conflict, "disk_id", "allocation %s does not have its other disks yet", r.ID).
 			WithRemedy("retry once it has started")
@@ -122,8 +123,8 @@ func (m *Manager) checkRestore(r *record, d *berthv1.RetainedDisk) error {
 	return nil
 }
 
-// applyRestore swaps in the staged data of an ended allocation, and moves the data that it
-// displaces to the bin.
+// applyRestore swaps in the staged data of a terminated allocation, and moves the replaced data to
+// the bin.
 func (m *Manager) applyRestore(r *record) error {
 	staged, data := m.restoreDir(r.ID), m.dataDir(r.ID)
 	if !exists(staged) {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// scanPeriod is how often retentions are checked.
+	// scanPeriod is how often the bin is checked for expired entries.
 	scanPeriod = time.Minute
 	// settleDelay lets a successor take over disks before they are reported as unused.
 	settleDelay = time.Second
@@ -56,7 +56,8 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 }
 
-// retained lists the bin, followed by the data of ended allocations. It reuses the sizes in last.
+// retained lists the bin entries, followed by the data of terminated allocations. It reuses the
+// sizes from the previous report, last.
 func (m *Manager) retained(last []*berthv1.RetainedDisk) (all []*berthv1.RetainedDisk) {
 	var ended, binned []*source
 	for _, id := range subdirs(m.allocDir("")) {

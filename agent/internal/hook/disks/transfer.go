@@ -18,10 +18,11 @@ import (
 // progressPeriod is how often a copy reports its progress.
 const progressPeriod = 10 * time.Second
 
-// source is data that can be handed on: an ended allocation's, or a bin entry's.
+// source is the transferable disk data of a terminated allocation or a recycle bin entry.
 type source struct {
 	*record
-	// data is the directory of the data, and recordDir that of the record.
+	// data is the directory that holds the data, and recordDir is the directory that holds the
+	// record.
 	data, recordDir string
 }
 
@@ -34,8 +35,9 @@ func errStillRunning(id string) error {
 	return problem.New(problem.Conflict, "", "allocation %s has not stopped yet", id)
 }
 
-// source finds data by id; m.mu is held. It returns Conflict if the allocation is still running,
-// Denied if it must have had data but has none, and otherwise NotFound.
+// source finds data by ID. The caller holds m.mu. If no data is available, source returns Conflict
+// if the allocation is still running, Denied if it ran before but its data is gone, and otherwise
+// NotFound.
 func (m *Manager) source(id string) (*source, error) {
 	o := m.cfg.Owner(id)
 	var r *record
@@ -54,13 +56,14 @@ func (m *Manager) source(id string) (*source, error) {
 	case o != nil && !o.ended():
 		return nil, errStillRunning(id)
 	case r != nil && r.RanBefore:
-		return nil, problem.New(problem.Denied, "", "the disks of allocation %s have left this node", id)
+		return nil, problem.New(problem.Denied, "", "the disks of allocation %s are no longer on this node", id)
 	}
 	return nil, problem.New(problem.NotFound, "", "the node has no disks of %s", id)
 }
 
-// Send writes the data with the given id to w as a tar. lineage is the receiving allocation,
-// followed by its predecessors; Send returns Denied if any other allocation has a newer copy.
+// Send writes the data with the given ID to w as a tar archive. lineage lists the receiving
+// allocation, followed by its predecessors. Send returns Denied if any other allocation has a
+// newer copy.
 func (m *Manager) Send(ctx context.Context, id string, lineage []string, w io.Writer) error {
 	m.mu.Lock()
 	src, err := m.source(id)
@@ -91,7 +94,8 @@ func (m *Manager) Send(ctx context.Context, id string, lineage []string, w io.Wr
 	return src.write(src.recordDir)
 }
 
-// receive unpacks a tar durably into the scratch directory part. On failure it leaves nothing.
+// receive unpacks a tar archive into the scratch directory part and syncs it. On failure it
+// removes the directory.
 func receive(ctx context.Context, stream io.Reader, part string, limit int64, progress func(string)) error {
 	if err := errors.Join(os.RemoveAll(part), os.MkdirAll(part, 0o700)); err != nil {
 		return err
@@ -109,7 +113,7 @@ func receive(ctx context.Context, stream io.Reader, part string, limit int64, pr
 		err = syncFilesystem(part)
 	}
 	if err != nil {
-		_ = os.RemoveAll(part) // the next attempt removes it otherwise
+		_ = os.RemoveAll(part) // if this fails, the next attempt removes the directory
 		return err
 	}
 	progress(fmt.Sprintf("copied from another node: %s, in %s", formatCount(count), time.Since(start).Round(10*time.Millisecond)))

@@ -19,7 +19,7 @@ import (
 const (
 	fileName   = "identity.jwt"
 	writeRetry = 30 * time.Second
-	slowAfter  = 5 * time.Second // when a task that waits for its first token gets an event
+	slowAfter  = 5 * time.Second // delay before a task event reports the wait for the first token
 )
 
 // Hook writes identity tokens.

@@ -32,7 +32,8 @@ func (b *bridge) dir() string         { return "/run/berth/bridges/" + b.Name }
 func (b *bridge) usersDir() string    { return b.dir() + "/users" }
 func (b *bridge) gateway() netip.Addr { return b.Subnets[0].Addr().Next() }
 
-// mac returns the bridge's fixed address, which also identifies a link as having b's settings.
+// mac returns the bridge's fixed MAC address. It is derived from b's name and subnets, so it also
+// shows whether an existing link has those settings.
 func (b *bridge) mac() net.HardwareAddr {
 	sum := sha256.Sum256(fmt.Append(nil, b.Name, b.Subnets))
 	return append(net.HardwareAddr{0x02}, sum[:5]...)
@@ -64,7 +65,7 @@ func (b *bridge) cniConfig(vm bool, capabilities object) (*libcni.NetworkConfigL
 		}
 	}
 	ipam := object{"type": "host-local", "ranges": ranges, "dataDir": b.dir()}
-	// Not ipMasq: the plugin leaks those rules if the namespace is gone before DEL.
+	// Do not use ipMasq: the plugin leaks its rules if the namespace is gone before DEL.
 	plugins := []object{{"type": "bridge", "bridge": b.Name, "mtu": b.mtu(), "isDefaultGateway": true, "hairpinMode": true, "ipam": ipam}}
 	if vm {
 		plugins[0] = object{"type": "host-local", "ipam": ipam}
@@ -78,7 +79,8 @@ func (b *bridge) cniConfig(vm bool, capabilities object) (*libcni.NetworkConfigL
 	return parseNetwork(object{"cniVersion": "0.4.0", "name": "berth", "plugins": plugins})
 }
 
-// bridgeMu makes the goroutines of this process wait without occupying a thread each in flock.
+// bridgeMu is taken before the file lock, so that waiting goroutines do not each block a thread in
+// flock.
 var bridgeMu sync.Mutex
 
 // withLock runs f with exclusive access to the bridge. The lock also covers the plugins, which
@@ -149,7 +151,8 @@ func (b *bridge) owns(link netlink.Link) bool {
 	return slices.Equal(link.Attrs().HardwareAddr, b.mac())
 }
 
-// hasForeignPorts ignores veth pairs, which disappear asynchronously with their namespace.
+// hasForeignPorts reports whether the bridge has any port other than a veth. Veth pairs are
+// ignored because they disappear asynchronously with their namespace.
 func hasForeignPorts(bridge netlink.Link) bool {
 	links, _ := netlink.LinkList()
 	return slices.ContainsFunc(links, func(l netlink.Link) bool {
@@ -157,7 +160,8 @@ func hasForeignPorts(bridge netlink.Link) bool {
 	})
 }
 
-// checkConflicts refuses to take over another interface, or addresses that the host can reach.
+// checkConflicts returns an error if another interface has the bridge's name, or if a bridge
+// subnet overlaps a route of the host.
 func (b *bridge) checkConflicts() error {
 	if link, err := netlink.LinkByName(b.Name); err == nil {
 		if b.owns(link) {

@@ -22,8 +22,8 @@ import (
 const (
 	capPorts     = "portMappings"
 	capBandwidth = "bandwidth"
-	// cniTimeout bounds a plugin chain. Nothing else interrupts one, because a killed plugin may
-	// leave state that DEL cannot find.
+	// cniTimeout limits the run time of a plugin chain. Cancellation does not interrupt a chain,
+	// because a killed plugin may leave state that DEL cannot find.
 	cniTimeout = time.Minute
 )
 
@@ -97,7 +97,7 @@ func (h *Hook) findPlugins(names ...string) error {
 	for _, name := range names {
 		if _, err := invoke.FindInPath(name, h.cfg.CNIPath); err != nil {
 			return problem.New(problem.Unsupported, "", "CNI plugin %s is not installed", name).
-				WithRemedy("apt install containernetworking-plugins, or set agent.network.cni_path")
+				WithRemedy("run apt install containernetworking-plugins, or set agent.network.cni_path")
 		}
 	}
 	return nil
@@ -113,7 +113,7 @@ func (a *attachment) runtimeConf() *libcni.RuntimeConf {
 	return rt
 }
 
-// cniAdd runs the plugins, and notes the addresses that they assign.
+// cniAdd runs the plugins, and records the addresses that they assign.
 func (a *attachment) cniAdd(ctx context.Context) error {
 	if a.CNI == nil {
 		return nil

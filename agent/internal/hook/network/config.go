@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Config is agent.Network, which documents the fields.
+// Config mirrors agent.Network, which documents the fields.
 type Config struct {
 	Bridge, Subnet, Subnet6 string
 	MTU                     int

@@ -12,7 +12,7 @@ import (
 // rule is an iptables rule. Its arguments contain no spaces.
 type rule struct {
 	table, chain, spec string
-	// first puts the rule before the operator's rules, which otherwise take precedence.
+	// first inserts the rule before the operator's rules. By default it is appended after them.
 	first bool
 }
 
@@ -69,8 +69,8 @@ func (b *bridge) addRules(vms bool) error {
 	return nil
 }
 
-// deleteRules skips rules that cannot be queried: a host without iptables, or without one of its
-// tables, has none of them.
+// deleteRules deletes the bridge's firewall rules. It skips rules that cannot be queried, because
+// a host that lacks iptables or the rule's table cannot have the rule.
 func (b *bridge) deleteRules() (errs error) {
 	for _, subnet := range b.Subnets {
 		ipt, err := firewallFor(subnet.Addr())
@@ -86,7 +86,8 @@ func (b *bridge) deleteRules() (errs error) {
 	return errs
 }
 
-// redirectDNS redirects port 53 of to's address to its port, in the current network namespace.
+// redirectDNS redirects traffic for to.Addr() from port 53 to to.Port(), in the current network
+// namespace.
 func redirectDNS(to netip.AddrPort) error {
 	ipt, err := firewallFor(to.Addr())
 	if err != nil {

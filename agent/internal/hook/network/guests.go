@@ -20,7 +20,7 @@ type guestServer struct {
 	leases sync.Map // allocation ID to *lease
 
 	mu    sync.Mutex
-	stops []func() // of the running listeners
+	stops []func() // stop functions of the running listeners
 }
 
 // lease is the network configuration of one VM.
@@ -28,7 +28,7 @@ type lease struct {
 	address   netip.Prefix
 	hostname  string
 	conf      resolvConf
-	upstreams []netip.AddrPort // empty for the node's
+	upstreams []netip.AddrPort // empty to use the node's name servers
 }
 
 func (g *guestServer) add(t *hook.Task, a *attachment, names *dns.Server) error {
@@ -81,10 +81,10 @@ func (g *guestServer) stopListeners() {
 	g.stops = nil
 }
 
-// leaseOf finds the bridge port on which a MAC address was learned, and returns the lease of the
-// task that the port's alias names, or nil.
+// leaseOf returns the lease for a MAC address, or nil. It finds the bridge port on which the
+// address was learned. The port's alias identifies the task.
 func (g *guestServer) leaseOf(mac net.HardwareAddr) *lease {
-	entries, _ := netlink.NeighList(0, unix.AF_BRIDGE) // the client retransmits
+	entries, _ := netlink.NeighList(0, unix.AF_BRIDGE) // on error, the client retransmits its request
 	for _, e := range entries {
 		if !slices.Equal(e.HardwareAddr, mac) {
 			continue
@@ -99,7 +99,8 @@ func (g *guestServer) leaseOf(mac net.HardwareAddr) *lease {
 	return nil
 }
 
-// upstreamsOf forwards queries only for known VMs.
+// upstreamsOf returns the upstream name servers for a client, or nil if the client is not a known
+// VM.
 func (g *guestServer) upstreamsOf(client netip.Addr) []netip.AddrPort {
 	for _, v := range g.leases.Range {
 		if l := v.(*lease); l.address.Addr() == client {

@@ -60,12 +60,13 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	return a.result(), nil
 }
 
-// applies reports whether a task needs anything but the node's network and /etc.
+// applies reports whether a task needs network setup: its group configures a network, or it has
+// its own root filesystem and needs files in /etc.
 func applies(t *hook.Task) bool {
 	return t.Group.ConfiguresNetwork() || t.Driver.Has(drivers.CapRootFS)
 }
 
-// create replaces whatever a crash or reboot has left with a new attachment.
+// create removes any state left by a crash or reboot, and creates a new attachment.
 func (h *Hook) create(ctx context.Context, t *hook.Task) (*attachment, error) {
 	if err := h.Teardown(ctx, &t.Alloc); err != nil {
 		return nil, err
@@ -127,7 +128,7 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 }
 
 // Close stops DNS and DHCP when the agent stops. Networks keep working, and the standby process
-// resolves outside names.
+// resolves names outside the zone "berth.".
 func (h *Hook) Close() (err error) {
 	h.guests.close()
 	for id, r := range h.served.Range {

@@ -32,10 +32,10 @@ func hostResolver(allocID string) netip.Addr {
 type resolver struct {
 	stop func()
 	file string
-	// offline is the resolv.conf for the time that the agent is stopped. It adds the upstream
-	// servers, in case a service manager stops the standby process together with the agent.
-	// They cannot always be listed: musl queries all servers concurrently, and would accept
-	// an upstream NXDOMAIN for a name in berth.
+	// offline is the resolv.conf to use while the agent is stopped. It adds the upstream servers,
+	// in case a service manager stops the standby process together with the agent. The normal file
+	// omits them: musl queries all servers concurrently, and would accept an upstream NXDOMAIN for
+	// a name in the zone "berth.".
 	offline resolvConf
 }
 
@@ -95,7 +95,7 @@ type endpoint struct {
 	Namespace netns.Namespace `json:"namespace"`
 	Address   netip.AddrPort  `json:"address"`
 	Gateway   netip.Addr      `json:"gateway"`
-	// Servers is empty for the node's name servers.
+	// Servers are the upstream name servers. If empty, the node's name servers are used.
 	Servers []netip.AddrPort `json:"servers"`
 }
 
@@ -123,7 +123,7 @@ func customServers(t *hook.Task) (servers []netip.AddrPort) {
 	return servers
 }
 
-// upstreams returns custom, or the node's current name servers if it is empty.
+// upstreams returns custom, or the node's current name servers if custom is empty.
 func upstreams(custom []netip.AddrPort) []netip.AddrPort {
 	if len(custom) > 0 {
 		return custom

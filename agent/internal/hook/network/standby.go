@@ -16,7 +16,7 @@ const (
 	// permitPrefix starts the name of an allocation's permit file. The standby process serves an
 	// endpoint only while its permit exists, and locks the permit for as long as it listens.
 	permitPrefix = "dns-standby-"
-	// standbyTimeout bounds each wait for a standby process that hangs.
+	// standbyTimeout limits each wait for the standby process, in case it hangs.
 	standbyTimeout = 10 * time.Second
 )
 
@@ -28,7 +28,7 @@ type standby struct {
 	endpoints map[string]standbyUpdate // by allocation ID
 }
 
-// standbyUpdate is a message to the standby process. Without a permit, it removes the allocation.
+// standbyUpdate is a message to the standby process. An empty Permit removes the allocation.
 type standbyUpdate struct {
 	Alloc    string   `json:"alloc"`
 	Permit   string   `json:"permit"`
@@ -60,7 +60,7 @@ func (s *standby) remove(allocID string) {
 	_ = s.send(standbyUpdate{Alloc: allocID}) // best effort: an endpoint without a permit is not served
 }
 
-// activate makes the process take over, as the agent's exit does.
+// activate closes the pipe, which makes the standby process take over as if the agent had exited.
 func (s *standby) activate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -57,7 +57,7 @@ func serveWhilePermitted(u standbyUpdate, names *dns.Server) {
 			break
 		}
 		if stop == nil {
-			stop, _ = u.Endpoint.listen(names) // retried: a dying agent may close its sockets last
+			stop, _ = u.Endpoint.listen(names) // retry on failure: an exiting agent may still hold the address
 		}
 	}
 	if stop != nil {
@@ -65,7 +65,8 @@ func serveWhilePermitted(u standbyUpdate, names *dns.Server) {
 	}
 }
 
-// noCatalog makes names in berth. fail with SERVFAIL, which clients treat as temporary.
+// noCatalog makes queries for the zone "berth." fail with SERVFAIL, which clients treat as
+// temporary.
 type noCatalog struct{}
 
 // Lookup implements dns.Catalog.

@@ -24,7 +24,8 @@ import (
 type output struct {
 	files []file
 	env   map[string]string
-	// missing lists the inputs that do not exist. awaited also lists those not yet looked up.
+	// missing lists the inputs that do not exist. awaited lists the missing inputs and the inputs
+	// that the servers have not sent yet.
 	missing, awaited string
 	failOnMissing    bool
 }
@@ -92,7 +93,7 @@ func joinSorted(items []string) string {
 	return strings.Join(slices.Compact(items), ", ")
 }
 
-// input returns what a template can read of the node and the alloc.
+// input returns the node and allocation data that templates can read.
 func (r *renderer) input(t *hook.Task) template.Input {
 	env := maps.Clone(t.Resolved.Env)
 	maps.Copy(env, r.env)

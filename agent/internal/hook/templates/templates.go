@@ -25,8 +25,9 @@ type renderer struct {
 	sub     *discovery.Subscription
 	changed chan struct{}
 	env     map[string]string // from env templates, as of the task's start
-	// applied has, by destination, the hash of the content that the task was last notified of; nil
-	// until loaded. It is stored after the notification, so notification is at least once.
+	// applied maps each destination to the hash of the content that the task was last notified of.
+	// It is nil until loaded. It is stored after the notification, so the task is notified at
+	// least once.
 	applied   map[string]string
 	due       time.Time // when to apply pending changes; zero if there are none
 	lastEvent string
@@ -41,7 +42,7 @@ func (*Hook) PerTask() {}
 // FailureEvent implements hook.EventNamer.
 func (*Hook) FailureEvent() string { return "files failed" }
 
-// Setup waits until everything that the templates read exists, then writes them.
+// Setup waits until all template inputs exist, then writes the rendered files.
 func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	if len(t.Spec.GetTemplates()) == 0 {
 		return hook.Result{}, nil

@@ -1,7 +1,8 @@
 // Package volume manages the named volumes and host volumes of a node, and mounts them in tasks.
 //
-// A named volume is the directory NAMESPACE/NAME under the package's root. The directories are the
-// only record: the agent reports what it finds, and deletes a volume only on an explicit request.
+// A named volume is the directory NAMESPACE/NAME under the Manager's root. The directories are the
+// only record of the volumes. The agent reports the directories that exist, and deletes a volume
+// only on an explicit request.
 package volume
 
 import (
@@ -164,7 +165,7 @@ func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
 	})
 	if user != "" {
 		m.mu.Unlock()
-		return problem.New(problem.Conflict, "name", "volume %q is still mounted by allocation %s", q.GetName(), user).WithRemedy("try again after it has exited")
+		return problem.New(problem.Conflict, "name", "volume %q is still mounted by allocation %s", q.GetName(), user).WithRemedy("try again after the allocation has stopped")
 	}
 	m.deleting = path
 	m.mu.Unlock()

@@ -55,11 +55,11 @@ type Boot struct {
 	Device Device
 	// Persistent applies the override to every boot instead of only the next one.
 	Persistent bool
-	// Firmware is "bios", "uefi" or "". IPMI cannot leave it unspecified, and requests BIOS for "".
+	// Firmware is "bios", "uefi" or "". IPMI requires a value, so "" selects BIOS there.
 	Firmware string
 }
 
-// Info is what a BMC reports about itself and its machine. Any field may be empty.
+// Info describes a BMC and its machine. Any field may be empty.
 type Info struct {
 	Vendor, Model, Firmware, SystemUUID string
 	CipherSuite                         int
@@ -93,7 +93,8 @@ const (
 	// and some expire one after 30 s.
 	idleTimeout = 20 * time.Second
 	sensorTTL   = 5 * time.Second
-	// loginBackoff is how long a rejected login is not repeated, so that the BMC does not lock the account.
+	// loginBackoff is the delay before retrying a rejected login, so that the BMC does not lock
+	// the account.
 	loginBackoff = 10 * time.Second
 )
 
@@ -153,7 +154,7 @@ func (c *Client) disconnect() {
 
 // Info describes the BMC.
 func (c *Client) Info(ctx context.Context) (info Info, err error) {
-	err = c.do(ctx, "read its description", commandTimeout, func(ctx context.Context) (err error) {
+	err = c.do(ctx, "read the BMC information", commandTimeout, func(ctx context.Context) (err error) {
 		info, err = c.proto.info(ctx)
 		return err
 	})
@@ -213,9 +214,9 @@ func (c *Client) Events(ctx context.Context) (events []Event, err error) {
 	return events[max(0, len(events)-MaxEvents):], err
 }
 
-// Console connects in and out to the serial console until ctx is cancelled, in ends or the BMC
-// drops the console. It takes the console over from any other session. Serial-over-LAN uses a
-// session of its own, so that console traffic does not delay commands.
+// Console connects in and out to the serial console until ctx is cancelled, the input reaches EOF
+// or the BMC drops the console. It takes the console over from any other session. Serial-over-LAN
+// uses a separate session, so that console traffic does not delay commands.
 func (c *Client) Console(ctx context.Context, in io.Reader, out io.Writer) error {
 	var service *ipmi
 	err := c.do(ctx, "find the serial console", commandTimeout, func(ctx context.Context) (err error) {

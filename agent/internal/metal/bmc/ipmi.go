@@ -129,7 +129,8 @@ func completionError(err error) error {
 	return problem.New(kind, "", "%s", response.Error()).WithRemedy("check the BMC's settings and event log, or reset the BMC")
 }
 
-// info omits the system UUID, whose byte order differs between BMCs.
+// info returns the BMC's device information. It omits the system UUID, whose byte order differs
+// between BMCs.
 func (p *ipmi) info(ctx context.Context) (Info, error) {
 	device, err := p.session.GetDeviceID(ctx)
 	if err != nil {
@@ -170,7 +171,8 @@ var bootSelectors = map[Device]types.BootDeviceSelector{
 	NoOverride: types.BootDeviceSelectorNoOverride, Network: types.BootDeviceSelectorForcePXE, Disk: types.BootDeviceSelectorForceHardDrive,
 }
 
-// boot ignores the valid, persistent and EFI flags, which some BMCs do not report.
+// boot returns the boot override device. It ignores the valid, persistent and EFI flags, which
+// some BMCs do not report.
 func (p *ipmi) boot(ctx context.Context) (Device, error) {
 	var flags types.BootOptionParam_BootFlags
 	if err := p.session.GetSystemBootOptionsParamFor(ctx, &flags); err != nil {
@@ -192,7 +194,7 @@ var thresholdStatus = map[string]string{
 	"ok": "ok", "lnc": "warning", "unc": "warning", "lcr": "critical", "ucr": "critical", "lnr": "critical", "unr": "critical",
 }
 
-// sensors returns the threshold sensors. One that cannot be read does not hide the others.
+// sensors returns the threshold sensors, skipping any that cannot be read.
 func (p *ipmi) sensors(ctx context.Context) (sensors []Sensor, err error) {
 	for result := range p.session.GetSensorsStream(ctx) {
 		if result.Err != nil {
@@ -268,7 +270,7 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	deactivate := &transport.DeactivatePayloadRequest{PayloadType: types.PayloadTypeSOL, PayloadInstance: 1}
 	if _, err = session.ActivatePayload(ctx, activate); isResponseError(err) {
-		// The session of a conductor that died may still hold the console.
+		// The session of a crashed conductor may still hold the console.
 		_, _ = session.DeactivatePayload(ctx, deactivate)
 		_, err = session.ActivatePayload(ctx, activate)
 	}

@@ -27,8 +27,8 @@ const (
 	maxRedfishResponse       = 8 << 20
 )
 
-// redfishConn is a Redfish connection. It uses basic authentication, so a conductor that dies
-// leaves no session behind.
+// redfishConn is a Redfish connection. It uses basic authentication, so a crashed conductor leaves
+// no session behind.
 type redfishConn struct {
 	base      url.URL
 	endpoint  Endpoint
@@ -59,8 +59,8 @@ func newRedfish(scheme string, u *url.URL, e Endpoint) (protocol, error) {
 	return p, nil
 }
 
-// RoundTrip paces requests, bounds responses and keeps the credentials from following a link or
-// redirect to another host.
+// RoundTrip rate-limits requests and limits the size of responses. It rejects links and redirects
+// to another host, so that the credentials are not sent there.
 func (p *redfishConn) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Scheme != p.base.Scheme || req.URL.Host != p.base.Host {
 		return nil, fmt.Errorf("the BMC refers to another address, %s://%s", req.URL.Scheme, req.URL.Host)
@@ -91,7 +91,7 @@ func (p *redfishConn) connect(ctx context.Context) (err error) {
 		return httpProblem(err)
 	}
 	if len(systems.ItemLinks) != 1 {
-		return problem.New(problem.Invalid, "", "it manages %d systems %.200q", len(systems.ItemLinks), systems.ItemLinks).
+		return problem.New(problem.Invalid, "", "the BMC manages %d systems %.200q", len(systems.ItemLinks), systems.ItemLinks).
 			WithRemedy("add the path of the machine's system to the BMC address")
 	}
 	p.systemPath = systems.ItemLinks[0]
@@ -103,7 +103,7 @@ func (p *redfishConn) close() { p.transport.CloseIdleConnections() }
 // httpProblem turns an HTTP status or a certificate error into a problem, and returns other errors unchanged.
 func httpProblem(err error) error {
 	if failure, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return problem.New(problem.Invalid, "", "its certificate is not trusted: %v", failure.Err).
+		return problem.New(problem.Invalid, "", "the certificate is not trusted: %v", failure.Err).
 			WithRemedy("set bmc_ca_file on the conductor, or run berth machine enroll -update -insecure-tls")
 	}
 	response, ok := errors.AsType[*common.Error](err)
@@ -206,7 +206,8 @@ var bootModes = map[string]redfish.BootSourceOverrideMode{
 	"bios": redfish.LegacyBootSourceOverrideMode, "uefi": redfish.UEFIBootSourceOverrideMode,
 }
 
-// setBoot sends the mode only to change it, because some BMCs reject the property.
+// setBoot sets the boot override. It sends the firmware mode only if the mode changes, because
+// some BMCs reject the property.
 func (p *redfishConn) setBoot(ctx context.Context, boot Boot) error {
 	system, err := p.system(ctx)
 	if err != nil {
@@ -241,7 +242,7 @@ func (p *redfishConn) serial(ctx context.Context) (*ipmi, error) {
 		}
 	}
 	if !enabled {
-		return nil, problem.New(problem.Unsupported, "", "Redfish has no serial console of its own, and IPMI is disabled").
+		return nil, problem.New(problem.Unsupported, "", "the serial console requires IPMI, which is disabled").
 			WithRemedy("enable IPMI over LAN and serial-over-LAN in the BMC")
 	}
 	return newIPMI(net.JoinHostPort(p.base.Hostname(), strconv.Itoa(cmp.Or(port, 623))), p.endpoint), nil

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// sensors reads every chassis. A resource that cannot be read does not hide the others.
+// sensors returns the sensors of every chassis, skipping resources that cannot be read.
 func (p *redfishConn) sensors(ctx context.Context) (sensors []Sensor, err error) {
 	if _, err := p.system(ctx); err != nil {
 		return nil, err

@@ -1,6 +1,6 @@
 // Package bootdir builds the files that a conductor netboots: a distribution's kernel, a ramdisk
-// around the berth binary, and network boot loaders. It needs no root and no distribution tools,
-// except apt to download packages.
+// that contains the berth binary, and network boot loaders. It needs neither root privileges nor
+// distribution tools, except apt to download packages.
 package bootdir
 
 import (
@@ -28,7 +28,7 @@ type Options struct {
 	Arch string
 	// Root is a file system tree with an installed kernel. If empty, Debian packages are downloaded.
 	Root string
-	// Kernel is the kernel's version. It is required if Root has several.
+	// Kernel is the kernel version. It is required if Root has several kernels.
 	Kernel string
 	// Modules are included in addition to the storage and network drivers.
 	Modules []string

@@ -43,7 +43,7 @@ func (a *archive) add(name string, mode int, content []byte) {
 	}
 }
 
-// initrd assembles the ramdisk around the program that becomes its init.
+// initrd builds the ramdisk, with program as its init.
 func (b *builder) initrd(program []byte, moduleDir string) ([]byte, error) {
 	a := &archive{names: map[string]bool{}}
 	for _, dir := range []string{"bin", "dev", "etc", "mnt", "proc", "sys", "tmp"} {
@@ -142,7 +142,7 @@ func readStatic(path, arch string) ([]byte, error) {
 		return nil, err
 	}
 	if slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
-		return nil, errors.New("it is dynamically linked")
+		return nil, errors.New("the binary is dynamically linked")
 	}
 	return content, nil
 }

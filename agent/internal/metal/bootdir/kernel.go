@@ -26,14 +26,15 @@ var driverDirs = []string{
 	"drivers/net/ethernet/", "drivers/net/phy/", "drivers/net/mdio/", "drivers/char/hw_random/", "drivers/usb/host/",
 }
 
-// namedModules are included in addition: more drivers, a keyboard, and what a rescue shell mounts.
+// namedModules are included by name: further drivers, keyboard support, and the filesystems that a
+// rescue shell may mount.
 var namedModules = []string{
 	"virtio_blk", "virtio_net", "vmxnet3", "mtip32xx", "usbhid", "hid_generic",
 	"ext4", "xfs", "btrfs", "vfat", "isofs", "nls_ascii", "nls_cp437", "nls_utf8",
 }
 
-// fabricModules give access to storage that other machines may share. Modules that need them are
-// left out unless they are named, so that cleaning all disks never reaches a SAN.
+// fabricModules give access to storage that other machines may share. Modules that depend on them
+// are omitted unless explicitly requested, so that cleaning all disks never erases a SAN.
 var fabricModules = []string{"scsi_transport_fc", "scsi_transport_iscsi", "scsi_transport_srp", "nvme_fabrics", "libfc"}
 
 // maxFile limits a decompressed module or firmware file.
@@ -100,7 +101,7 @@ func (t *moduleTree) choose(extra []string) ([]*module, error) {
 	return slices.SortedFunc(maps.Values(chosen), func(a, b *module) int { return strings.Compare(a.Name, b.Name) }), nil
 }
 
-// collect adds a module and everything that it needs. A name without a file is built in.
+// collect adds a module and its dependencies. A module without a file is assumed to be built in.
 func (t *moduleTree) collect(name string, into map[string]*module) error {
 	name = modules.Name(name)
 	if t.files[name] == "" {
@@ -135,7 +136,7 @@ func parseModule(name string, content []byte, arch string) (*module, error) {
 	}
 	section := f.Section(".modinfo")
 	if section == nil {
-		return nil, fmt.Errorf("it has no .modinfo section")
+		return nil, fmt.Errorf("the module has no .modinfo section")
 	}
 	info, err := section.Data()
 	m := parseModinfo(name, string(info))
@@ -178,7 +179,7 @@ var elfMachines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM
 func openELF(content []byte, arch string) (*elf.File, error) {
 	f, err := elf.NewFile(bytes.NewReader(content))
 	if err == nil && f.Machine != elfMachines[arch] {
-		return nil, fmt.Errorf("it is built for %s, not for %s", f.Machine, arch)
+		return nil, fmt.Errorf("the file is built for %s, not for %s", f.Machine, arch)
 	}
 	return f, err
 }
@@ -212,7 +213,7 @@ func decompress(data []byte, extension string) (_ []byte, err error) {
 		return nil, err
 	}
 	if data, err = io.ReadAll(io.LimitReader(r, maxFile+1)); len(data) > maxFile {
-		return nil, fmt.Errorf("it decompresses to more than %d MiB", maxFile>>20)
+		return nil, fmt.Errorf("the file decompresses to more than %d MiB", maxFile>>20)
 	}
 	return data, err
 }

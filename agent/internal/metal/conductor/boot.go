@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/order"
 )
 
-// boot is one netboot of a machine. The gate and the endpoint record evidence in it, and the
-// operation reads the evidence and places orders.
+// boot is one netboot of a machine. The netboot gate and the endpoint record the machine's
+// progress in it. The operation reads that progress and sets the order for the ramdisk.
 type boot struct {
 	id      string
 	changed chan struct{}
@@ -23,7 +23,8 @@ type boot struct {
 }
 
 type bootState struct {
-	// stage and offer describe the netboot. refused is why it cannot succeed.
+	// stage and offer describe the progress of the netboot. refused is set if the netboot cannot
+	// succeed.
 	stage   netboot.Stage
 	offer   string
 	refused error
@@ -31,11 +32,12 @@ type bootState struct {
 	// token is the hash of the only token that the ramdisk may use; "" before the first hello.
 	token string
 	hello *order.Hello
-	// address is the machine's, and server is the conductor's on the same network.
+	// address is the machine's IP address, and server is the conductor's IP address on that
+	// network.
 	address, server netip.Addr
 	report          order.Report
 	lastContact     time.Time
-	// caller is the address from which the installed system phoned home.
+	// caller is the address from which the installed OS phoned home.
 	caller netip.Addr
 
 	order *order.Order

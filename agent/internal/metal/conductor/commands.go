@@ -37,7 +37,7 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 	case *berthv1.MachineCommand_Power:
 		var power berthv1.Machine_Power
 		if power, err = c.power(termCtx, conn.bmc, q.Power.GetAction()); err == nil {
-			_ = m.reportPower(termCtx, order.GetMachine(), power) // the next poll repeats it
+			_ = m.reportPower(termCtx, order.GetMachine(), power) // on failure, the next poll reports the state
 			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachinePower{MachinePower: &berthv1.PowerMachineResponse{Power: power}}})
 		}
 	case *berthv1.MachineCommand_Sensors:
@@ -59,7 +59,7 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 func (c *Conductor) power(ctx context.Context, b BMC, action string) (berthv1.Machine_Power, error) {
 	ctx, cancel := context.WithTimeout(ctx, bmcTimeout)
 	defer cancel()
-	// Reading first reports a dead BMC immediately, instead of at the timeout.
+	// Read the state first, so that an unreachable BMC is reported before the timeout.
 	state, err := b.Power(ctx)
 	if err == nil {
 		err = c.lease.check(ctx)
@@ -86,7 +86,7 @@ func (c *Conductor) power(ctx context.Context, b BMC, action string) (berthv1.Ma
 	return powerStates[state], err
 }
 
-// health reads the sensors and the event log. It fails only if every query does.
+// health reads the sensors and the event log. It returns an error only if every query fails.
 func health(ctx context.Context, b BMC, withEvents bool) (*berthv1.GetMachineSensorsResponse, error) {
 	response := &berthv1.GetMachineSensorsResponse{}
 	sensors, err := b.Sensors(ctx)

@@ -9,7 +9,7 @@
 //   - The netboot gate is open only from power-on until the machine has booted, and an order names
 //     only the operation's disks and is valid for one boot of one machine.
 //
-// Package agent composes and runs it.
+// Package agent creates and runs the Conductor.
 package conductor
 
 import (
@@ -34,7 +34,8 @@ import (
 const (
 	rpcTimeout = 10 * time.Second
 	retryDelay = 500 * time.Millisecond
-	// releaseTimeout bounds handing the machines back at shutdown. Otherwise the lease expires.
+	// releaseTimeout limits the call that releases the machines at shutdown. If the call fails,
+	// the lease expires instead.
 	releaseTimeout = 2 * time.Second
 )
 
@@ -72,8 +73,8 @@ type Config struct {
 
 	// Servers returns a client on the agent's current server connection.
 	Servers func() (berthv1.ConductorServiceClient, error)
-	// Fetch returns the path of a local copy of an image, which stays until release is called.
-	// An image that is not a disk is copied verbatim.
+	// Fetch returns the path of a local copy of an image. The copy is kept until release is
+	// called. If disk is false, the image is copied verbatim.
 	Fetch func(ctx context.Context, image *berthv1.Image, disk bool) (path string, release func(), err error)
 	Log   *slog.Logger
 }
@@ -168,7 +169,7 @@ func (c *Conductor) manage(ctx context.Context) {
 			continue
 		}
 		lastError = ""
-		// Changes come first: a renewed lease must not revive a machine that was reassigned.
+		// Apply the changes first, so that the renewed lease does not cover a reassigned machine.
 		c.apply(ctx, &wg, response)
 		c.lease.extend(ctx, sent.Add(response.GetLease().AsDuration()))
 	}
@@ -221,7 +222,7 @@ func (c *Conductor) apply(ctx context.Context, wg *sync.WaitGroup, response *ber
 	c.gate.SetKnown(macs)
 }
 
-// sleep returns ctx's error if ctx is cancelled first.
+// sleep waits for d. It returns ctx's error if ctx is cancelled first.
 func sleep(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

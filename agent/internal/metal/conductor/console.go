@@ -68,7 +68,7 @@ func (c *console) hold(ctx context.Context) {
 	})
 }
 
-// linger keeps the console connected for a while.
+// linger keeps the console connected for the duration d.
 func (c *console) linger(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	context.AfterFunc(ctx, cancel)
@@ -131,7 +131,7 @@ func (c *console) offset() int64 {
 	return c.written
 }
 
-// since returns the output from an offset on, as far as it is still recorded.
+// since returns the buffered output that starts at offset.
 func (c *console) since(offset int64) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,13 +19,14 @@ const (
 	phoneHomePath = "/phone-home/"
 	// phoneHomeWait is shorter than cloud-init's timeout of 5 s.
 	phoneHomeWait = 4 * time.Second
-	// maxRequest bounds a request, which anyone on the network can send, in bytes.
+	// maxRequest is the maximum size of a request in bytes. Any host on the network can send one.
 	maxRequest = 4 << 20
 	// minToken is the length of the shortest token that a ramdisk may choose.
 	minToken = 16
 )
 
-// endpoint serves ramdisks, as package order describes, and the calls of installed systems.
+// endpoint serves the ramdisk protocol of package order, and phone-home calls from the installed
+// OS.
 type endpoint struct {
 	lease *lease
 
@@ -34,7 +35,8 @@ type endpoint struct {
 	tokens   map[string]*boot // by hash
 }
 
-// expectation is the boot that a machine may be in; nil if none.
+// expectation is a machine's boot MAC address and its only valid boot, which is nil if there is
+// none.
 type expectation struct {
 	mac  string
 	boot *boot
@@ -179,8 +181,8 @@ func report(b *boot, w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(reply)
 }
 
-// phoneHome records the call of an installed system. It confirms the call only once the servers
-// have the result, so the system calls again if the conductor dies before that.
+// phoneHome records a phone-home call from the installed OS. It acknowledges the call only once
+// the servers have stored the result, so the OS calls again if the conductor crashes before that.
 func (e *endpoint) phoneHome(w http.ResponseWriter, r *http.Request) {
 	if b := e.bootByID(r.PathValue("id")); b != nil {
 		b.update(func(s *bootState) { s.caller = host(r.RemoteAddr) })

@@ -87,7 +87,8 @@ func (i *images) holdOpen(ctx context.Context, s *sharedImage, img *berthv1.Imag
 // wait returns once every released image is closed.
 func (i *images) wait() { i.wg.Wait() }
 
-// content is what a deployment installs: a disk image, or the paths of an installer.
+// content is the source of a deployment: a disk image, or the paths of an installer's kernel and
+// initrd.
 type content struct {
 	source         *image.Source
 	kernel, initrd string
@@ -101,8 +102,8 @@ func (c *content) release() {
 	*c = content{}
 }
 
-// fetch makes the deployment's content available and checks it, before the machine is touched.
-// Later steps call it again, in case they were resumed.
+// fetch downloads and checks the deployment's content before the machine is changed. Later steps
+// call it again, because the operation may have been resumed by another conductor process.
 func (o *operation) fetch(ctx context.Context) (evidence string, err error) {
 	img, load := o.order.GetImage(), o.fetchDisk
 	if o.installer() != nil {

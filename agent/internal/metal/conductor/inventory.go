@@ -10,7 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// convertInventory converts what a ramdisk found. It omits removable disks, so that no operation can name them.
+// convertInventory converts a ramdisk's hardware report to a MachineInventory. It omits removable
+// disks, so that no operation can select them.
 func convertInventory(hello *order.Hello, neighbors []order.Neighbor) *berthv1.MachineInventory {
 	inv := &berthv1.MachineInventory{
 		Arch: printable(hello.Arch), Firmware: printable(hello.Firmware), Hardware: hello.Hardware, Attributes: hello.Attributes,

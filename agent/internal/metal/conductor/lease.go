@@ -78,8 +78,8 @@ func (l *lease) wait(ctx context.Context) context.Context {
 	return nil
 }
 
-// check returns the error of ctx, which derives from a term, after ending a term that is overdue.
-// It is called immediately before every action on a machine.
+// check ends the current term if the lease has expired, and returns the error of ctx, which
+// derives from a term. It is called immediately before every action on a machine.
 func (l *lease) check(ctx context.Context) error {
 	l.state()
 	return ctx.Err()

@@ -16,13 +16,13 @@ import (
 const (
 	// powerPollInterval is the mean time between power readings of an idle machine.
 	powerPollInterval = 5 * time.Minute
-	// consoleLinger is how long the console is recorded after an operation has started a system.
+	// consoleLinger is how long the console is recorded after an operation has booted the machine.
 	consoleLinger = 2 * time.Minute
 	// refetchDelay is the wait before fetching an order again after the servers refused a report.
 	refetchDelay = 5 * time.Second
 )
 
-// machine is a machine that the conductor holds. One goroutine executes its operations.
+// machine is a machine that is assigned to this conductor. One goroutine executes its operations.
 type machine struct {
 	c      *Conductor
 	ctx    context.Context // cancelled by remove
@@ -51,7 +51,7 @@ func (c *connection) close() {
 	}
 }
 
-// update stores a new order, and interrupts the work in progress if the order changes it.
+// update stores a new order, and interrupts the work in progress if the order affects that work.
 func (m *machine) update(o *berthv1.MachineOrder) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,8 +94,8 @@ func (m *machine) termContext(term context.Context) (context.Context, context.Ca
 	return ctx, func() { stop(); cancel() }
 }
 
-// run executes the machine's operations until the machine is removed. An operation survives an
-// expired lease in memory, and continues if the next term finds it still assigned.
+// run executes the machine's operations until the machine is removed. If the lease expires, the
+// current operation stays in memory, and continues in the next term if it is still assigned.
 func (m *machine) run() {
 	var op *operation
 	var conn *connection
@@ -132,7 +132,8 @@ func (m *machine) run() {
 	}
 }
 
-// execute runs op until it ends or is interrupted, and returns it unless it must be fetched again.
+// execute runs op until it finishes or is interrupted. It returns op, or nil if op is outdated and
+// the order must be fetched again.
 func (m *machine) execute(ctx, term context.Context, op *operation, conn *connection) *operation {
 	if op.reported {
 		return op

@@ -55,7 +55,8 @@ func (c *Conductor) ramdiskPayload(id, mac string) func(string, netip.Addr) netb
 	}
 }
 
-// installerCmdline puts the conductor's parameter first, because arguments after "--" are not the kernel's.
+// installerCmdline returns the installer's kernel command line. The conductor's parameter comes
+// first, because the kernel does not parse arguments after "--".
 func (o *operation) installerCmdline(id string, server netip.Addr) string {
 	if !o.phonesHome() {
 		return o.installer().GetCmdline()
@@ -67,8 +68,8 @@ func (c *Conductor) phoneHomeURL(id string, server netip.Addr) string {
 	return "http://" + netip.AddrPortFrom(server, c.cfg.HTTPPort).String() + phoneHomePath + id
 }
 
-// await calls check after every change to the boot, and every second, until it is done or fails.
-// It also fails on a kernel panic. It returns expired() when ctx ends.
+// await calls check after every change to the boot, and every second, until check reports done or
+// an error. It also fails on a kernel panic. It returns expired() when ctx is done.
 func (o *operation) await(ctx context.Context, check func(bootState) (done bool, err error), expired func() error) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -101,7 +102,7 @@ func (o *operation) errPanic(line string) error {
 	return problem.New(problem.Internal, "", "the console shows: %s", line).WithRemedy("%s", remedy)
 }
 
-// stepElapsed is how long the current step has run.
+// stepElapsed returns how long the current step has run.
 func (o *operation) stepElapsed() time.Duration {
 	stages := o.progress.GetStages()
 	if len(stages) == 0 {
@@ -110,8 +111,9 @@ func (o *operation) stepElapsed() time.Duration {
 	return time.Since(stages[len(stages)-1].GetStartTime().AsTime()).Round(time.Second)
 }
 
-// awaitNetboot waits until the netboot has reached a stage. A hello also proves that, in case the
-// stage passed while the conductor was restarting.
+// awaitNetboot returns a step function that waits until the netboot has reached a stage. A hello
+// from the ramdisk also counts, because the stage may have passed while the conductor was
+// restarting.
 func (o *operation) awaitNetboot(stage netboot.Stage) func(context.Context) (string, error) {
 	return func(ctx context.Context) (evidence string, err error) {
 		start := time.Now()
@@ -136,7 +138,7 @@ func (o *operation) errNetboot(since time.Time) error {
 	case netboot.Offered:
 		return problem.New(problem.Timeout, "", "the firmware was offered a boot file, but fetched no boot script within %s", o.stepElapsed()).
 			WithRemedy("allow UDP ports 69 and 4011 and TCP port %d to the conductor, and disable Secure Boot; "+
-				"check that exactly one DHCP server gives the machine an address, and no other a boot file", o.c.cfg.HTTPPort)
+				"check that exactly one DHCP server gives the machine an address, and that no other server offers a boot file", o.c.cfg.HTTPPort)
 	}
 	var interfaces []string
 	for _, n := range o.c.cfg.Networks {
@@ -160,7 +162,7 @@ func (o *operation) awaitRamdisk(ctx context.Context) (string, error) {
 		return "", err
 	}
 	o.state.Token = s.token
-	if o.order.GetConfig().GetNetwork() == nil { // the installed system will get the same address
+	if o.order.GetConfig().GetNetwork() == nil { // the installed OS will get the same address
 		o.state.Address = s.address.String()
 	}
 	return fmt.Sprintf("hello from %s, %s %s", s.address, s.hello.Arch, s.hello.Firmware), nil
@@ -181,7 +183,7 @@ func (o *operation) awaitHello(ctx context.Context, timeout time.Duration) (s bo
 
 func (o *operation) checkHello(hello *order.Hello) error {
 	if hello.Version != order.Version {
-		return problem.New(problem.Unsupported, "", "the ramdisk speaks protocol %d, and the conductor %d", hello.Version, order.Version).
+		return problem.New(problem.Unsupported, "", "the ramdisk uses protocol version %d, but the conductor uses %d", hello.Version, order.Version).
 			WithRemedy("on the conductor, run: berth machine ramdisk build -o %s", o.c.cfg.BootDir)
 	}
 	if arch := o.arch(); arch != "" && arch != hello.Arch {

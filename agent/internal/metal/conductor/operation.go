@@ -20,14 +20,15 @@ import (
 const (
 	// attemptDelay is the wait before the second attempt. It grows with each attempt.
 	attemptDelay = 2 * time.Second
-	// resumeGrace is the least time that a resumed step gets, however old its deadline is.
+	// resumeGrace is the minimum time that a resumed step gets, even if its deadline has passed.
 	resumeGrace = time.Minute
-	// maxTakeovers is how often a change of conductor restarts an operation without using an attempt.
+	// maxTakeovers is how many times a change of conductor may restart an operation. These
+	// restarts do not count as attempts.
 	maxTakeovers = 5
 	maxStages    = 32
 )
 
-// errOutdated means that the servers no longer want the operation from this conductor.
+// errOutdated means that the operation is no longer assigned to this conductor.
 var errOutdated = errors.New("the operation is outdated")
 
 // step is a repeatable part of an operation: it observes, acts, waits for evidence and verifies.
@@ -35,12 +36,13 @@ type step struct {
 	// name is persisted, and unique within an operation.
 	name    string
 	timeout time.Duration
-	// run returns what it observed. When ctx reaches its deadline, run explains what is missing.
+	// run executes the step and returns its evidence. If ctx reaches its deadline, the error
+	// describes what the step was waiting for.
 	run func(ctx context.Context) (evidence string, err error)
 	// armed is set if the netboot gate is open during the step.
 	armed bool
-	// bound is set if the machine communicates with the conductor that booted it, so no other can
-	// continue the step.
+	// bound is set if the machine communicates with the conductor that booted it, so no other
+	// conductor can continue the step.
 	bound bool
 	// writes is set if the step may change a disk.
 	writes bool
@@ -82,7 +84,7 @@ type operation struct {
 
 	conn    *connection
 	boot    *boot
-	disarm  func() // nil while the gate is shut
+	disarm  func() // nil while the gate is closed
 	content content
 	// Console offsets of the start of the operation and of the last power-on.
 	started, poweredOn int64
@@ -112,8 +114,8 @@ func newOperation(m *machine, order *berthv1.MachineOrder) *operation {
 	return o
 }
 
-// takeOver netboots a machine again that is tied to another conductor. An image write then resumes
-// with the chunks that are missing.
+// takeOver restarts an operation whose current boot is bound to another conductor, so the machine
+// netboots again. An image write then transfers only the missing chunks.
 func (o *operation) takeOver() {
 	cause := problem.New(problem.Unavailable, "", "the conductor changed during %q", o.progress.Step).
 		WithRemedy("check why the conductors of the zone restart or lose contact with the servers")

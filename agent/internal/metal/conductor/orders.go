@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// progressInterval is the least time between reports of bytes written.
+// progressInterval is the minimum time between reports of bytes written.
 const progressInterval = 2 * time.Second
 
 var cleanMethods = map[berthv1.MachineDiskAction_Action]order.Method{
@@ -51,8 +51,8 @@ func (o *operation) rootDisk() (order.DiskID, error) {
 	return roots[0], nil
 }
 
-// checkRootDisk refuses to overwrite data that the servers do not know of, as after they were
-// restored from a snapshot or a disk was moved.
+// checkRootDisk refuses to overwrite a disk that holds data although the servers record it as
+// blank. This can happen after the servers are restored from a snapshot, or after a disk is moved.
 func (o *operation) checkRootDisk(hello *order.Hello) error {
 	for _, d := range o.machine.GetOperation().GetDisks() {
 		if d.GetAction() != berthv1.MachineDiskAction_write_image || !d.GetDisk().GetBlank() || o.progress.DisksWritten {
@@ -77,7 +77,7 @@ func (o *operation) inspect(ctx context.Context) (string, error) {
 
 func (o *operation) clean(ctx context.Context) (string, error) {
 	result, err := o.command(ctx, order.Order{Clean: o.cleanOrders()}, nil)
-	if err == nil { // the servers look for disks that were added since the inspection
+	if err == nil { // lets the servers detect disks that were added since the inspection
 		o.inventory = convertInventory(o.boot.snapshot().hello, nil)
 	}
 	return strings.Join(result.Notes, "; "), err
@@ -108,7 +108,7 @@ func (o *operation) writeImage(ctx context.Context) (string, error) {
 	return strings.Join(result.Notes, "; "), err
 }
 
-// checkConfigDrive finds errors in the job's cloud-init settings before the machine is touched.
+// checkConfigDrive validates the job's cloud-init settings before the machine is changed.
 func (o *operation) checkConfigDrive() error {
 	if o.installer() != nil {
 		return nil

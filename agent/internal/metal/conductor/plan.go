@@ -50,7 +50,7 @@ func (o *operation) plan() []step {
 	return []step{failingStep(problem.New(problem.Unsupported, "", "the conductor does not support operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
 }
 
-// shutDownSteps let a running system unmount its disks before the power is cut.
+// shutDownSteps returns the steps that let a running OS unmount its disks before the power is cut.
 func (o *operation) shutDownSteps() []step {
 	grace := o.machine.GetOperation().GetGrace().AsDuration()
 	if grace <= 0 {
@@ -63,7 +63,7 @@ func failingStep(cause error) step {
 	return step{name: "prepare", timeout: bmcTimeout, run: func(context.Context) (string, error) { return "", cause }}
 }
 
-// netbootSteps take a machine from any state, always through off, to a loaded kernel.
+// netbootSteps returns the steps that power off a machine in any state, and then netboot a kernel.
 func (o *operation) netbootSteps() []step {
 	if len(o.c.cfg.Networks) == 0 {
 		return []step{failingStep(problem.New(problem.Unsupported, "", "the conductor has no provisioning network").
@@ -104,7 +104,8 @@ func (o *operation) deploySteps(stopRamdisk step) []step {
 	}
 	steps := []step{{name: "fetch image", timeout: fetchTimeout, run: o.fetch}}
 	if o.installer() != nil {
-		// The disk becomes the boot device while the installer runs, for when it reboots.
+		// Set the boot device to disk while the installer runs, so that its reboot starts the new
+		// OS.
 		steps = slices.Concat(steps, o.netbootSteps(), o.diskBootSteps()[:1])
 	} else {
 		steps = slices.Concat(steps, o.ramdiskSteps(), []step{o.orderStep("write image", o.writeImage, true), stopRamdisk}, o.diskBootSteps())
@@ -112,11 +113,12 @@ func (o *operation) deploySteps(stopRamdisk step) []step {
 	if !o.phonesHome() {
 		return steps
 	}
-	// Once the machine has the URL of this conductor, no other can receive its call.
+	// Once the machine has this conductor's URL, no other conductor can receive the phone-home
+	// call.
 	for i := slices.IndexFunc(steps, func(s step) bool { return s.bound }); i > 0 && i < len(steps); i++ {
 		steps[i].bound = true
 	}
-	// The system may be running and merely unable to call, so it is not installed again.
+	// The step is final: the OS may be running but unable to call, so it must not be reinstalled.
 	timeout := cmp.Or(o.order.GetConfig().GetReadyTimeout().AsDuration(), defaultReadyTimeout)
 	return append(steps, step{name: "phone home", timeout: timeout, run: o.awaitPhoneHome, bound: true, final: true})
 }

@@ -26,7 +26,7 @@ const (
 
 // switchPower sends a power command and waits until the BMC reports the wanted state. The command
 // is sent even if that state is already reported, because some BMCs report a stale one. observe
-// receives every reading. If ctx ends first, the error explains what the BMC did.
+// receives every reading. If ctx is done first, the error describes the BMC's last response.
 func (c *Conductor) switchPower(ctx context.Context, b BMC, action bmc.Action, want bmc.Power, observe func(bmc.Power)) error {
 	var sent time.Time
 	var refusal, failure error
@@ -68,7 +68,7 @@ func (o *operation) verify(ctx context.Context) (string, error) {
 		return "", err
 	}
 	o.power = powerStates[state]
-	if info, err := o.conn.bmc.Info(ctx); err == nil { // the description is optional
+	if info, err := o.conn.bmc.Info(ctx); err == nil { // the BMC information is optional
 		o.info = &berthv1.BmcInfo{
 			Vendor: printable(info.Vendor), Model: printable(info.Model), FirmwareVersion: printable(info.Firmware),
 			SystemUuid: printable(info.SystemUUID), CipherSuite: uint32(info.CipherSuite),
@@ -151,9 +151,9 @@ func (o *operation) stopRamdisk(ctx context.Context) (string, error) {
 	}
 }
 
-// setBoot sets the boot device and reads it back. The network is set for one boot, and the disk
-// permanently. A BMC that rejects the disk is tolerated: with the gate closed, the firmware falls
-// through to it.
+// setBoot returns a step function that sets the boot device and reads it back. Network boot is set
+// for one boot, and disk boot permanently. The step succeeds even if the BMC rejects disk boot,
+// because the firmware falls back to the disk while the gate is closed.
 func (o *operation) setBoot(device bmc.Device) func(context.Context) (string, error) {
 	boot := bmc.Boot{
 		Device: device, Persistent: device == bmc.Disk,

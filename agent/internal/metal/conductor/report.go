@@ -25,13 +25,13 @@ func (o *operation) newReport(result berthv1.ReportMachineRequest_Result) *berth
 	}
 }
 
-// send returns once a report is durable or refused.
+// send sends a report, and retries until the servers have stored or rejected it.
 func (o *operation) send(ctx context.Context, report *berthv1.ReportMachineRequest) error {
 	_, err := callUntilAnswered(ctx, o.c, berthv1.ConductorServiceClient.ReportMachine, report)
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}
-	o.info, o.inventory = nil, nil // stored, or the cause of the refusal
+	o.info, o.inventory = nil, nil // do not resend: these were either stored or caused the rejection
 	switch {
 	case err == nil:
 		return nil
@@ -46,7 +46,8 @@ func (o *operation) persist(ctx context.Context) error {
 	return o.send(ctx, o.newReport(berthv1.ReportMachineRequest_running))
 }
 
-// reportBytes sends the progress of a write once, because the next report replaces it anyway.
+// reportBytes reports the progress of a write. It does not retry, because the next report
+// supersedes this one.
 func (o *operation) reportBytes(ctx context.Context) {
 	_, _ = call(ctx, o.c, rpcTimeout, berthv1.ConductorServiceClient.ReportMachine, o.newReport(berthv1.ReportMachineRequest_running))
 }
@@ -64,7 +65,7 @@ func (o *operation) reportResult(ctx context.Context) error {
 	case err == nil:
 		o.reported = true
 		close(o.boot.settled)
-		o.log.Info("operation ended", "result", report.Result.String())
+		o.log.Info("operation finished", "result", report.Result.String())
 	case isPermanent(err) && o.failure == nil:
 		o.fail(err)
 		return o.reportResult(ctx)
@@ -75,7 +76,7 @@ func (o *operation) reportResult(ctx context.Context) error {
 	return err
 }
 
-// formatFailure returns the evidence and the fix of a failure.
+// formatFailure converts an error to a Problem with a printable reason and remedy.
 func formatFailure(err error) *berthv1.Problem {
 	p := problem.From(err)
 	return &berthv1.Problem{

@@ -77,7 +77,7 @@ func networkConfig(n *berthv1.MetalNetwork, bootMAC string) (string, error) {
 		} else {
 			fields["gateway4"] = ip.GetGateway()
 		}
-		// A config drive has one global list, so the first link carries it.
+		// A config drive has one global list of name servers, so set it on the first link only.
 		fields["nameservers"], nameservers = object{"addresses": nameservers}, nil
 		return fields
 	}

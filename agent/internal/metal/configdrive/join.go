@@ -13,8 +13,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// joinScript returns a shell script that installs the agent unless the image has it, joins the
-// cluster and starts the agent. All variable text is encoded, so the shell never interprets it.
+// joinScript returns a shell script that installs the agent if the image lacks it, joins the
+// cluster and starts the agent. All variable text is base64-encoded, so the shell never interprets
+// it.
 func joinScript(join *berthv1.MetalJoin, name, token string, servers []string) (string, error) {
 	var b strings.Builder
 	decode := func(data []byte) string { return "echo " + base64.StdEncoding.EncodeToString(data) + " | base64 -d" }

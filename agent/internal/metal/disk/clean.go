@@ -18,8 +18,8 @@ const signatureSpan = 16 * mib
 // Extent is a range of a disk, in bytes.
 type Extent struct{ Offset, Length int64 }
 
-// Clean erases the disk, whose partitions are given, and describes how it did so. progress
-// receives byte counts as in order.Progress.
+// Clean erases the disk, including the given partitions, and returns a description of the method
+// used. progress receives byte counts as in order.Progress.
 func (d *Device) Clean(ctx context.Context, method order.Method, partitions []Extent, progress func(done, total int64)) (string, error) {
 	var done int64
 	advance := func(n int64) {
@@ -44,8 +44,8 @@ func (d *Device) Clean(ctx context.Context, method order.Method, partitions []Ex
 	return summary, d.EraseMetadata(ctx, partitions)
 }
 
-// EraseMetadata zeroes both ends of each partition and of the disk. The partition table goes last,
-// so that an interrupted erase can be repeated.
+// EraseMetadata zeroes both ends of each partition and of the disk. The partition table is erased
+// last, so that an interrupted erase can be repeated.
 func (d *Device) EraseMetadata(ctx context.Context, partitions []Extent) error {
 	for _, extents := range [][]Extent{partitions, {{0, d.Size}}} {
 		for _, e := range extents {

@@ -64,8 +64,8 @@ func (d *Device) measure() error {
 
 func (d *Device) fd() int { return int(d.file.Fd()) }
 
-// fileFor picks direct I/O where alignment allows it. Progress then reflects the disk rather than the
-// page cache, which on a large server could hold the whole image.
+// fileFor returns the O_DIRECT file if alignment allows it. Progress then reflects the disk rather
+// than the page cache, which on a large server could hold the whole image.
 func (d *Device) fileFor(p []byte, off int64) *os.File {
 	if d.direct != nil && (uintptr(unsafe.Pointer(unsafe.SliceData(p)))|uintptr(len(p))|uintptr(off))%directAlignment == 0 {
 		return d.direct
@@ -87,7 +87,7 @@ func (d *Device) WriteAt(p []byte, off int64) (int, error) {
 // Sync flushes all writes to stable storage.
 func (d *Device) Sync() error { return d.file.Sync() }
 
-// Close has the kernel reread the partition table, and closes the disk.
+// Close asks the kernel to reread the partition table, and closes the disk.
 func (d *Device) Close() error {
 	if d.direct != nil {
 		_ = d.direct.Close()
@@ -102,7 +102,8 @@ func (d *Device) Close() error {
 // advance with the number of bytes of each completed part.
 func (d *Device) Zero(ctx context.Context, off, length int64, advance func(int64)) error {
 	return inSteps(ctx, off, length, advance, func(off, n int64) error {
-		// Unlike a discard, both modes guarantee zeros. The first fails unless it is fast.
+		// Unlike a discard, both modes guarantee zeros. PUNCH_HOLE succeeds only if the disk can
+		// zero quickly.
 		for _, mode := range []uint32{unix.FALLOC_FL_PUNCH_HOLE, unix.FALLOC_FL_ZERO_RANGE} {
 			if unix.Fallocate(d.fd(), mode|unix.FALLOC_FL_KEEP_SIZE, off, n) == nil {
 				return nil

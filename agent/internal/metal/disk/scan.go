@@ -38,7 +38,7 @@ func Scan(root string) []Found {
 		d.Name, d.Size, d.Model, d.Type = e.Name(), size, dir.text("device/model"), dir.kind()
 		d.Serial, d.WWN = dir.serial(), dir.text("wwid", "device/wwid")
 		target, _ := filepath.EvalSymlinks(string(dir))
-		// The kernel's "removable" flag is no guide: disks in hot-swap bays can have it.
+		// The kernel's "removable" flag is unreliable: it can be set for disks in hot-swap bays.
 		d.Removable = usbBus.MatchString(target)
 		if d.Serial == "" && d.WWN == "" {
 			d.Path = busPath(target)
@@ -124,7 +124,8 @@ func (s sysfs) serial() string {
 	if serial := s.text("serial", "device/serial"); serial != "" {
 		return serial
 	}
-	// SCSI and SATA disks have it in a page of vital product data, after a 4-byte header.
+	// SCSI and SATA disks report the serial number in a vital product data page, after a 4-byte
+	// header.
 	page, _ := os.ReadFile(filepath.Join(string(s), "device/vpd_pg80"))
 	return printable(page[min(4, len(page)):])
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// ConfigOverhead is the most that Finish needs for alignment and the backup GPT, in addition to
-// the image and the config drive.
+// ConfigOverhead is the maximum space that Finish needs for alignment and the backup GPT, in
+// addition to the image and the config drive.
 const ConfigOverhead = 4 * mib
 
 const (
@@ -58,7 +58,7 @@ type layout struct {
 
 func (l layout) read(off, n int64) ([]byte, error) {
 	if off < 0 || off > l.imageSize-n {
-		return nil, badTable("it extends outside the image")
+		return nil, badTable("the table extends outside the image")
 	}
 	p := make([]byte, n)
 	_, err := l.r.ReadAt(p, off)
@@ -78,7 +78,7 @@ func (l layout) plan(config []byte) ([]write, error) {
 	}
 	if len(mbr) < 512 || string(mbr[510:]) != "\x55\xaa" {
 		if len(config) > 0 {
-			return nil, badTable("the image has none, but the config drive needs a partition")
+			return nil, badTable("the image has no partition table, but the config drive needs a partition")
 		}
 		return nil, nil
 	}
@@ -101,7 +101,8 @@ func (l layout) plan(config []byte) ([]write, error) {
 	return []write{{start, config}, {0, mbr}}, err
 }
 
-// place returns the offset of a config partition that lies between the bytes used and end.
+// place returns the offset for a config partition of the given length, between the offsets used
+// and end.
 func (l layout) place(length, used, end int64) (int64, error) {
 	start := (end - length) / mib * mib
 	if start < max(used, l.imageSize) {
@@ -203,7 +204,7 @@ func (l layout) planGPT(config []byte) ([]write, error) {
 		}
 	}
 	if used > backupAt {
-		return nil, badTable("its partitions extend beyond the disk")
+		return nil, badTable("the partitions extend beyond the disk")
 	}
 	var writes []write
 	if old := le.Uint64(g.header[gptOther:]); old >= used && old < last {

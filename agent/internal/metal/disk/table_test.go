@@ -117,12 +117,12 @@ func TestFinishRefuses(t *testing.T) {
 		size, sector int64
 		damage       int64
 	}{
-		"the image has none": {"", 64 * mib, 512, 0},
-		"all four primary":   {"label: dos\n" + strings.Repeat("size=1MiB\n", 4), 64 * mib, 512, 0},
-		"no space":           {"label: gpt\nsize=1MiB\n", 8 * mib, 512, 0},
-		"has no GPT header":  {"label: gpt\nsize=1MiB\n", 64 * mib, 4096, 0},
-		"512-byte sectors":   {"label: dos\nsize=1MiB\n", 64 * mib, 4096, 0},
-		"checksum is wrong":  {"label: gpt\nsize=1MiB\n", 64 * mib, 512, 1100},
+		"the image has no partition table": {"", 64 * mib, 512, 0},
+		"all four primary":                 {"label: dos\n" + strings.Repeat("size=1MiB\n", 4), 64 * mib, 512, 0},
+		"no space":                         {"label: gpt\nsize=1MiB\n", 8 * mib, 512, 0},
+		"has no GPT header":                {"label: gpt\nsize=1MiB\n", 64 * mib, 4096, 0},
+		"512-byte sectors":                 {"label: dos\nsize=1MiB\n", 64 * mib, 4096, 0},
+		"checksum is wrong":                {"label: gpt\nsize=1MiB\n", 64 * mib, 512, 1100},
 	} {
 		path := partitioned(t, 8*mib, c.script)
 		must(t, os.Truncate(path, c.size))

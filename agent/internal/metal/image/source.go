@@ -106,7 +106,8 @@ func (s *Source) Image() order.Image { return s.image }
 // Close closes the file, which aborts transfers in flight.
 func (s *Source) Close() error { return s.file.Close() }
 
-// sendBuffers are smaller than a chunk, because a conductor serves hundreds of machines at once.
+// sendBuffers are smaller than a chunk, because a conductor serves hundreds of machines
+// concurrently.
 var sendBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
 
 // ServeHTTP serves order.PathManifest and order.PathChunks. The caller authenticates requests, and

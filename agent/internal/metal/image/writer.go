@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxManifest allows for MaxSize without any zero chunk.
+	// maxManifest is large enough for the manifest of a MaxSize image that has no zero chunks.
 	maxManifest = 100 << 20
 	// inFlight is the number of chunks being hashed and written. They come from one stream, so a
 	// hard disk sees nearly sequential writes.
@@ -99,11 +99,11 @@ func pause(ctx context.Context) error {
 	}
 }
 
-// Write makes the start of the disk equal to the image. With resume it keeps the chunks that the
+// Write writes the image to the start of the disk. If resume is set, it skips the chunks that the
 // disk already has. The first chunk is written last, so that a partial image does not boot.
 func (w *Writer) Write(ctx context.Context, d *disk.Device, resume bool, progress func(done, total int64)) error {
 	if w.manifest.Size > d.Size {
-		return fmt.Errorf("the image has %d bytes, the disk only %d", w.manifest.Size, d.Size)
+		return fmt.Errorf("the image has %d bytes, but the disk has only %d", w.manifest.Size, d.Size)
 	}
 	w.disk, w.done, w.progress, w.buffers = d, 0, progress, make(chan []byte, inFlight)
 	for range inFlight {

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dir holds the index and one file NAME.ko.zst per module. Modules are compressed singly, so a
-// machine decompresses only those that it needs.
+// Dir holds the index and one file NAME.ko.zst per module. Modules are compressed individually, so
+// a machine decompresses only those that it needs.
 const (
 	Dir       = "/lib/modules/berth"
 	IndexFile = Dir + "/index"
@@ -144,7 +144,8 @@ func insert(name string) error {
 	if err != nil {
 		return err
 	}
-	// ENODEV: the module is for other hardware, as with a checksum for another CPU.
+	// ENODEV means that the module is for other hardware, such as a checksum module for another
+	// CPU.
 	if err := unix.InitModule(image, ""); !errors.Is(err, unix.EEXIST) && !errors.Is(err, unix.ENODEV) {
 		return err
 	}

@@ -165,7 +165,7 @@ func (g *Gate) addBootFile(n *Network, request, reply *dhcpv4.DHCPv4) bool {
 		return false
 	}
 	if f.arch == "" {
-		target.Observe(Event{Err: problem.New(problem.Unsupported, "", "the machine netboots as %.60s", iana.Archs(request.ClientArch())).
+		target.Observe(Event{Err: problem.New(problem.Unsupported, "", "unsupported netboot client architecture %.60s", iana.Archs(request.ClientArch())).
 			WithRemedy("use x86 BIOS, x86-64 UEFI or arm64 UEFI firmware")})
 		return false
 	}
@@ -180,7 +180,8 @@ func (g *Gate) addBootFile(n *Network, request, reply *dhcpv4.DHCPv4) bool {
 	}
 	reply.ServerIPAddr = server.AsSlice()
 	reply.UpdateOption(dhcpv4.OptClassIdentifier(f.class))
-	// UEFI firmware stalls without this option, except with proxy DHCP, where it asks the boot server port.
+	// UEFI firmware stalls without this option, except with proxy DHCP, where it queries the boot
+	// server port instead.
 	if f.class == pxeClient && (!n.isProxy() || !f.uefi) {
 		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, skipDiscovery))
 	}

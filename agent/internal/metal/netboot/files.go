@@ -84,8 +84,8 @@ func diskFile(path string) (*file, error) {
 	return &file{f, info.Size(), func() {}}, nil
 }
 
-// open opens the file at a requested path. No part of that path becomes part of a file system
-// path unless it equals a constant.
+// open opens the boot file at a requested path. The path is untrusted, so its elements are used in
+// a file system path only if they equal known constants.
 func (g *Gate) open(path string, server netip.Addr) (*file, error) {
 	parts := strings.Split(strings.TrimLeft(path, "/"), "/")
 	if len(parts) >= 2 && parts[len(parts)-2] == "grub" && parts[len(parts)-1] == grubScript {

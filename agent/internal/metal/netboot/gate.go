@@ -1,9 +1,9 @@
 // Package netboot boots machines over the network with DHCP, TFTP, HTTP and iPXE or GRUB.
 //
-// The Gate is shut by default: a MAC address gets a boot file only while it is armed, so a machine
-// that netboots unexpectedly falls through to its disk, regardless of its boot device. Only the
-// configured interfaces are served. Anyone on those networks can fetch what is armed, so a Payload
-// must not contain secrets. The conductor is the only caller.
+// The Gate is closed by default: a MAC address gets a boot file only while it is armed, so a
+// machine that netboots unexpectedly falls through to its disk, regardless of its boot device.
+// Only the configured interfaces are served. Any host on those networks can fetch the files of an
+// armed machine, so a Payload must not contain secrets. The conductor is the only caller.
 package netboot
 
 import (
@@ -27,7 +27,7 @@ const (
 	Loaded
 )
 
-// Event is evidence of a netboot.
+// Event reports the progress or failure of a netboot.
 type Event struct {
 	Stage  Stage
 	Detail string
@@ -81,8 +81,9 @@ type unknownRequest struct {
 	at  time.Time
 }
 
-// NewGate returns a shut gate. Until SetKnown is called, the machines in the lease file are known,
-// so that they keep their addresses if the conductor restarts while the servers are unreachable.
+// NewGate returns a closed gate. Until SetKnown is called, the machines in the lease file are
+// known, so that they keep their addresses if the conductor restarts while the servers are
+// unreachable.
 func NewGate(cfg Config) (*Gate, error) {
 	leases, err := loadLeases(cfg.LeaseFile)
 	if err != nil {
@@ -141,7 +142,7 @@ func (g *Gate) recordUnknown(mac string) {
 	g.unknown = append(others[max(0, len(others)+1-maxUnknown):], unknownRequest{mac, time.Now()})
 }
 
-// target returns nil if the gate is shut for mac.
+// target returns the Target of an armed MAC address, or nil if the gate is closed for it.
 func (g *Gate) target(mac string) *Target {
 	g.mu.Lock()
 	defer g.mu.Unlock()

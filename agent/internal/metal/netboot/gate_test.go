@@ -203,7 +203,7 @@ func TestBootsThatCannotSucceed(t *testing.T) {
 		client       iana.Arch
 	}{
 		"netboots as arm64 UEFI, but amd64 is required": {arch: "amd64", client: iana.EFI_ARM64},
-		"netboots as EFI IA32":                          {client: iana.EFI_IA32},
+		"netboot client architecture EFI IA32":          {client: iana.EFI_IA32},
 		"no boot files for amd64 BIOS":                  {remove: "amd64/i", client: iana.INTEL_X86PC},
 		"no boot files for arm64 UEFI":                  {remove: "arm64/grub.efi", client: iana.EFI_ARM64},
 	} {

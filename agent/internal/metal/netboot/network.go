@@ -60,6 +60,6 @@ func (n *Network) resolve() (*net.Interface, error) {
 		return nil, problem.New(problem.Invalid, "metal.network", "interface %s has no IPv4 address", n.Interface).
 			WithRemedy("give the interface a static address")
 	}
-	return nil, problem.New(problem.Invalid, "metal.network", "the range %s-%s is in no subnet of interface %s", n.First, n.Last, n.Interface).
+	return nil, problem.New(problem.Invalid, "metal.network", "the range %s-%s is not in any subnet of interface %s", n.First, n.Last, n.Interface).
 		WithRemedy("give the interface an address in the range's subnet, or change the range")
 }

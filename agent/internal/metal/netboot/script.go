@@ -57,8 +57,8 @@ func script(name string, p Payload, server netip.AddrPort, dir string) (string, 
 	return b.String(), nil
 }
 
-// grubEntry is the configuration that GRUB looks for at a fixed path. It is the same for every
-// machine, and returns to the firmware if the gate is shut.
+// grubEntry returns the configuration that GRUB loads from a fixed path. It is the same for every
+// machine, and exits to the firmware if the gate is closed.
 func grubEntry(server netip.Addr) string {
 	return fmt.Sprintf("source (tftp,%s)/boot/${net_default_mac}/${grub_cpu}/%s\nexit\n", server, grubScript)
 }

@@ -25,8 +25,8 @@ func TestServer(t *testing.T) {
 	}
 	f := newFixture(t)
 	for want, n := range map[string]Network{
-		`interface "absent" does not exist`:   {Interface: "absent"},
-		"is in no subnet of interface uplink": {Interface: "uplink", First: addr("198.51.100.1"), Last: addr("198.51.100.9")},
+		`interface "absent" does not exist`:        {Interface: "absent"},
+		"is not in any subnet of interface uplink": {Interface: "uplink", First: addr("198.51.100.1"), Last: addr("198.51.100.9")},
 	} {
 		if _, err := f.Listen(t.Context(), n); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)

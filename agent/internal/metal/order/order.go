@@ -22,7 +22,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Version changes when a ramdisk built earlier can no longer serve a conductor.
+// Version is the protocol version. It changes when older ramdisks become incompatible with the
+// conductor.
 const Version = 1
 
 // Paths of the conductor's HTTPS endpoint.
@@ -52,7 +53,7 @@ type Hello struct {
 	// Arch is "amd64" or "arm64". Firmware is "bios" or "uefi".
 	Arch     string `json:"arch"`
 	Firmware string `json:"firmware"`
-	// Attributes and Hardware are as an agent reports them.
+	// Attributes and Hardware have the same format as in an agent's node report.
 	Attributes map[string]string `json:"attributes,omitempty"`
 	Hardware   *berthv1.Hardware `json:"hardware,omitempty"`
 	Disks      []Disk            `json:"disks,omitempty"`
@@ -156,13 +157,13 @@ type Result struct {
 	Neighbors []Neighbor `json:"neighbors,omitempty"`
 }
 
-// Reply answers a Report. Without an order, the ramdisk continues what it is doing.
+// Reply answers a Report. If Order is nil, the ramdisk continues its current order.
 type Reply struct {
 	Order *Order `json:"order,omitempty"`
 }
 
-// Order is work for one machine. The ramdisk checks the system and resolves every disk before it
-// modifies any. It then runs the parts in the order of the fields. An order with a new ID cancels
+// Order is work for one machine. The ramdisk checks System and resolves every disk before it
+// modifies any. It then runs the requested actions in field order. An order with a new ID cancels
 // the running one.
 type Order struct {
 	// ID is unique per operation, step and attempt.

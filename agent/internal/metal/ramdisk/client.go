@@ -26,7 +26,7 @@ type client struct {
 }
 
 func newClient(params order.Boot) *client {
-	// Keepalives detect a conductor's host that dies during a download.
+	// Keepalives detect a crash of the conductor's host during a download.
 	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second, Count: 4}}
 	config := &tls.Config{
 		MinVersion:         tls.VersionTLS13,

@@ -44,7 +44,7 @@ func (m *machine) execute(ctx context.Context, o *order.Order, fetch image.Fetch
 	return &t.result
 }
 
-// prepare makes every check that needs no write, so that a refused order changes nothing.
+// prepare runs all read-only checks first, so that a rejected order changes nothing.
 func (t *task) prepare(ctx context.Context, fetch image.Fetch) (err error) {
 	o := t.order
 	if o.BootID != t.hello.BootID {
@@ -184,7 +184,7 @@ func (t *task) modify(ctx context.Context, id order.DiskID, change func(*disk.De
 func (t *task) deploy(ctx context.Context, d *disk.Device, partitions []disk.Extent) error {
 	o := t.order.Deploy
 	progress := t.stage(order.StageWriting, o.Disk)
-	// Old signatures behind the image would reappear when the new partitions grow.
+	// Old signatures beyond the end of the image would reappear when the new partitions grow.
 	if err := d.EraseMetadata(ctx, partitions); err != nil {
 		return err
 	}

@@ -30,7 +30,8 @@ const (
 
 const (
 	scanInterval = 500 * time.Millisecond
-	// settleTime is how long no driver or disk may appear before the machine is inspected.
+	// settleTime is how long drivers and disks must stay unchanged before the machine is
+	// inspected.
 	settleTime = 2 * time.Second
 )
 

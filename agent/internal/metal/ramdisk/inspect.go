@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ramdiskAttributes describe the running system rather than the machine.
+// ramdiskAttributes describe the ramdisk rather than the machine, so inspect omits them.
 var ramdiskAttributes = []string{
 	inventory.AttrCgroup, inventory.AttrCgroupUsable, inventory.AttrDiskTotal, inventory.AttrKernelName, inventory.AttrKernelVersion,
 	inventory.AttrOSID, inventory.AttrOSName, inventory.AttrOSVersion,

@@ -130,8 +130,8 @@ func parseLLDP(p []byte) (n order.Neighbor, ok bool) {
 	return n, n.ChassisID != "" && n.PortID != ""
 }
 
-// lldpID formats a chassis or port ID. In both, the subtype for a network address follows the one
-// for a MAC address.
+// lldpID formats a chassis or port ID. For both kinds of ID, the subtype of a network address is
+// macSubtype+1.
 func lldpID(value []byte, macSubtype byte) string {
 	if len(value) < 2 {
 		return ""

@@ -101,7 +101,8 @@ func requestLease(ctx context.Context, link netlink.Link, current *netlink.Addr)
 	return lease.ACK, nil
 }
 
-// applyLease replaces the address old, and returns the one that the interface has afterwards.
+// applyLease replaces the address old with the leased one, and returns the interface's resulting
+// address.
 func applyLease(link netlink.Link, ack *dhcpv4.DHCPv4, old *netlink.Addr) (*netlink.Addr, error) {
 	address := &netlink.Addr{IPNet: &net.IPNet{IP: ack.YourIPAddr, Mask: ack.SubnetMask()}}
 	if address.Mask == nil {

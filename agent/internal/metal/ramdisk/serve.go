@@ -125,7 +125,7 @@ func (m *machine) start(ctx context.Context, c *client, o *order.Order) *executi
 	return e
 }
 
-// sleep reports whether the duration passed before ctx was cancelled.
+// sleep waits for d, and reports whether d elapsed before ctx was cancelled.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
