@@ -147,7 +147,7 @@ func (r *logReader) seek(req *berthv1.LogsRequest) error {
 		return err
 	}
 	if req.GetFromStart() {
-		return r.open(all[0])
+		return nil // drain opens the oldest file
 	}
 	if req.GetTailLines() > 0 {
 		return r.seekLines(all, req.GetTailLines())
@@ -210,6 +210,7 @@ func (r *logReader) seekLines(all []int, lines int64) error {
 
 // drain sends all available output, across rotations.
 func (r *logReader) drain() error {
+	tried := r.index // highest index that was opened or skipped
 	for {
 		all, err := r.indexes()
 		if err != nil {
@@ -220,14 +221,15 @@ func (r *logReader) drain() error {
 				return err
 			}
 		}
-		i, _ := slices.BinarySearch(all, r.index+1)
-		if i == len(all) {
+		i := slices.IndexFunc(all, func(n int) bool { return n > tried })
+		if i < 0 {
 			return nil
 		}
+		tried = all[i]
 		before := r.index
 		if err := r.open(all[i]); err != nil {
 			if problem.Is(err, problem.NotFound) {
-				continue // rotated away since the listing
+				continue // rotated away since the listing, or a dangling link
 			}
 			return err
 		}
