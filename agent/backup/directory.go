@@ -46,8 +46,11 @@ func (d *directory) path(id, file string) string { return filepath.Join(d.root, 
 
 func (d *directory) size(_ context.Context, id, file string) (uint64, error) {
 	info, err := os.Lstat(d.path(id, file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, problem.New(problem.NotFound, "", "backup file %s is missing", file)
+	}
 	if err != nil {
-		return 0, problem.New(problem.NotFound, "", "its file %s is missing", file)
+		return 0, problem.New(problem.Unavailable, "", "reading backup file %s: %w", file, err)
 	}
 	if !info.Mode().IsRegular() {
 		return 0, problem.New(problem.Invalid, "", "backup file %s is not a regular file", file)
