@@ -275,7 +275,7 @@ func (a *Agent) setDNSAddress(address string) {
 	a.republish()
 }
 
-// checkClock compares the servers' clock with the node's.
+// checkClock records how far the servers' clock is ahead of the node's clock.
 func (a *Agent) checkClock(ahead time.Duration) {
 	if a.clock.observe(ahead) {
 		a.republish()

@@ -40,7 +40,7 @@ type Config struct {
 	Servers []string
 	// TLS secures the connection to the servers; nil disables it.
 	TLS *tls.Config
-	// Certificate renews the certificate behind TLS. May be nil.
+	// Certificate renews the certificate that TLS uses. May be nil.
 	Certificate session.Certificate
 	// MayRestart is called when Run is cancelled. If it returns true, the servers are asked to wait for
 	// the next agent before they mark the node down. May be nil.
@@ -53,7 +53,7 @@ type Config struct {
 	Root string
 	// Devices configures GPUs, VFs and device plugins. If it is nil, the node offers no devices.
 	Devices *Devices
-	// Reserved is kept for the system.
+	// Reserved lists the resources that are reserved for the host.
 	Reserved Reserved
 	// Address is the IP address at which workloads are reachable. It defaults to the source
 	// address of the default route.
@@ -70,7 +70,7 @@ type Config struct {
 	// Backups lists the locations for VM backups: absolute directories, and URLs of HTTP servers
 	// that support PUT. The first is the default.
 	Backups []string
-	// Egress restricts what artifact and backup URLs may reach.
+	// Egress is the access policy for artifact and backup URLs.
 	Egress *egress.Policy
 	// Storage maps names to directories that are shared with other hosts; see package
 	// drivers/storage.
@@ -79,7 +79,7 @@ type Config struct {
 	HostVolumes map[string]string
 	// MaxDeadAllocs is how many terminated allocations keep their directories, by default 50.
 	MaxDeadAllocs int
-	// Disk protects the filesystem of DataDir.
+	// Disk is the disk pressure policy for the filesystem of DataDir.
 	Disk DiskPolicy
 	// Watch is how often the node is fingerprinted, by default every 30 s.
 	Watch time.Duration

@@ -7,8 +7,8 @@
 // A report is resent until a server has committed it. Run keeps dialling until its context is
 // cancelled.
 //
-// The agent connects it to the runner (Assignments), the store (Memory) and package access
-// (Streams).
+// Package agent connects the Client to the runner (Assignments), the store (Memory) and package
+// access (Streams).
 package session
 
 import (
@@ -86,7 +86,7 @@ type Config struct {
 	// Servers are the initial gRPC addresses. Addresses learned from servers are added.
 	Servers []string
 	TLS     *tls.Config // nil disables TLS
-	// Certificate renews the certificate behind TLS. May be nil.
+	// Certificate renews the certificate that TLS uses. May be nil.
 	Certificate Certificate
 	// Dialer replaces TCP in tests.
 	Dialer      func(ctx context.Context, addr string) (net.Conn, error)
@@ -156,8 +156,8 @@ func (c *Client) Connected() string {
 var errRedirect = errors.New("redirected to another server")
 
 // Run maintains a session until ctx is cancelled. It returns an error of kind Exists if another
-// running agent has this node's ID: a clone that kept dialling would take over when the original
-// restarts.
+// running agent has this node's ID. If this agent kept dialling, it would take over the node when
+// the other agent restarts.
 func (c *Client) Run(ctx context.Context) error {
 	if len(c.addresses()) == 0 {
 		return problem.New(problem.Invalid, "servers", "no server is configured").
@@ -207,13 +207,13 @@ func (c *Client) handleSessionEnd(ctx context.Context, addr string, err error) {
 	case ctx.Err() != nil:
 		c.log.Info("closed the session because the agent is stopping; workloads keep running", "server", addr)
 	case connected != "":
-		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
+		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "reason", err)
 	default:
-		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
+		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "reason", err)
 	}
 }
 
-// logLevel returns the log level of a message, which is a warning at most once per logRepeatInterval.
+// logLevel returns Warn for a message at most once per logRepeatInterval, and otherwise Debug.
 func (c *Client) logLevel(message string) slog.Level {
 	c.mu.Lock()
 	defer c.mu.Unlock()
