@@ -112,9 +112,13 @@ func newDownload(r Request) (*download, error) {
 	if r.Artifact.GetDestination() == "" {
 		j.destination = "local"
 	}
-	if !filepath.IsLocal(j.destination) || j.destination == "." && r.Artifact.GetMode() == "file" {
+	if !filepath.IsLocal(j.destination) {
 		return nil, problem.New(problem.Invalid, "destination", "%q is outside the task directory", r.Artifact.GetDestination()).
-			WithRemedy(`write a relative path such as "local"`)
+			WithRemedy(`use a relative path such as "local"`)
+	}
+	if j.destination == "." && r.Artifact.GetMode() == "file" {
+		return nil, problem.New(problem.Invalid, "destination", `%q is the task directory, but the destination must name a file in mode "file"`, r.Artifact.GetDestination()).
+			WithRemedy(`use a file path such as "local/app.conf"`)
 	}
 	j.maxBytes = defaultMaxMiB << 20
 	if n := r.Artifact.GetMaxSizeMib(); n > 0 {

@@ -133,6 +133,8 @@ func TestFetch(t *testing.T) {
 		"no archive":          {a: &berthv1.Artifact{Source: "/page", Mode: "dir"}, fails: "not an archive"},
 		"unknown option":      {a: &berthv1.Artifact{Source: "/page", Options: map[string]string{"ref": "x"}}, fails: "unknown option"},
 		"destination escapes": {a: &berthv1.Artifact{Source: "/page", Destination: "../x"}, fails: "outside the task directory"},
+		"file at dot":         {a: &berthv1.Artifact{Source: "/page", Mode: "file", Destination: "."}, fails: "must name a file", final: true},
+		"file at x/..":        {a: &berthv1.Artifact{Source: "/page", Mode: "file", Destination: "x/.."}, fails: "must name a file", final: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.a.Source = server.URL + tc.a.Source
