@@ -50,11 +50,12 @@ func (l Layout) secretsDir(alloc string) string {
 	return filepath.Join(l.Secrets, alloc)
 }
 
-// taskSecretsDir returns a task's secrets directory. A task that started with one on disk keeps
-// it, because that is the one that it has mounted.
+// taskSecretsDir returns a task's secrets directory. A task that started with an on-disk secrets
+// directory keeps using it, because the task has that directory mounted.
 func (l Layout) taskSecretsDir(key store.TaskKey) string {
 	onDisk := filepath.Join(l.privateDir(key.Alloc), "secrets", key.Task)
-	// The private directories of a task that is named "secrets" are not world-writable.
+	// A secrets directory is world-writable. This distinguishes it from the private directories of
+	// a task named "secrets".
 	if info, err := os.Lstat(onDisk); err == nil && info.Mode()&0o002 != 0 {
 		return onDisk
 	}

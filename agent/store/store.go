@@ -113,7 +113,7 @@ func openChecked(path string) (db *bbolt.DB, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			db, err = nil, corruptf("reading it failed: %v", r)
+			db, err = nil, corruptf("reading the file failed: %v", r)
 		}
 	}()
 	db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, FreelistType: bbolt.FreelistMapType})
@@ -126,7 +126,7 @@ func openChecked(path string) (db *bbolt.DB, err error) {
 	case err != nil && isIO(err):
 		return nil, fmt.Errorf("opening the agent's store %s: %w", path, err)
 	case err != nil:
-		return nil, corruptf("opening it failed: %v", err)
+		return nil, corruptf("opening the file failed: %v", err)
 	}
 	if err := checkAll(db); err != nil {
 		return nil, errors.Join(err, db.Close())

@@ -30,10 +30,10 @@ type claim struct {
 	op       sync.Mutex
 	Bindings []pcibus.Binding    `json:"bindings,omitempty"`
 	Undo     json.RawMessage     `json:"undo,omitempty"`
-	Edits    *cdi.ContainerEdits `json:"edits,omitempty"` // of the last successful Prepare
+	Edits    *cdi.ContainerEdits `json:"edits,omitempty"` // result of the last successful Prepare
 	released bool
 
-	// Manager.mu guards these.
+	// Manager.mu guards fail and revoked.
 	fail    func(reason string)
 	revoked bool // no longer granted, but possibly still plugged into a VM
 }
@@ -109,10 +109,11 @@ func (m *Manager) release(c *claim) error {
 	return nil
 }
 
-// revert restores the provider's settings first, so that the original driver sees them when it probes.
+// revert undoes a claim's host changes. It restores the provider's settings first, so that the
+// original driver sees them when it probes.
 func (m *Manager) revert(c *claim) error {
 	if slices.ContainsFunc(c.Bindings, func(b pcibus.Binding) bool { return m.cfg.Bus.Busy(b.Address) }) {
-		return errors.New("a process still has its VFIO group open")
+		return errors.New("a process still has the device's VFIO group open")
 	}
 	for _, p := range m.cfg.Providers {
 		if r, ok := p.(Releaser); ok && p.Name() == c.Device.Provider && c.Undo != nil {

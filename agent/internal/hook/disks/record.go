@@ -20,8 +20,8 @@ import (
 
 const recordFile = "disks.json"
 
-// record describes the persistent data of an allocation or of a bin entry. It is a file of its
-// own, so that the data stays identifiable when the agent's store is lost.
+// record describes the persistent data of an allocation or of a bin entry. It is stored in a
+// separate file, so that the data stays identifiable when the agent's store is lost.
 type record struct {
 	ID        string    `json:"id"`
 	Namespace string    `json:"namespace,omitempty"`
@@ -59,7 +59,7 @@ type binState struct {
 	Reason   string    `json:"reason,omitempty"`
 	Expires  time.Time `json:"expires,omitzero"`
 	Orphaned bool      `json:"orphaned,omitempty"`
-	// Single is set if the entry is one VM disk, and Set names the manifest that it was part of.
+	// Single is set if the entry is one VM disk. Set identifies the manifest that listed the disk.
 	Single berthv1.PersistentDisk `json:"single,omitzero"`
 	Set    string                 `json:"set,omitempty"`
 }
@@ -88,7 +88,7 @@ func (r *record) describe(o *Owner) {
 	}
 }
 
-// expiry returns when data expires that has been unused since the given time.
+// expiry returns the expiry time of data that has been unused since the given time.
 func (r *record) expiry(since time.Time) time.Time {
 	if r.Retention != nil {
 		return since.Add(*r.Retention)
@@ -96,7 +96,8 @@ func (r *record) expiry(since time.Time) time.Time {
 	return since.Add(berthv1.DefaultDiskRetention)
 }
 
-// cause returns the justification for deleting a bin entry, which may not be valid yet.
+// cause returns the justification for deleting a bin entry. The cause is not valid until the entry
+// has expired or was discarded.
 func (r *record) cause() persist.Cause {
 	if r.Discard {
 		return persist.Requested("berth recycle delete")
@@ -144,8 +145,8 @@ func (r *record) write(dir string) error {
 	return nil
 }
 
-// load returns the record of an allocation, or nil if it has no persistent data. Allocations
-// that an earlier release started have no stored record.
+// load returns the record of an allocation, or nil if it has no persistent data. Allocations that
+// an older agent version started have no stored record, so load derives one.
 func (m *Manager) load(o *Owner) *record {
 	r := readRecord(m.privateDir(o.id()))
 	if o.Job.KeepsDisks(o.Alloc.GetGroup()) || r == nil && o.Job == nil && m.hasData(&record{ID: o.id()}) {

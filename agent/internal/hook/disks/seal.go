@@ -14,7 +14,8 @@ import (
 )
 
 // strayDisks returns, by task, the disk directories outside the persistent directory. A VM that
-// was started before its group became persistent keeps using those until its allocation ends.
+// was started before its group became persistent keeps using such a directory until its allocation
+// terminates.
 func (m *Manager) strayDisks(r *record) map[string]string {
 	found := map[string]string{}
 	tasks := filepath.Join(m.allocDir(r.ID), "tasks")
@@ -33,8 +34,8 @@ func (m *Manager) strayDisks(r *record) map[string]string {
 	return found
 }
 
-// seal makes the persistent directory of an ended allocation self-contained, so that it can be
-// handed on. It is idempotent; m.mu is held.
+// seal makes the persistent directory of a terminated allocation self-contained, so that it can be
+// transferred. It is idempotent. The caller holds m.mu.
 func (m *Manager) seal(r *record, ran bool) error {
 	data := m.dataDir(r.ID)
 	for task, dir := range m.strayDisks(r) {
@@ -54,13 +55,13 @@ func (m *Manager) seal(r *record, ran bool) error {
 	if len(r.Disks) == 0 || !isDir(data) || !ran && r.RestoreID == "" && len(contents.Disks) > 0 {
 		return nil
 	}
-	// In-place updates may have added disks. Those that were unplugged stay listed.
+	// In-place updates may have added disks. Unplugged disks stay in the manifest.
 	unplugged := slices.DeleteFunc(slices.Clone(contents.Disks), func(d berthv1.PersistentDisk) bool { return slices.ContainsFunc(r.Disks, d.SameName) })
 	return contents.update(data, slices.Concat(r.Disks, unplugged))
 }
 
-// adoptStray moves a task's disks into the persistent directory. If that has disks for the task
-// too, the VM was using those, and the stray ones go to the bin.
+// adoptStray moves a task's stray disks into the persistent directory. If the persistent directory
+// already has disks for the task, those are the ones in use, and the stray disks go to the bin.
 func (m *Manager) adoptStray(r *record, task, dir string) error {
 	if err := m.createDataDir(r.ID); err != nil {
 		return err
@@ -76,8 +77,9 @@ func (m *Manager) adoptStray(r *record, task, dir string) error {
 	return persist.Move(dir, persist.DiskDir(m.binData(e.ID), task))
 }
 
-// writeIdentities records the identity of VMs that an earlier release created without doing so.
-// VMs on shared storage have always had theirs there.
+// writeIdentities writes the identity files of VMs that an older agent version created without
+// one. VMs on shared storage are skipped, because their identity file has always been stored
+// there.
 func (m *Manager) writeIdentities(r *record) error {
 	for _, d := range r.Disks {
 		dir := persist.DiskDir(m.dataDir(r.ID), d.Task)

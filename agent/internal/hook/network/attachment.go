@@ -111,7 +111,7 @@ func initNamespace() error {
 	return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
 }
 
-// detach undoes attach, however far it got, and then deletes the record.
+// detach undoes a complete or partial attach, and then deletes the record.
 func (a *attachment) detach(ctx context.Context) (err error) {
 	if a.Bridge != nil {
 		err = a.Bridge.leave(a.id, func() error { return a.cniDel(ctx) })

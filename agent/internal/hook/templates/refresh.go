@@ -111,8 +111,8 @@ func splay(files []file) time.Duration {
 	return rand.N(longest)
 }
 
-// notify sends each distinct signal and runs each distinct script of the changed files. If one of
-// them requires a restart, it only returns the reason.
+// notify sends each distinct signal and runs each distinct script of the changed files. If any
+// file requires a restart, notify does neither and returns the restart reason.
 func notify(ctx context.Context, t *hook.Task, d drivers.Driver, changed []file) (restartReason string) {
 	var names, signals []string
 	var scripts [][]string

@@ -47,8 +47,9 @@ func loadLeases(path string) (*leases, error) {
 	return l, nil
 }
 
-// assign returns the address of mac on n, and stores it first. A new machine gets the address that
-// it asks for if that is free, or the first free one, or an expired one of an unknown machine.
+// assign returns the address of mac on n, after storing the lease. A new machine gets the address
+// that it requests if that is free, otherwise the first free address, or else the expired address
+// of an unknown machine.
 func (l *leases) assign(n *Network, mac string, wanted netip.Addr, isKnown func(mac string) bool) (netip.Addr, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
