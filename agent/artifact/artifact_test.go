@@ -269,14 +269,17 @@ func TestGit(t *testing.T) {
 	_ = os.Symlink("/etc/passwd", repo+"/outside")
 	git("add", ".")
 	git("commit", "-q", "-m", "two")
-	r := request(t, &berthv1.Artifact{Source: "git::file://" + repo, Options: map[string]string{"ref": "v1"}})
-	if _, err := Fetch(t.Context(), r); err != nil {
-		t.Fatal(err)
+	git("branch", "old", "v1")
+	for _, options := range []map[string]string{{"ref": "v1"}, {"ref": "old"}, {"ref": "v1", "depth": "1"}, {"ref": "old", "depth": "1"}} {
+		r := request(t, &berthv1.Artifact{Source: "git::file://" + repo, Options: options})
+		if _, err := Fetch(t.Context(), r); err != nil {
+			t.Fatalf("%v: %v", options, err)
+		}
+		if _, err := os.Stat(r.TaskDir + "/local/inside"); err != nil {
+			t.Errorf("%v: %v", options, err)
+		}
 	}
-	if _, err := os.Stat(r.TaskDir + "/local/inside"); err != nil {
-		t.Error(err)
-	}
-	r = request(t, &berthv1.Artifact{Source: "git::file://" + repo + "//sub"})
+	r := request(t, &berthv1.Artifact{Source: "git::file://" + repo + "//sub"})
 	if _, err := Fetch(t.Context(), r); err != nil {
 		t.Error(err)
 	}

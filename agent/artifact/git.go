@@ -16,6 +16,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
+// originProtocols are the protocols that git may use for the artifact's own repository. The source was
+// validated, so only the operator's url.insteadOf can turn it into an SSH URL.
+const originProtocols = "http:https:file:ssh"
+
 // clone checks out a repository and its submodules. All HTTP requests of git pass through a
 // gitProxy, because git itself cannot filter addresses.
 func (j *download) clone(ctx context.Context, tree string) error {
@@ -41,16 +45,29 @@ func (j *download) clone(ctx context.Context, tree string) error {
 	if options.Has("depth") {
 		depth = []string{"--depth", options.Get("depth")}
 	}
-	// The source was validated, so only the operator's url.insteadOf can turn it into an SSH URL.
-	if err := runGit(ctx, proxy, "", "http:https:file:ssh", slices.Concat([]string{"clone", "-q"}, depth, []string{"--", remote.String(), tree})); err != nil {
+	if err := runGit(ctx, proxy, "", originProtocols, slices.Concat([]string{"clone", "-q"}, depth, []string{"--", remote.String(), tree})); err != nil {
 		return err
 	}
 	if ref := options.Get("ref"); ref != "" {
-		if err := runGit(ctx, proxy, tree, "http:https", []string{"checkout", "-q", ref, "--"}); err != nil {
+		if err := checkout(ctx, proxy, tree, ref, depth); err != nil {
 			return err
 		}
 	}
 	return runGit(ctx, proxy, tree, "http:https", append([]string{"submodule", "update", "-q", "--init", "--recursive"}, depth...))
+}
+
+// checkout checks out ref. A shallow clone has only the newest commits of the default branch, so any
+// other ref is fetched first.
+func checkout(ctx context.Context, proxy *gitProxy, tree, ref string, depth []string) error {
+	err := runGit(ctx, proxy, tree, "http:https", []string{"checkout", "-q", ref, "--"})
+	if err == nil || depth == nil {
+		return err
+	}
+	fetch := slices.Concat([]string{"fetch", "-q", "--no-recurse-submodules"}, depth, []string{"--", "origin", ref})
+	if err := runGit(ctx, proxy, tree, originProtocols, fetch); err != nil {
+		return err
+	}
+	return runGit(ctx, proxy, tree, "http:https", []string{"checkout", "-q", "FETCH_HEAD", "--"})
 }
 
 func runGit(ctx context.Context, proxy *gitProxy, dir, protocols string, args []string) error {
