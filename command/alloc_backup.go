@@ -15,7 +15,7 @@ import (
 
 func (a *app) allocBackups() *cobra.Command {
 	return a.group("backup", "Manage backups of a VM's disks",
-		"Backups are stored in a directory or on a web server that the node's agent.backups setting lists. The first backup is full and later ones are incremental. "+
+		"Backups are stored in directories or on web servers. Each node lists these destinations in its agent.backups setting. The first backup is full and later ones are incremental. "+
 			"If the VM no longer exists, use -node to choose a node that can reach the destination, and -machine to select the VM.",
 		a.allocBackupCreate(), a.allocBackupList(), a.allocBackupVerify(), a.allocBackupRestore())
 }
@@ -48,10 +48,10 @@ func (a *app) allocBackupCreate() *cobra.Command {
 			})
 		})
 	registerTask(cmd, &req.Task, "the only task")
-	cmd.Flags().StringVar(&req.Place, "place", "", "destination `directory or URL` from the node's agent.backups (default the first)")
+	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
-	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and their parents, and delete the rest (default keep all)")
+	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete the rest (default: keep all)")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
@@ -67,13 +67,13 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 // registerRef adds the flags that select a set of backups.
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerTask(cmd, &ref.Task, "the only task")
-	cmd.Flags().StringVar(&ref.Place, "place", "", "destination `directory or URL` from the node's agent.backups (default the first)")
-	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default the allocation's)")
-	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default the allocation's)")
+	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
+	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
+	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
 }
 
 func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default the newest)")
+	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default: the newest)")
 }
 
 // prepareBackupRef sets ref's allocation from args and returns the API client.
@@ -158,8 +158,8 @@ func (a *app) allocBackupRestore() *cobra.Command {
 	var job string
 	var yes bool
 	ref := &berthv1.BackupRef{}
-	cmd := a.leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from them",
-		"Without -job, the VM restarts with the disks of the backup and loses its snapshots. Replaced persistent disks on the node go to the recycle bin. "+
+	cmd := a.leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from a backup",
+		"Without -job, the VM restarts with the disks from the backup, and its snapshots are deleted. Its previous persistent disks on the node are moved to the recycle bin. "+
 			"Disks on shared storage and ephemeral disks are overwritten permanently.\nWith -job, a new VM starts, as with berth alloc clone.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.prepareBackupRef(ref, args)

@@ -29,7 +29,7 @@ func (a *app) allocConsole() *cobra.Command {
 	var f consoleFlags
 	cmd := a.leaf("console ALLOC [TASK]", "Attach to a VM's serial console or display",
 		"Prints recent console output first. On a terminal, all keys go to the VM; detach with Ctrl-], or with ~. at the start of a line. "+
-			"In a pipe, standard input is sent to the console, and the command detaches -linger after the input ends. Detaching does not affect the VM.\n\n"+
+			"If standard input is not a terminal, it is sent to the console, and the command detaches after the input ends and the -linger time has passed. Detaching does not affect the VM.\n\n"+
 			"With -vnc, forwards a local port to the VM's display for a VNC viewer, until you press Ctrl-C.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
@@ -49,7 +49,7 @@ func (a *app) allocConsole() *cobra.Command {
 	cmd.Example = "  berth alloc console 8f3a\n  printf 'uname -a\\n' | berth alloc console -linger 1s 8f3a\n  berth alloc console -vnc 8f3a"
 	cmd.Flags().BoolVar(&f.vnc, "vnc", false, "forward a local port to the VM's display")
 	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "local `address` for -vnc; port 0 picks a free port")
-	cmd.Flags().DurationVar(&f.linger, "linger", 2*time.Second, "in a pipe, `duration` to stay attached after the input ends")
+	cmd.Flags().DurationVar(&f.linger, "linger", 2*time.Second, "`duration` to stay attached after piped input ends")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
@@ -94,11 +94,11 @@ func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.
 	return err
 }
 
-// escapeReader passes on typed input until it sees Ctrl-], or ~. at the start of a line.
+// escapeReader forwards typed input until it reads Ctrl-], or ~. at the start of a line.
 type escapeReader struct {
 	from   io.Reader
 	detach func()
-	// atLineStart is set at the start of a line, and tilde while a leading ~ is held back.
+	// atLineStart is set at the start of a line. tilde is set while a leading ~ is buffered.
 	atLineStart, tilde bool
 	ready              []byte // input not yet returned
 	mu                 sync.Mutex

@@ -73,7 +73,7 @@ func (a *app) allocExport() *cobra.Command {
 	var image string
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
-		"Takes a point-in-time copy while the VM keeps running. The format follows from -format or the extension of FILE (.qcow2, .raw, .img or .ova); - is standard output. "+
+		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
 			"An OVA contains the whole VM, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
@@ -96,7 +96,7 @@ func (a *app) allocExport() *cobra.Command {
 		})
 	registerCopyFlags(cmd, req)
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one disk")
-	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default from the file extension)")
+	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
@@ -158,7 +158,7 @@ func (a *app) allocClone() *cobra.Command {
 	var o output
 	req := &berthv1.ExportAllocRequest{}
 	cmd := a.leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
-		"Creates JOB with one instance of the original's group. Its disks start from cluster images (clone-JOB) that are point-in-time copies of the original's. "+
+		"Saves a point-in-time copy of the VM's disks as cluster images named clone-JOB. Then creates JOB, with one instance of the VM's group that boots from those images. "+
 			"The clone gets new MAC addresses and host ports, and a new cloud-init instance-id and hostname.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
@@ -200,7 +200,7 @@ func onlyTask(job *berthv1.Job, group, task string) (string, error) {
 }
 
 // runClone captures disks as images and runs a new job that boots from them. source returns the
-// job, group and task that the disks belong to; a backup records its own.
+// job, group and task that the disks belong to. Its argument is the captured backup, if any.
 func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), o *output, w *watchFlags) error {
 	if existing, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name}); err == nil && !existing.GetStopped() {
 		return problem.New(problem.Conflict, "JOB", "job %q already exists", name).WithRemedy("choose another name")

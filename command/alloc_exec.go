@@ -27,7 +27,7 @@ func (a *app) allocExec() *cobra.Command {
 	var f execFlags
 	cmd := a.leaf("exec ALLOC COMMAND...", "Run a command inside a task",
 		"All arguments after ALLOC and its flags form the command. Exits with the command's exit code, or 128+n if signal n killed it. "+
-			"On a terminal, -i and -t are on by default; in a pipe, only -i is. Disable them with -i=false and -t=false.",
+			"-i is on by default, and so is -t on a terminal. Disable them with -i=false and -t=false.",
 		nil)
 	cmd.Annotations = map[string]string{annotationStopAfter: "1"}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -44,7 +44,7 @@ func (a *app) allocExec() *cobra.Command {
 func (f *execFlags) register(cmd *cobra.Command) {
 	registerTask(cmd, &f.task, "the only task")
 	cmd.Flags().BoolVarP(&f.interactive, "interactive", "i", true, "pass standard input to the command")
-	cmd.Flags().BoolVarP(&f.tty, "tty", "t", false, "allocate a pseudo-terminal (default true on a terminal)")
+	cmd.Flags().BoolVarP(&f.tty, "tty", "t", false, "allocate a pseudo-terminal (default: true on a terminal)")
 	cmd.Flags().StringArrayVarP(&f.env, "env", "e", nil, "set an additional environment variable, as `NAME=value`; repeatable")
 }
 

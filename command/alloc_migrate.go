@@ -20,8 +20,8 @@ func (a *app) allocMigrate() *cobra.Command {
 	var detach bool
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := a.leaf("migrate ALLOC", "Live-migrate a VM to another node",
-		"The replacement allocation is placed first; if no node has capacity, nothing changes. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement. Ctrl-C only stops watching.",
+		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
+			"on its current node. To cancel the migration, stop the replacement allocation. Ctrl-C only stops watching.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -44,7 +44,7 @@ func (a *app) allocMigrate() *cobra.Command {
 			}
 			return a.show(&o, moved, func() error { return nil })
 		})
-	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default the best fit)")
+	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
@@ -60,7 +60,7 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 	for {
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)})
 		if ctx.Err() != nil {
-			a.note("Stopped watching; the migration continues. berth alloc status %s", ui.ShortID(id))
+			a.note("Stopped watching; the migration continues. For details, run: berth alloc status %s", ui.ShortID(id))
 			return nil, &exitStatus{code: exitInterrupted}
 		}
 		if err != nil {
@@ -74,7 +74,7 @@ func (a *app) watchMigration(ctx context.Context, c *client.Client, id string, v
 		switch {
 		case current.Ran():
 			if verbose {
-				a.printf("Done: %s. berth alloc status %s\n", formatMigration(m), ui.ShortID(id))
+				a.printf("Done: %s. For details, run: berth alloc status %s\n", formatMigration(m), ui.ShortID(id))
 			}
 			return current, nil
 		case current.Terminal() || !current.Wanted():

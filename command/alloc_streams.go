@@ -58,7 +58,7 @@ func (a *app) allocLogs() *cobra.Command {
 func (a *app) allocFS() *cobra.Command {
 	var o output
 	var stat, follow bool
-	cmd := a.leaf("fs ALLOC [PATH]", "List an allocation's files, or print one",
+	cmd := a.leaf("fs ALLOC [PATH]", "List or print an allocation's files",
 		"PATH is relative to the allocation's directory. Directories are listed and files are printed.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()

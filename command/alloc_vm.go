@@ -53,7 +53,7 @@ func (a *app) allocControls() []*cobra.Command {
 func (a *app) allocScreenshot() *cobra.Command {
 	var file string
 	cmd := a.leaf("screenshot ALLOC [TASK]", "Save a screenshot of a VM's display",
-		"Writes a PNG file. Use -o - for standard output.",
+		"Writes a PNG file. With -o -, writes the image to standard output.",
 		func(ctx context.Context, args []string) error {
 			if file == "-" && a.term.Out {
 				return problem.New(problem.Invalid, "-o", "refusing to write an image to a terminal").WithRemedy("specify a file")

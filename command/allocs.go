@@ -81,8 +81,8 @@ func allocReason(alloc *berthv1.Alloc) string {
 	return alloc.GetStatusReason()
 }
 
-// rescheduleTime returns when a failed allocation will be rescheduled. It returns nil if it has
-// been replaced already or never will be.
+// rescheduleTime returns when a failed allocation will be rescheduled. It returns nil if the
+// allocation has already been replaced or will never be.
 func rescheduleTime(alloc *berthv1.Alloc) *timestamppb.Timestamp {
 	at := alloc.GetRescheduleAfter()
 	if at == nil || alloc.GetNextAlloc() != "" || alloc.GetDesired() != berthv1.Alloc_run || time.Until(at.AsTime()) < time.Second {
@@ -96,7 +96,7 @@ func (a *app) allocStatus() *cobra.Command {
 	var long bool
 	var filter string
 	cmd := a.leaf("status [ALLOC]", "Show an allocation and its tasks",
-		"ALLOC is an ID or a unique prefix. Without it, lists the allocations in the namespace.",
+		"ALLOC is an ID or a unique prefix. Without ALLOC, lists the allocations in the namespace.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -267,7 +267,7 @@ func formatGrant(g *berthv1.TaskGrant) string {
 func (a *app) allocStop() *cobra.Command {
 	var detach, reschedule, force, yes bool
 	cmd := a.leaf("stop ALLOC", "Stop an allocation and let its job replace it",
-		"To avoid a replacement, stop the job or scale it down. With -force, an allocation on a node that is down is marked as terminated, "+
+		"To avoid a replacement, stop the job or scale it down instead.\nWith -force, an allocation on a node that is down is marked as terminated, "+
 			"which lets a stateful group start its replacement. First make sure that the allocation is no longer running.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
@@ -322,7 +322,7 @@ func (a *app) allocRestart() *cobra.Command {
 }
 
 func registerTask(cmd *cobra.Command, task *string, defaultText string) {
-	cmd.Flags().StringVar(task, "task", "", "`task` of the allocation (default "+defaultText+")")
+	cmd.Flags().StringVar(task, "task", "", "`task` of the allocation (default: "+defaultText+")")
 }
 
 func (a *app) allocSignal() *cobra.Command {

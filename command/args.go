@@ -72,7 +72,7 @@ func child(cmd *cobra.Command, name string) *cobra.Command {
 }
 
 // longForm returns arg with the dashes that pflag expects: two for a long flag and one for a
-// letter. It reports false if arg needs no change.
+// shorthand. It reports false if arg needs no change.
 func longForm(cmd *cobra.Command, arg string) (string, bool) {
 	if letter, long := strings.CutPrefix(arg, "--"); long {
 		name, _, _ := strings.Cut(letter, "=")
@@ -97,8 +97,8 @@ func wantsValue(cmd *cobra.Command, arg string) bool {
 		f := lookup(cmd, name)
 		return f != nil && f.NoOptDefVal == ""
 	}
-	// In a cluster of letters, the first that takes a value consumes the rest of the word, or else
-	// the next argument.
+	// In a group of shorthands such as -it, the first one that takes a value consumes the rest of
+	// the word, or else the next argument.
 	letters := arg[1:]
 	for i := range len(letters) {
 		f := lookupLetter(cmd, letters[i:i+1])

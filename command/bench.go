@@ -25,8 +25,8 @@ func (a *app) benchPlane() *cobra.Command {
 	p := bench.Plane{Apart: true}
 	var asJSON, verbose, compare bool
 	cmd := a.leaf("plane", "Benchmark the control plane: placement, Raft and dispatch",
-		"Starts servers in this process and simulated agents in another, submits jobs through the API, and waits until every allocation is durable and acknowledged. Put -dir on the same kind of disk as the servers will use.\n"+
-			"Rates are measured from the first submission until the last allocation is durable. The one_submit figures are for single jobs on the idle cluster afterwards.",
+		"Starts servers in this process and simulated agents in a subprocess, submits jobs through the API, and waits until every allocation is durable and acknowledged. Put -dir on the same kind of disk as the servers will use.\n"+
+			"Rates are measured from the first submission until the last allocation is durable. The idle latencies (one_submit_* in JSON) are measured afterwards, with one job at a time.",
 		func(ctx context.Context, _ []string) error {
 			p.Progress = a.Err
 			if asJSON {
@@ -55,9 +55,9 @@ func (a *app) benchPlane() *cobra.Command {
 	f.IntVar(&p.Jobs, "jobs", 100, "`number` of jobs")
 	f.StringVar(&p.Dir, "dir", "", "parent `directory` for the servers' temporary data (default $TMPDIR)")
 	f.DurationVar(&p.Timeout, "timeout", 10*time.Minute, "maximum `duration` of the run")
-	f.StringVar(&p.CPUProfile, "cpuprofile", "", "write a CPU profile of the servers to `file`; FILE.opening covers session setup, FILE.restart a server restart and FILE.agents the simulated agents")
+	f.StringVar(&p.CPUProfile, "cpuprofile", "", "write a CPU profile of the servers to `file`; also writes FILE.opening (session setup), FILE.restart (a server restart) and FILE.agents (the simulated agents)")
 	f.BoolVar(&p.Secured, "secured", false, "use mTLS with one connection per node, tokens and the audit log")
-	f.BoolVar(&compare, "compare-secured", false, "run unsecured and secured, and print the ratios")
+	f.BoolVar(&compare, "compare-secured", false, "run the benchmark with and without -secured, and compare the results")
 	f.BoolVar(&verbose, "verbose", false, "print server logs to standard error")
 	f.BoolVar(&asJSON, "json", false, "print the results as JSON")
 	return cmd
@@ -105,21 +105,21 @@ func (a *app) benchMember() *cobra.Command {
 func (a *app) benchAgent() *cobra.Command {
 	b := bench.Agent{Single: 30, Settle: 5 * time.Second, Nap: 10 * time.Second}
 	cmd := a.benchOnHost("agent", "Benchmark the agent: task start time, memory and idle CPU",
-		"Starts a server and an agent as separate processes on loopback, runs tasks with the exec driver, and measures the agent's processes. Requires root. Everything is stopped and removed on exit.\n"+
-			"Times end when the API reports the tasks as running. Memory per task is its share of the shims and of the agent's growth, and excludes the task's own memory.",
+		"Starts a server and an agent as separate processes on loopback, runs tasks with the exec driver, and measures the agent's processes. Requires root. All processes and data are removed on exit.\n"+
+			"Start time is measured until the API reports the tasks as running. Memory per task is the overhead of the agent and the task supervisors (shims), and excludes the task's own memory.",
 		5*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
 			return b.Run(ctx)
 		})
 	cmd.Flags().IntVar(&b.Tasks, "tasks", 100, "`number` of tasks to submit as one job")
-	cmd.Flags().IntVar(&b.Sleeping, "sleeping", 300, "`number` of tasks to leave sleeping")
+	cmd.Flags().IntVar(&b.Sleeping, "sleeping", 300, "`number` of idle tasks for the memory and CPU measurements")
 	return cmd
 }
 
 func (a *app) benchDispatch() *cobra.Command {
 	b := bench.Dispatch{}
 	cmd := a.benchOnHost("dispatch", "Benchmark the throughput of short dispatched jobs",
-		"Starts a server and an agent as separate processes on loopback and dispatches a parameterized exec job many times. Fails unless every run executes exactly once, then waits until all runs are garbage-collected. Requires root. Everything is stopped and removed on exit.",
+		"Starts a server and an agent as separate processes on loopback and dispatches a parameterized exec job many times. Fails unless every run executes exactly once, then waits until all runs are garbage-collected. Requires root. All processes and data are removed on exit.",
 		30*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
 			return b.Run(ctx)

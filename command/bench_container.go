@@ -13,7 +13,7 @@ import (
 func (a *app) benchContainer() *cobra.Command {
 	b := bench.Container{}
 	cmd := a.benchOnHost("container", "Benchmark container start time and agent memory",
-		"Starts a server, an agent and a private containerd on this host. Compares the time from submitting a job until its container runs with ctr run, for a cached image. Needs root.",
+		"Starts a server, an agent and a private containerd on this host. Measures the time from submitting a job until its container runs, and compares it with ctr run. The image is cached in both cases. Requires root.",
 		10*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
 			return b.Run(ctx)

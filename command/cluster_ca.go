@@ -55,6 +55,6 @@ func (a *app) caRotate() *cobra.Command {
 			return err
 		})
 	cmd.Flags().BoolVar(&req.Finish, "finish", false, "stop trusting the previous CA")
-	cmd.Flags().BoolVar(&req.Force, "force", false, "with -finish: lock out the nodes and servers that have not renewed")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "with -finish, proceed even if some nodes or servers have not renewed their certificates, which locks them out")
 	return cmd
 }

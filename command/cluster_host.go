@@ -24,9 +24,9 @@ type hostFlags struct {
 // hostSettings lists each flag with the role that it applies to (empty: both) and its settings.
 var hostSettings = []struct{ flag, role, paths, doc string }{
 	{"data-dir", "", "data_dir", "`directory` for keys and state (default /var/lib/berth-server for a server, /var/lib/berth for an agent)"},
-	{"name", "", "name", "`name` of the server or node (default the hostname)"},
+	{"name", "", "name", "`name` of the server or node (default: the hostname)"},
 	{"bind", pki.RoleServer, "bind", "IP `address` that a server listens on (default 0.0.0.0)"},
-	{"advertise", pki.RoleServer, "advertise.http advertise.grpc advertise.raft advertise.gossip", "`host` by which others reach this server (default the bind address, or a private address)"},
+	{"advertise", pki.RoleServer, "advertise.http advertise.grpc advertise.raft advertise.gossip", "`host` name or address at which agents, clients and other servers reach this server (default: the bind address, or a private address)"},
 	{"tls-hosts", pki.RoleServer, "server.certificate_hosts", "additional DNS `names` and IP addresses for the server's certificate, separated by commas"},
 	{"http-addr", pki.RoleServer, "addresses.http", flagSettings["http-addr"].doc},
 	{"grpc-addr", pki.RoleServer, "addresses.grpc", flagSettings["grpc-addr"].doc},
@@ -63,7 +63,7 @@ func (f *hostFlags) open(role string, getenv func(string) string) (*enroll.Host,
 		}
 	}
 	if _, _, err := net.SplitHostPort(settings["advertise.grpc"]); err == nil {
-		return nil, problem.New(problem.Invalid, "-advertise", "expected a host without a port").WithRemedy("set single ports in the advertise block of the configuration")
+		return nil, problem.New(problem.Invalid, "-advertise", "expected a host without a port").WithRemedy("to advertise other ports, use the advertise block of the configuration")
 	}
 	host, err := enroll.Open(role, f.configDir, settings)
 	if err != nil || role != pki.RoleServer {
@@ -72,8 +72,9 @@ func (f *hostFlags) open(role string, getenv func(string) string) (*enroll.Host,
 	return host, setServerDefaults(host)
 }
 
-// setServerDefaults makes a new server reachable and strict. An existing server keeps its addresses
-// and continues to admit its agents, which have no certificates yet.
+// setServerDefaults makes a new server listen on all addresses and enforce authentication. An
+// existing server keeps its addresses and continues to admit its agents, which have no
+// certificates yet.
 func setServerDefaults(host *enroll.Host) error {
 	mode := "enforce"
 	if host.HasServerData() {

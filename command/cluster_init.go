@@ -29,8 +29,8 @@ type initFlags struct {
 func (a *app) clusterInit() *cobra.Command {
 	var f initFlags
 	cmd := a.leaf("init", "Create a secured cluster with this host as its first server",
-		"Creates the CA, the gossip key, the server's configuration and an admin login for the CLI, and prints the command that joins an agent. "+
-			"It does not start the server.\nTo secure a running cluster, see docs/secure-cluster.md.",
+		"Creates the CA, the gossip key, the server's configuration and an admin login for the CLI, and prints the command for adding agents to the cluster. "+
+			"This command does not start the server.\nTo secure a running cluster, see docs/secure-cluster.md.",
 		func(context.Context, []string) error {
 			host, err := f.open(pki.RoleServer, a.Getenv)
 			if err != nil {
@@ -47,7 +47,7 @@ func (a *app) clusterInit() *cobra.Command {
 		})
 	f.register(cmd, pki.RoleServer)
 	cmd.Flags().StringVar(&f.parentCert, "parent-ca-cert", "", "PEM `file` with your own CA certificate, which signs the cluster's CA")
-	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with that CA's key; it is used once and not stored")
+	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with the private key of -parent-ca-cert; the key is used once and not stored")
 	cmd.Flags().StringVar(&f.keysFile, "keys", "", "use the key `file` of another server instead of creating keys")
 	cmd.Flags().StringVar(&f.backup, "from-backup", "", "restore the keys and state of a lost cluster from a backup `file`")
 	addPassphraseFlag(cmd, &f.passphraseFile, "decrypt the backup's keys")
@@ -70,8 +70,8 @@ func (f *initFlags) keys() (*pki.ServerKeys, error) {
 	return pki.NewServerKeys(&parent)
 }
 
-// initCluster sets up a server with the given keys. Only new keys get a first join token, because
-// other servers may already have copies of existing ones.
+// initCluster sets up a server with the given keys. An initial join token is added only to new
+// keys, because other servers may already have copies of existing keys.
 func (a *app) initCluster(host *enroll.Host, keys *pki.ServerKeys, newKeys bool) error {
 	address, err := prepareInit(host, newKeys)
 	if err != nil {
@@ -131,7 +131,8 @@ func prepareInit(host *enroll.Host, newKeys bool) (string, error) {
 	return advertised.GRPC, host.Prepare()
 }
 
-// saveAdminLogin logs the CLI in. A login to another cluster is kept in a second file.
+// saveAdminLogin saves an admin login for the CLI. An existing login is kept with the suffix
+// ".old".
 func (a *app) saveAdminLogin(host *enroll.Host, address string, ca *pki.CA) error {
 	if old, _ := loadLogin(a.Getenv); old.Token != "" {
 		path := loginPath(a.Getenv)

@@ -35,7 +35,7 @@ func (a *app) clusterJoin() *cobra.Command {
 	var f hostFlags
 	j := joiner{app: a}
 	cmd := a.leaf("join TOKEN", "Set up this host as an agent or as another server",
-		"The token determines the role, lists the servers and pins their CA. If TOKEN is -, it is read from standard input. "+
+		"The join token specifies the host's role, the servers' addresses and the CA to trust. If TOKEN is -, it is read from standard input. "+
 			"-addr overrides the addresses in the token. The command writes keys and configuration; it does not start the daemon.",
 		func(ctx context.Context, args []string) (err error) {
 			if j.token, err = a.readJoinToken(args[0]); err != nil {
@@ -158,7 +158,7 @@ func (j *joiner) joinServer(ctx context.Context) error {
 	if old, err := pki.LoadServerKeys(host.KeysFile()); err == nil && !bytes.Equal(old.Proto().GetSecret(), keys.Proto().GetSecret()) {
 		return problem.New(problem.Conflict, host.KeysFile(), "this server belongs to another cluster").WithRemedy("choose another -config-dir and -data-dir")
 	}
-	// A joining server must never form a cluster of its own.
+	// A joining server must never bootstrap a new cluster.
 	if err := errors.Join(host.Set("server.join", strings.Join(resp.GetServers(), ",")), host.Set("server.bootstrap_expect", "0")); err != nil {
 		return err
 	}

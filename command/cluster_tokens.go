@@ -16,7 +16,7 @@ func (a *app) joinTokenCreate() *cobra.Command {
 	var ttl time.Duration
 	req := &berthv1.CreateJoinTokenRequest{}
 	cmd := a.clusterLeaf("create", "Create a join token",
-		"Prints the token for `berth cluster join`. Any number of hosts can use it until it expires. A server token grants full control of the cluster.",
+		"Prints the token for `berth cluster join`. Any number of hosts can use the token until it expires. A server token grants full control of the cluster.",
 		func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
 			req.Ttl = durationpb.New(ttl)
 			r, err := c.CreateJoinToken(ctx, req)

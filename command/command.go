@@ -105,7 +105,7 @@ type app struct {
 	term   ui.Terminal
 	flags  connectionFlags
 	client *client.Client
-	// stalest is the stalest response received with -stale, or nil.
+	// stalest describes the most outdated response received with -stale, or is nil.
 	stalest *client.Freshness
 }
 
@@ -136,7 +136,7 @@ func (a *app) api() (*client.Client, error) {
 	return a.client, nil
 }
 
-// observe records the stalest response.
+// observe records the freshness of a response if it is the most outdated so far.
 func (a *app) observe(f client.Freshness) {
 	if a.stalest == nil || f.LastContact > a.stalest.LastContact || !f.KnownLeader {
 		a.stalest = &f

@@ -38,12 +38,12 @@ var environment = map[string]string{
 func (f *connectionFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.address, "addr", "", "server `address`: host:port of the gRPC API, or its HTTP URL; a comma-separated list is tried in order (default "+client.DefaultAddress+")")
 	flags.StringVar(&f.namespace, "namespace", "", "`namespace` to use (default \"default\"); \"*\" lists all namespaces")
-	flags.StringVar(&f.token, "token", "", "API `token` (default from the saved login)")
+	flags.StringVar(&f.token, "token", "", "API `token` (default: from the saved login)")
 	flags.StringVar(&f.caCert, "ca-cert", "", "`file` with CA certificates for verifying servers; enables TLS")
 	flags.StringVar(&f.cert, "client-cert", "", "`file` with the client certificate")
 	flags.StringVar(&f.key, "client-key", "", "`file` with the client certificate's key")
-	flags.StringVar(&f.serverName, "tls-server-name", "", "`name` to verify in the server's certificate (default the host in -addr)")
-	flags.BoolVar(&f.stale, "stale", false, "allow any server to answer reads, even without a leader")
+	flags.StringVar(&f.serverName, "tls-server-name", "", "`name` to verify in the server's certificate (default: the host in -addr)")
+	flags.BoolVar(&f.stale, "stale", false, "allow any server to answer reads, even without a leader; results may be outdated")
 	flags.BoolVar(&f.noColor, "no-color", false, "disable colours")
 }
 
@@ -73,8 +73,8 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 	return cfg, err
 }
 
-// tlsConfig returns the TLS configuration of the flags and the saved login. If they have none, it
-// returns nil, or a configuration with the system's roots if required is set.
+// tlsConfig returns the TLS configuration from the flags and the saved login. If neither
+// configures TLS, the result is nil, unless required is set: then it trusts the system's root CAs.
 func (f *connectionFlags) tlsConfig(getenv func(string) string, saved login, required bool) (*tls.Config, error) {
 	get := func(flag, name string) string { return cmp.Or(flag, getenv(environment[name])) }
 	caFile, serverName := get(f.caCert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)

@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// annotationDaemon marks commands that run a daemon. `berth server` does so and also has
+// annotationDaemon marks commands that run a daemon. `berth server` runs a daemon and also has
 // subcommands.
 const annotationDaemon = "daemon"
 
@@ -35,8 +35,8 @@ type daemonFlags struct {
 
 // flagSettings maps each flag to its configuration setting and help text.
 var flagSettings = map[string]struct{ path, doc string }{
-	"data-dir":         {"data_dir", "`directory` for persistent state (default /var/lib/berth, or a temporary one with -dev)"},
-	"name":             {"name", "`name` of this server or node (default the hostname)"},
+	"data-dir":         {"data_dir", "`directory` for persistent state (default /var/lib/berth, or a temporary directory with -dev)"},
+	"name":             {"name", "`name` of this server or node (default: the hostname)"},
 	"log-level":        {"log_level", "log `level`: debug, info, warn or error (default info)"},
 	"log-format":       {"log_format", "log `format`: text or json (default text)"},
 	"bind":             {"bind", "IP `address` to listen on (default 127.0.0.1)"},
@@ -115,7 +115,7 @@ func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) er
 	}
 	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
 	if f.dataDir == "" && getenv("BERTH_DATA_DIR") == "" {
-		cfg.DataDir = "" // use a temporary directory, never that of a real daemon on this host
+		cfg.DataDir = "" // use a temporary directory, never the data directory of a real daemon
 	}
 	for _, listen := range []string{cfg.Bind, cfg.Addresses.HTTP, cfg.Addresses.GRPC, cfg.Addresses.Raft, cfg.Addresses.Gossip} {
 		host := listen
@@ -147,7 +147,7 @@ func (a *app) serverCommands() *cobra.Command {
 	f := &daemonFlags{role: "server"}
 	cmd := a.leaf("server", "Run a server, or manage the cluster's servers",
 		"Without a subcommand, runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reloads the configuration and logs the changes.\n"+
-			"For a single server, pass -bootstrap-expect 1. For three, pass -bootstrap-expect 3 to each, and -join with the address of another.",
+			"For a single server, pass -bootstrap-expect 1. For three servers, pass -bootstrap-expect 3 to each, and -join with the address of another server.",
 		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
 	f.register(cmd, commonFlags, serverFlags)
 	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
@@ -164,7 +164,7 @@ func (a *app) serverCommands() *cobra.Command {
 func (a *app) agentCommand() *cobra.Command {
 	f := &daemonFlags{role: "agent"}
 	cmd := a.leaf("agent", "Run an agent, or a development cluster with -dev",
-		"Runs an agent in the foreground until SIGTERM or SIGINT. Workloads keep running after it exits, and the next agent with the same data directory recovers them. "+
+		"Runs an agent in the foreground until SIGTERM or SIGINT. Workloads keep running after the agent exits, and are recovered when it restarts with the same data directory. "+
 			"SIGHUP reloads the configuration and logs the changes.\n"+
 			"With -dev, runs a server and an agent in one process on loopback, with a temporary data directory. On exit, it stops all workloads and removes the directory.",
 		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })

@@ -153,7 +153,7 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 		return client.FreshnessOf(header).Index, !d.Active(), nil
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the deployment continues. berth deployment status %s\n", ui.ShortID(d.GetId()))
+		a.printf("Stopped watching; the deployment continues. For details, run: berth deployment status %s\n", ui.ShortID(d.GetId()))
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
@@ -191,7 +191,7 @@ func (a *app) deploymentActionCommand(name, short, long string, action berthv1.D
 		return a.show(&o, r.GetDeployment(), func() error { a.printDeploymentChange(action, r.GetDeployment()); return nil })
 	})
 	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
-		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default all)")
+		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default: all)")
 	}
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeDeployments
@@ -204,13 +204,13 @@ func (a *app) printDeploymentChange(action berthv1.DeploymentAction, d *berthv1.
 	id, outcome := ui.ShortID(d.GetId()), ""
 	switch action {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
-		outcome = fmt.Sprintf("is promoted. berth deployment status %s -monitor", id)
+		outcome = fmt.Sprintf("is promoted. Watch it with: berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE:
 		outcome = fmt.Sprintf("is paused. Resume with: berth deployment resume %s", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME:
-		outcome = fmt.Sprintf("is resumed. berth deployment status %s -monitor", id)
+		outcome = fmt.Sprintf("is resumed. Watch it with: berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL:
-		outcome = fmt.Sprintf("is marked as failed. berth job status %s", d.GetJob())
+		outcome = fmt.Sprintf("is marked as failed. For details, run: berth job status %s", d.GetJob())
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_NONE:
 	}
 	a.printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), outcome)

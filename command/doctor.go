@@ -20,8 +20,8 @@ func (a *app) doctorCommand() *cobra.Command {
 		cmd   *cobra.Command
 	)
 	cmd = a.leaf("doctor", "Check this host and suggest fixes",
-		"Checks the clock, root, cgroups, CNI plugins, containerd, QEMU, KVM, the IOMMU and the configured ports. "+
-			"It changes nothing and needs no cluster.\nExits with 1 if a check fails. Warnings do not affect the exit code.",
+		"Checks the clock, root privileges, cgroups, CNI plugins, containerd, QEMU, KVM, the IOMMU and the configured ports. "+
+			"This command is read-only and does not need a cluster.\nExits with 1 if a check fails. Warnings do not affect the exit code.",
 		func(ctx context.Context, _ []string) error {
 			if role != "" && role != "server" && role != "agent" {
 				return usageError(cmd, "invalid role %q: use server or agent", role)
@@ -44,7 +44,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			return nil
 		})
 	cmd.Flags().StringArrayVar(&files, "config", nil, "configuration `file` or directory; repeatable (default "+config.DefaultDir+")")
-	cmd.Flags().StringVar(&role, "role", "", "check only one `role`: server or agent (default both)")
+	cmd.Flags().StringVar(&role, "role", "", "check only one `role`: server or agent (default: both)")
 	o.register(cmd)
 	return cmd
 }

@@ -28,9 +28,9 @@ func (a *app) nodeDrain() *cobra.Command {
 	var f drainFlags
 	cmd := a.leaf("drain NODE", "Move all allocations off a node",
 		"Marks the node ineligible and moves its allocations, within each group's disruption budget. An allocation is stopped only after its "+
-			"replacement is placed, and waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
-			"are stopped. The node stays ineligible until `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
-			"Exit codes: 0 the node is empty, 2 some replacements are not placed yet, 1 error, 130 interrupted (the drain continues).", nil)
+			"replacement is placed, so the drain waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
+			"are stopped. The node stays ineligible until you run `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
+			"Exit codes: 0 if the node is empty, 1 on error, 2 if some replacements are not placed yet, 130 if interrupted (the drain continues).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if conflict := f.conflict(cmd); conflict != "" {
 			return usageError(cmd, "%s", conflict)

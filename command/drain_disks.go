@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// awaitDisks reports the disks that have yet to leave the node, and records them in w.disks.
+// awaitDisks prints the disks that must still be copied off the node, and records them in w.disks.
 func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
 	r, err := retainedDisks(ctx, w.client, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
 	if err != nil {
@@ -24,10 +24,10 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		if err != nil {
 			return err
 		}
-		reason := "the replacement is not placed yet: berth job status " + a.GetJob()
+		reason := "the replacement is not placed yet; see berth job status " + a.GetJob()
 		if next != nil {
-			a.NextAlloc = next.GetId() // it may have been placed since a was listed
-			reason = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
+			a.NextAlloc = next.GetId() // the successor may have been placed after the allocations were listed
+			reason = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet; see berth alloc status " + ui.ShortID(next.GetId())
 		}
 		if !w.printed[a.GetId()+reason] {
 			w.printed[a.GetId()+reason] = true
@@ -42,8 +42,8 @@ func (w *drainWatch) isCopying(a *berthv1.Alloc) bool {
 	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && cmp.Or(a.MovedTo(), a.GetNextAlloc()) != ""
 }
 
-// isStranded reports whether only disks are left on the node, and no other node can take any of
-// them.
+// isStranded reports whether only disks are left on the node, and none of their instances fits on
+// another node.
 func (w *drainWatch) isStranded(allocs []*berthv1.Alloc) bool {
 	return w.tally.unplaced > 0 && len(w.remaining) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.isCopying)
 }
@@ -53,7 +53,7 @@ func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
 	for _, d := range w.disks.GetDisks() {
 		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
 		if d.GetCopiedTo() == "" && !moved {
-			w.progressf("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
+			w.progressf("Unused disks of %s remain on the node (%s). List them with: berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 			current, err = w.client.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: n.GetId()})
 		}
 		if ctx.Err() != nil {
-			w.progressf("Stopped watching; the drain continues. berth node drain -monitor %s\n", name)
+			w.progressf("Stopped watching; the drain continues. Watch it again with: berth node drain -monitor %s\n", name)
 			return nil, &exitStatus{code: exitInterrupted}
 		}
 		if err != nil {
@@ -172,7 +172,7 @@ func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) erro
 		outcome, detail = "finished", allocStatusText(a)
 		w.tally.finished++
 	case job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch:
-		detail = "the replacement is not placed yet: berth job status " + a.GetJob()
+		detail = "the replacement is not placed yet; see berth job status " + a.GetJob()
 		w.tally.unplaced++
 	default:
 		w.tally.stopped++

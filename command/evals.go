@@ -214,7 +214,7 @@ func formatShortfalls(missing []*berthv1.Shortfall) string {
 func (a *app) explainCommand() *cobra.Command {
 	var o output
 	cmd := a.leaf("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
-		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. A finished evaluation shows its original result.",
+		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result.",
 		func(ctx context.Context, args []string) error {
 			e, err := a.findEvaluation(ctx, args[0])
 			if err != nil {
@@ -290,7 +290,7 @@ func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (found boo
 	for _, alloc := range allocs {
 		if at := rescheduleTime(alloc); at != nil {
 			found = true
-			a.printf("%s v%d: %s failed and will be rescheduled %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
+			a.printf("%s v%d: %s failed and will be rescheduled %s. For details, run: berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
 		}
 	}
 	return found, err

@@ -27,7 +27,7 @@ type watchFlags struct {
 
 func (w *watchFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.detach, "detach", false, "return as soon as the job is accepted")
-	cmd.Flags().DurationVar(&w.wait, "wait", 0, "maximum `duration` to wait for blocked placements (default until Ctrl-C on a terminal, otherwise no wait)")
+	cmd.Flags().DurationVar(&w.wait, "wait", 0, "maximum `duration` to wait for capacity if instances cannot be placed (default: until Ctrl-C on a terminal, otherwise no wait)")
 	cmd.Flags().DurationVar(&w.settle, "settle", time.Second, "`duration` that a service must run without restarting to count as started")
 }
 
@@ -65,7 +65,7 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 		a.printf("  unchanged: identical to v%d\n", r.GetVersion())
 	}
 	if w.detach {
-		a.printf("Accepted (evaluation %s). berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
+		a.printf("Accepted (evaluation %s). For details, run: berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
 		return nil
 	}
 	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), lastStatus: map[string]berthv1.Alloc_Status{}}
@@ -91,7 +91,7 @@ type follower struct {
 	progress  *ui.Progress
 	handover  handover
 
-	evalRevision uint64 // allocations created since belong to this submission
+	evalRevision uint64 // allocations created since this revision belong to the submission
 	lastStatus   map[string]berthv1.Alloc_Status
 	printed      []string // lines already printed
 	preparing    map[string]preparingLine
@@ -146,7 +146,7 @@ func (f *follower) run(ctx context.Context) error {
 }
 
 func (f *follower) reportInterrupt() error {
-	f.printf("Stopped watching; the job is not affected. berth job status %s\n", f.job.GetName())
+	f.printf("Stopped watching; the job is not affected. For details, run: berth job status %s\n", f.job.GetName())
 	if f.blocked {
 		return &exitStatus{code: exitNotPlaced}
 	}
@@ -249,7 +249,7 @@ func (f *follower) reportSuccess() error {
 	if isBatch(f.job) {
 		f.printf("Started. Follow its output with: berth logs -f %s\n", f.job.GetName())
 	} else {
-		f.printf("Done. berth job status %s\n", f.job.GetName())
+		f.printf("Done. For details, run: berth job status %s\n", f.job.GetName())
 	}
 	return nil
 }
@@ -337,14 +337,14 @@ func (f *follower) reportBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool
 	f.printWaiting(e.GetGroups())
 	if f.wait == 0 && isPreempting(e) {
 		f.wait = preemptionGrace
-		f.printf("\nWaiting up to a minute for the preempted allocations to exit. berth explain %s\n", f.job.GetName())
+		f.printf("\nWaiting up to a minute for the preempted allocations to exit. For details, run: berth explain %s\n", f.job.GetName())
 		return false, nil
 	}
 	if f.wait == 0 {
-		f.printf("\nNot placed. The job is queued until capacity is available. berth explain %s\n", f.job.GetName())
+		f.printf("\nNot placed. The job is queued until capacity is available. For details, run: berth explain %s\n", f.job.GetName())
 		return true, &exitStatus{code: exitNotPlaced}
 	}
-	f.printf("\nWaiting for capacity. Ctrl-C stops watching; the job stays queued. berth explain %s\n", f.job.GetName())
+	f.printf("\nWaiting for capacity. Ctrl-C stops watching; the job stays queued. For details, run: berth explain %s\n", f.job.GetName())
 	return false, nil
 }
 

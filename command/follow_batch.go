@@ -19,9 +19,9 @@ import (
 // errStillBlocked cancels a watch whose -wait has expired.
 var errStillBlocked = errors.New("still blocked")
 
-// registerFollow adds -follow. Call it after registering the flags that it excludes.
+// registerFollow adds -follow. Call it after registering the flags that conflict with -follow.
 func (w *watchFlags) registerFollow(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&w.follow, "follow", false, "stream a batch job's output until it finishes, and exit with its result; waits for capacity unless -wait limits that")
+	cmd.Flags().BoolVar(&w.follow, "follow", false, "stream a batch job's output until it finishes, and exit with its result; waits indefinitely for capacity unless -wait is set")
 	validate := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		for _, name := range []string{"detach", "json", "template", "rows"} {
@@ -64,10 +64,10 @@ func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv
 	logs.wg.Wait()
 	switch {
 	case ctx.Err() != nil:
-		status.printf("Stopped watching; the job is not affected. berth job status %s\n", job.GetName())
+		status.printf("Stopped watching; the job is not affected. For details, run: berth job status %s\n", job.GetName())
 		return &exitStatus{code: exitInterrupted}
 	case errors.Is(context.Cause(watchCtx), errStillBlocked):
-		status.printf("Not placed. The job is queued until capacity is available. berth explain %s\n", job.GetName())
+		status.printf("Not placed. The job is queued until capacity is available. For details, run: berth explain %s\n", job.GetName())
 		return &exitStatus{code: exitNotPlaced}
 	case err != nil:
 		return err

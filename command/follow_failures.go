@@ -150,14 +150,14 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 		return live == 0
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the job is still stopping. berth job status %s\n", job)
+		a.printf("Stopped watching; the job is still stopping. For details, run: berth job status %s\n", job)
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
 		return err
 	}
 	if retention > 0 {
-		a.printf("Stopped job %s. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(retention), job)
+		a.printf("Stopped job %s. Its disks are kept for %s. Restore it with: berth recycle restore %s\n", job, ui.Age(retention), job)
 		return nil
 	}
 	if purge {

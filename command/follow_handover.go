@@ -7,7 +7,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// handoverGrace is how long the scheduler gets to re-evaluate a job after a volume was released.
+// handoverGrace is how long to wait for the scheduler to re-evaluate a job after a volume was
+// released.
 const handoverGrace = 10 * time.Second
 
 // handover tracks an update that waits for the job's old allocation to release a port or a volume.

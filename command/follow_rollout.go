@@ -16,7 +16,7 @@ func (f *follower) usesDeployments() bool {
 		slices.ContainsFunc(f.job.GetGroups(), func(g *berthv1.Group) bool { return g.GetUpdate() != nil }))
 }
 
-// handleRollout is handle for a job that uses deployments.
+// handleRollout replaces handle for a job that uses deployments.
 func (f *follower) handleRollout(s observation) (bool, error) {
 	job, d, e := s.status.GetJob(), s.status.GetDeployment(), s.status.GetEvaluation()
 	f.printRolloutFailures(s.allocs)
@@ -42,7 +42,7 @@ func (f *follower) handleRollout(s observation) (bool, error) {
 		if d.GetRevertedTo() != 0 {
 			return false, nil // the automatic revert is about to be submitted
 		}
-		f.printf("The deployment of v%d failed: %s. berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
+		f.printf("The deployment of v%d failed: %s. For details, run: berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
 		return true, &exitStatus{code: exitError}
 	case berthv1.Deployment_cancelled:
 		f.printf("The deployment of v%d was cancelled: %s.\n", f.version, d.GetStatusReason())
@@ -98,10 +98,10 @@ func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 // reportSuperseded prints that a newer version has replaced the watched one.
 func (f *follower) reportSuperseded(job *berthv1.Job) error {
 	if to := job.GetRevertedTo(); to != 0 {
-		f.printf("The deployment of v%d failed; reverting %s to v%d (as v%d). berth deployment list -job %s\n",
+		f.printf("The deployment of v%d failed; reverting %s to v%d (as v%d). For details, run: berth deployment list -job %s\n",
 			f.version, job.GetName(), to, job.GetVersion(), job.GetName())
 	} else {
-		f.printf("v%d superseded v%d. berth job status %s\n", job.GetVersion(), f.version, job.GetName())
+		f.printf("v%d superseded v%d. For details, run: berth job status %s\n", job.GetVersion(), f.version, job.GetName())
 	}
 	return &exitStatus{code: exitError}
 }

@@ -53,7 +53,7 @@ func TestInterrupt(t *testing.T) {
 		a, _, stderr := testApp()
 		a.Out = out
 		code := Main(ctx, []string{"-addr", serveFake(t, newFakeCluster()), "job", "run", "-wait", "1h", spec}, a.Streams)
-		if code != c.code || !strings.Contains(out.String(), "Stopped watching; the job is not affected. berth job status "+c.job) {
+		if code != c.code || !strings.Contains(out.String(), "Stopped watching; the job is not affected. For details, run: berth job status "+c.job) {
 			t.Errorf("%s: exit code %d, want %d\n%s%s", c.job, code, c.code, out.String(), stderr)
 		}
 	}

@@ -13,7 +13,7 @@ func (f *follower) awaitsUpdate(alloc *berthv1.Alloc) bool {
 	return slices.ContainsFunc(alloc.GetTasks(), func(t *berthv1.TaskState) bool { return t.Behind(f.version) })
 }
 
-// reportUpdates prints the progress of restarts in place, and reports whether one has failed.
+// reportUpdates prints the progress of in-place restarts, and reports whether one has failed.
 func (f *follower) reportUpdates(allocs []*berthv1.Alloc) (failed bool) {
 	for _, alloc := range allocs {
 		for _, t := range alloc.GetTasks() {

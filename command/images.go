@@ -26,9 +26,9 @@ func (a *app) imageImport() *cobra.Command {
 	var checksum string
 	image := &berthv1.Image{}
 	cmd := a.leaf("import NAME FILE", "Import an image",
-		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. \"-\" reads standard input. "+
+		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. If FILE is -, it is read from standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
-			"Truncated images and images with a backing file are rejected. Importing a name again does not affect jobs that were already submitted.", nil)
+			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted.", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.api()
 		if err != nil {
@@ -54,8 +54,8 @@ func (a *app) imageImport() *cobra.Command {
 		})
 	}
 	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX")
-	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default detected from the partitions, else amd64)")
-	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default detected from the image)")
+	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default: detected from the partitions, else amd64)")
+	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default: detected from the image)")
 	cmd.Flags().StringVar(&image.Format, "format", "auto", "expected `format`; use file for a kernel or initrd")
 	cmd.Flags().StringVar(&image.Description, "description", "", "`text` that describes the image")
 	cmd.ValidArgsFunction = completeAnyFile
@@ -155,7 +155,7 @@ func shortDigest(digest string) string {
 
 func (a *app) imageInspect() *cobra.Command {
 	var o output
-	cmd := a.leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is "debian-12", or "debian-12@sha256:..." for an older version.`,
+	cmd := a.leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...".`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -183,7 +183,7 @@ func (a *app) imageInspect() *cobra.Command {
 
 func (a *app) imageDelete() *cobra.Command {
 	var force bool
-	cmd := a.leaf("delete NAME", "Delete an image", `"debian-12" deletes all versions, and "debian-12@sha256:..." deletes one. Images that jobs reference are deleted only with -force. Running VMs are not affected.`,
+	cmd := a.leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {

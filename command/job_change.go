@@ -15,7 +15,7 @@ import (
 func (a *app) jobStop() *cobra.Command {
 	var purge, children, yes, detach bool
 	cmd := a.leaf("stop JOB", "Stop a job",
-		"Stops all allocations of the job. The job and its history remain until they are garbage-collected, and `berth job start` starts it again. "+
+		"Stops all allocations of the job. The job and its history are kept until they are garbage-collected. To start the job again, run `berth job start`. "+
 			"With -purge, the job is also deleted, after confirmation.\n"+
 			"A periodic or parameterized job launches no more runs. Runs in progress continue unless -children is set. The runs of a purged job are deleted when they finish.",
 		func(ctx context.Context, args []string) error {
@@ -58,7 +58,7 @@ func (a *app) jobScale() *cobra.Command {
 	var reason string
 	var events bool
 	cmd := a.leaf("scale JOB [GROUP] COUNT", "Change the instance count of a group",
-		"GROUP is optional if the job has one group. COUNT must be within the min and max of the group's scaling block, if it has one.\n"+
+		"GROUP is optional if the job has one group. If the group has a scaling block, COUNT must be between its min and max.\n"+
 			"`berth job scale -events JOB` shows the last 20 changes of each group.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if events && len(args) == 1 {
@@ -129,7 +129,7 @@ func parseCount(text string) (uint32, error) {
 type checkFlag struct{ revision uint64 }
 
 func (f *checkFlag) register(cmd *cobra.Command) {
-	cmd.Flags().Uint64Var(&f.revision, "check-index", 0, "proceed only if the job's spec_revision equals `revision`; 0 requires that the job does not exist")
+	cmd.Flags().Uint64Var(&f.revision, "check-index", 0, "proceed only if the job's spec_revision equals `revision`; with 0, proceed only if the job does not exist yet")
 }
 
 func (f *checkFlag) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
@@ -137,7 +137,7 @@ func (f *checkFlag) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed(
 func (a *app) jobEval() *cobra.Command {
 	var o output
 	cmd := a.leaf("eval JOB", "Re-evaluate a job",
-		"Use this after a change outside Berth. Prints the result of the evaluation.",
+		"Runs the scheduler for the job and prints the result. Use this after a change that Berth cannot detect.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {

@@ -23,7 +23,7 @@ func (a *app) jobDispatch() *cobra.Command {
 	var meta []string
 	var payload, token string
 	cmd := a.leaf("dispatch JOB", "Dispatch a run of a parameterized job",
-		"Each run is a separate job. Shows progress until the run has started; Ctrl-C only stops watching. Exit codes are those of `berth job run`.\n"+
+		"Each run is a separate job. Shows progress until the run has started; Ctrl-C only stops watching. Exit codes are the same as for `berth job run`.\n"+
 			"With -once, repeating a dispatch with the same token watches the first run instead of starting another.",
 		func(ctx context.Context, args []string) error {
 			q := &berthv1.DispatchJobRequest{Job: args[0], Token: token}
@@ -48,8 +48,8 @@ func (a *app) jobDispatch() *cobra.Command {
 			return a.followChild(ctx, c, r.GetJob(), r.GetEvaluationId(), r.GetRepeatedToken(), &w)
 		})
 	cmd.Flags().StringArrayVar(&meta, "meta", nil, "`key=value` parameter for the run; repeatable")
-	cmd.Flags().StringVar(&payload, "payload", "", "`file` with the payload, at most 16 KiB; - is standard input")
-	cmd.Flags().StringVar(&token, "once", "", "idempotency `token`")
+	cmd.Flags().StringVar(&payload, "payload", "", "`file` with the payload, at most 16 KiB; use - for standard input")
+	cmd.Flags().StringVar(&token, "once", "", "idempotency `token`: dispatches with the same token start only one run")
 	w.register(cmd)
 	o.register(cmd)
 	w.registerFollow(cmd)
@@ -57,7 +57,8 @@ func (a *app) jobDispatch() *cobra.Command {
 	return cmd
 }
 
-// maxPayload exceeds the servers' limit, so that they report an oversized payload.
+// maxPayload limits how much of a payload is read. It exceeds the servers' limit, so that the
+// servers reject an oversized payload.
 const maxPayload = 32 << 10
 
 func (a *app) readPayload(name string) ([]byte, error) {
@@ -99,7 +100,7 @@ func (a *app) followChild(ctx context.Context, c *client.Client, name, evalID st
 	if err != nil {
 		return err
 	}
-	if repeated && !w.follow { // with -follow, standard output belongs to the job
+	if repeated && !w.follow { // with -follow, standard output carries only the job's output
 		a.printf("Already dispatched with this token.\n")
 	}
 	return a.follow(ctx, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)
@@ -185,7 +186,7 @@ func (a *app) printParent(job *berthv1.Job, s *berthv1.JobStatus) {
 	case s.GetNextScheduled() == nil:
 		a.printf("No run is scheduled: the schedule is paused or has no future times.\n")
 	default:
-		a.printf("Next run at %s, in %s. berth job status %s\n", localTime(s.GetNextScheduled()), formatUntil(s.GetNextScheduled()), job.GetName())
+		a.printf("Next run at %s, in %s. For details, run: berth job status %s\n", localTime(s.GetNextScheduled()), formatUntil(s.GetNextScheduled()), job.GetName())
 	}
 }
 

@@ -19,9 +19,9 @@ func (a *app) jobConvert() *cobra.Command {
 	var vars, varFiles []string
 	var opts convert.Options
 	cmd := a.leaf("convert FILE", "Convert a Nomad job or Compose file to a job spec",
-		"Prints a job spec in HCL for a Nomad job (HCL) or a Compose file; - is stdin. Settings that are not converted or need attention "+
-			"are listed on stderr and marked with \"# CONVERT:\" in the spec. No server is contacted.\n"+
-			"Exit codes: 0 the spec is valid, 1 the file cannot be read or the printed spec needs fixes.",
+		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. If FILE is -, it is read from standard input. Settings that are not converted or need attention "+
+			"are listed on standard error and marked with \"# CONVERT:\" in the spec. No server is contacted.\n"+
+			"Exit codes: 0 if the spec is valid, 1 if the file cannot be read or the printed spec needs fixes.",
 		func(ctx context.Context, args []string) (err error) {
 			var src []byte
 			if src, opts.Dir, err = a.readSpec(args[0]); err != nil {
@@ -54,8 +54,8 @@ func (a *app) jobConvert() *cobra.Command {
 		})
 	cmd.Example = "  berth job convert web.nomad.hcl > web.hcl\n  berth job convert compose.yaml | berth job run -"
 	cmd.ValidArgsFunction = nil
-	cmd.Flags().StringArrayVar(&vars, "var", nil, "set a Nomad input variable or a Compose environment variable, as `name=value`; may be repeated")
-	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; may be repeated")
+	cmd.Flags().StringArrayVar(&vars, "var", nil, "set a Nomad input variable or a Compose environment variable, as `name=value`; repeatable")
+	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; repeatable")
 	cmd.Flags().IntVar(&opts.MHzPerCore, "mhz-per-core", 0,
 		fmt.Sprintf("clock rate in `MHz` at which Nomad's cpu is converted to cores (default %d)", convert.DefaultMHzPerCore))
 	return cmd

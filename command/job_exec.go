@@ -9,7 +9,7 @@ func (a *app) jobExec() *cobra.Command {
 	var selected instanceFlags
 	cmd := a.leaf("exec JOB COMMAND...", "Run a command inside a job's task",
 		"Uses the first running instance that matches -group, -index and -task. All arguments after JOB and its flags form the command. "+
-			"Exit codes and terminal handling are those of `berth alloc exec`.", nil)
+			"Exit codes and terminal handling are the same as for `berth alloc exec`.", nil)
 	cmd.Annotations = map[string]string{annotationStopAfter: "1"}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()

@@ -136,7 +136,7 @@ func readRows(file string, variables []string) ([]sheet.Row, error) {
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "-rows "+file, "the file cannot be read: %w", ui.PathCause(err))
+		return nil, problem.New(problem.Invalid, "-rows "+file, "cannot read the file: %w", ui.PathCause(err))
 	}
 	defer f.Close()
 	rows, err := sheet.Read(f, variables)
@@ -161,7 +161,7 @@ func (r *rowJob) submit(ctx context.Context, c *client.Client) {
 
 func (r *rowJob) fail(err error) { r.Result, r.Problem = "failed", problem.From(err).Error() }
 
-// await waits for the job's first evaluation, and then for its placement until waiting is
+// await waits for the job's first evaluation, and then for its placement until waitCtx is
 // cancelled.
 func (r *rowJob) await(ctx, waitCtx context.Context, c *client.Client) {
 	if r.Result != "accepted" || r.EvalID == "" {
@@ -200,7 +200,7 @@ func (r *rowJob) handle(eval *berthv1.Evaluation) {
 	for _, g := range eval.GetGroups() {
 		wanted, missing = wanted+g.GetWanted(), missing+g.GetWanted()-g.GetPlaced()
 		if r.Problem == "" && g.GetExplanation() != nil {
-			r.Problem = formatUnplaced(g) + " berth explain " + r.Job
+			r.Problem = formatUnplaced(g) + " See berth explain " + r.Job
 		}
 	}
 	r.Wanted = max(r.Wanted, wanted)

@@ -17,7 +17,7 @@ func (a *app) jobPlan() *cobra.Command {
 	var o output
 	diff := true
 	cmd := a.leaf("plan FILE", "Preview the changes that a job spec would make",
-		"Exit codes: 0 no changes, 1 changes, 255 error. The last line shows the revision to pass to `berth job run -check-index`.",
+		"Shows the changes without submitting the job. If there are changes, the last line is a `berth job run -check-index` command that submits them, unless the job is modified first.\nExit codes: 0 if there are no changes, 1 if there are changes, 255 on error.",
 		func(ctx context.Context, args []string) error {
 			job, err := a.loadJob(args[0], &f)
 			if err != nil {
@@ -80,10 +80,10 @@ func (a *app) jobRun() *cobra.Command {
 	var rows string
 	var cmd *cobra.Command
 	cmd = a.leaf("run FILE", "Submit a job spec and watch it start",
-		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Shows progress until all instances run. Ctrl-C only stops watching. "+
+		"FILE is a job spec in HCL, JSON or YAML, or - for standard input. Shows progress until all instances run. Ctrl-C only stops watching. "+
 			"Submitting a failed batch job again reruns its failed instances.\n"+
-			"Exit codes: 0 all instances are running (or the job is accepted with -detach, or awaits promotion), 1 error or failed task, 2 some instances cannot be placed now, 130 interrupted. "+
-			"With -follow, the exit code is 0 if the job completes, and otherwise that of the failed task.",
+			"Exit codes: 0 if all instances are running, the job awaits promotion, or it was accepted with -detach; 1 on error or if a task failed; 2 if some instances cannot be placed now; 130 if interrupted. "+
+			"With -follow, the exit code is 0 if the job completes, and otherwise the exit code of the failed task.",
 		func(ctx context.Context, args []string) error {
 			if rows != "" {
 				return a.runRows(ctx, args[0], rows, &f, &o, &w)
@@ -109,7 +109,7 @@ func (a *app) jobRun() *cobra.Command {
 	w.register(cmd)
 	check.register(cmd)
 	o.register(cmd)
-	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default no wait)")
+	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default: no wait)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
 	w.registerFollow(cmd)
 	return cmd

@@ -64,7 +64,7 @@ func (f *instanceFlags) running(ctx context.Context, c *client.Client, job *bert
 	}
 	allocs = slices.DeleteFunc(f.filter(allocs, task), func(a *berthv1.Alloc) bool { return !a.Wanted() || a.GetStatus() != berthv1.Alloc_running })
 	if len(allocs) == 0 {
-		return nil, problem.New(problem.NotFound, job.GetName(), "no matching instance is running").WithRemedy("berth job status %s", job.GetName())
+		return nil, problem.New(problem.NotFound, job.GetName(), "no matching instance is running").WithRemedy("for details, run: berth job status %s", job.GetName())
 	}
 	slices.SortFunc(allocs, compareInstances)
 	return allocs, nil
@@ -100,9 +100,9 @@ func latestAllocs(job *berthv1.Job, allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	return slices.SortedFunc(maps.Values(latest), compareInstances)
 }
 
-// currentAllocs returns the allocations that represent a job now: all that are not terminal, and
-// the last one of each remaining instance. Instances that were scaled away count only if the job
-// has no others.
+// currentAllocs returns a job's current allocations: all that are not terminal, and the last
+// allocation of each instance that has exited. Allocations that were stopped, for example by a
+// scale-down, are returned only if the job has no others.
 func currentAllocs(job *berthv1.Job, allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	latest := latestAllocs(job, allocs)
 	current := slices.DeleteFunc(slices.Clone(allocs), func(a *berthv1.Alloc) bool { return a.Terminal() })

@@ -45,8 +45,8 @@ func (a *app) jobStart() *cobra.Command {
 	return cmd
 }
 
-// checkResubmit returns an error if a stored job cannot be submitted again. A run's link to its
-// parent and its payload are set by the servers, so a submitted copy would lose them.
+// checkResubmit returns an error if a stored job cannot be submitted again. The servers set the
+// parent and the payload of a periodic or dispatched run, so a resubmitted copy would lose both.
 func checkResubmit(job *berthv1.Job, w *watchFlags) error {
 	if parent := job.GetParent(); parent != "" {
 		return problem.New(problem.Invalid, job.GetName(), "a periodic or dispatched run cannot be started again").
@@ -71,7 +71,7 @@ func (a *app) jobRestart() *cobra.Command {
 	var timeout time.Duration
 	cmd := a.leaf("restart JOB", "Restart a job's instances, or run a finished job again",
 		"Restarts the running instances in place, one at a time, and waits until each has started and its services are ready. "+
-			"It stops at the first instance that fails. Ctrl-C leaves the remaining instances untouched.\n"+
+			"The restart stops at the first instance that fails. Ctrl-C leaves the remaining instances untouched.\n"+
 			"A job that is stopped or has finished is run again from the start, with all its instances, and watched like `berth job run`.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()

@@ -284,7 +284,7 @@ func (a *app) jobInspect() *cobra.Command {
 			a.printf("%s\n", strings.TrimRight(job.GetSource().GetText(), "\n"))
 			return nil
 		})
-	cmd.Flags().Uint64Var(&version, "version", 0, "job `version` (default the latest)")
+	cmd.Flags().Uint64Var(&version, "version", 0, "job `version` (default: the latest)")
 	cmd.Flags().BoolVar(&source, "source", false, "print the submitted spec")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs

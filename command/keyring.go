@@ -50,7 +50,7 @@ func (a *app) keyringRotate() *cobra.Command {
 				return a.printKeyring(status)
 			})
 		})
-	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the JWKS now, which invalidates their tokens")
+	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the published key set (JWKS) immediately, which invalidates the identity tokens that they signed")
 	o.register(cmd)
 	return cmd
 }

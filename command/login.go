@@ -25,7 +25,7 @@ type loginFlags struct {
 func (a *app) loginCommand() *cobra.Command {
 	var f loginFlags
 	cmd := a.leaf("login", "Log in with OIDC or a token, and save the login",
-		"Without a token, this prints the URL of the cluster's OIDC provider. The address, CA certificate, namespace and token are saved in "+
+		"Without a token, prints the login URL of the cluster's OIDC provider, which you open in a browser. The address, CA certificate, namespace and token are saved in "+
 			"BERTH_LOGIN_FILE (default ~/.config/berth/login.json). Flags and environment variables override them.",
 		func(ctx context.Context, _ []string) error {
 			secret, err := a.obtainToken(ctx, f)
@@ -51,9 +51,9 @@ func (a *app) loginCommand() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().StringVar(&f.tokenFile, "token-file", "", "read an API token from `file`; - is standard input")
-	cmd.Flags().StringVar(&f.idTokenFile, "id-token-file", "", "exchange the OIDC ID token in `file` for an API token; - is standard input")
-	cmd.Flags().Uint16Var(&f.callbackPort, "callback-port", defaultCallbackPort, "loopback `port` that the provider redirects the browser to; 0 picks a free one")
+	cmd.Flags().StringVar(&f.tokenFile, "token-file", "", "read an API token from `file`; use - for standard input")
+	cmd.Flags().StringVar(&f.idTokenFile, "id-token-file", "", "exchange the OIDC ID token in `file` for an API token; use - for standard input")
+	cmd.Flags().Uint16Var(&f.callbackPort, "callback-port", defaultCallbackPort, "loopback `port` that the provider redirects the browser to; 0 picks a free port")
 	cmd.MarkFlagsMutuallyExclusive("token-file", "id-token-file")
 	return cmd
 }
@@ -103,8 +103,8 @@ func (a *app) readCredential(path string) (string, error) {
 	return token, err
 }
 
-// newLogin returns the current connection settings as a login. The namespace of a token that has
-// only one becomes the default.
+// newLogin returns the current connection settings as a login. If the token has access to only one
+// namespace, that namespace becomes the default.
 func (a *app) newLogin(permissions *berthv1.Policy) (login, error) {
 	cfg, err := a.flags.config(a.Getenv)
 	if err != nil {
@@ -129,7 +129,7 @@ func (a *app) newLogin(permissions *berthv1.Policy) (login, error) {
 
 func (a *app) logoutCommand() *cobra.Command {
 	var keep bool
-	cmd := a.leaf("logout", "Revoke the token of the saved login and delete it", "The address and CA certificate stay saved for the next login.",
+	cmd := a.leaf("logout", "Log out, revoking and deleting the saved token", "The address and CA certificate stay saved for the next login.",
 		func(ctx context.Context, _ []string) error {
 			saved, err := loadLogin(a.Getenv)
 			if err != nil {
@@ -150,7 +150,7 @@ func (a *app) logoutCommand() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().BoolVar(&keep, "no-revoke", false, "leave the token valid")
+	cmd.Flags().BoolVar(&keep, "no-revoke", false, "delete the saved token without revoking it")
 	return cmd
 }
 

@@ -18,7 +18,7 @@ import (
 func (a *app) machinePower() *cobra.Command {
 	var o output
 	cmd := a.machineLeaf("power NAME [ACTION]", "Show or change a machine's power state",
-		"ACTION is status (the default), on, off, soft (ask the system to shut down), cycle or reset.",
+		"ACTION is status (the default), on, off, soft (ask the operating system to shut down), cycle or reset.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			q := &berthv1.PowerMachineRequest{Machine: args[0]}
 			if len(args) > 1 {
@@ -42,7 +42,7 @@ func (a *app) machineConsole() *cobra.Command {
 	var start berthv1.MachineConsoleStart
 	var linger time.Duration
 	cmd := a.machineLeaf("console NAME", "Attach to a machine's serial console",
-		"On a terminal, Ctrl-] detaches. In a pipe, standard input is typed, and the command detaches -linger after its end.",
+		"On a terminal, detach with Ctrl-]. If standard input is not a terminal, it is sent to the console, and the command detaches after the input ends and the -linger time has passed.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			start.Machine = args[0]
 			if start.GetRecorded() {
@@ -52,7 +52,7 @@ func (a *app) machineConsole() *cobra.Command {
 		})
 	cmd.Example = "  berth machine console m14\n  berth machine console -recorded m14"
 	cmd.Flags().BoolVar(&start.Recorded, "recorded", false, "print the output recorded during the last operation")
-	cmd.Flags().DurationVar(&linger, "linger", 2*time.Second, "in a pipe: `duration` to stay attached after the end of the input")
+	cmd.Flags().DurationVar(&linger, "linger", 2*time.Second, "`duration` to stay attached after piped input ends")
 	return cmd
 }
 
@@ -104,8 +104,8 @@ func (a *app) printSensors(r *berthv1.GetMachineSensorsResponse, events bool) er
 func (a *app) machineFencing() *cobra.Command {
 	var o output
 	var edits []func(*berthv1.FencingPolicy)
-	cmd := a.machineLeaf("fencing", "Show or change when lost hosts are powered off",
-		"Fencing applies to machines that were enrolled with -host-node or installed with a join block. It is off by default.",
+	cmd := a.machineLeaf("fencing", "Show or change the fencing policy for lost hosts",
+		"Fencing powers off a lost host through its BMC, so that its allocations can safely restart on other nodes. It applies to machines that were enrolled with -host-node or installed with a join block. It is off by default.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			p, err := c.Machines.GetFencingPolicy(ctx, &berthv1.GetFencingPolicyRequest{})
 			if err == nil && len(edits) > 0 {
@@ -127,10 +127,10 @@ func (a *app) machineFencing() *cobra.Command {
 	cmd.Example = "  berth machine fencing\n  berth machine fencing -enable -delay 5m -budget 2"
 	flags := cmd.Flags()
 	flags.BoolFunc("enable", "fence lost hosts; -enable=false turns it off", policyEdit(&edits, strconv.ParseBool, func(p *berthv1.FencingPolicy, on bool) { p.Enabled = on }))
-	flags.Func("delay", "`duration` for which a host must be lost", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Delay = durationpb.New(d) }))
-	flags.Func("window", "`duration` that the budget applies to", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Window = durationpb.New(d) }))
+	flags.Func("delay", "`duration` for which a host must be down before it is fenced", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Delay = durationpb.New(d) }))
+	flags.Func("window", "`duration` of the window for -budget", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Window = durationpb.New(d) }))
 	flags.Func("budget", "maximum `number` of hosts fenced per window", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.Budget = n }))
-	flags.Func("max-lost", "fence nothing while more than this `percentage` of hosts is lost", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.MaxLostPercent = n }))
+	flags.Func("max-lost", "suspend fencing while more than this `percentage` of hosts is lost", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.MaxLostPercent = n }))
 	o.register(cmd)
 	return cmd
 }

@@ -20,7 +20,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// specField is a part of a machine's spec: a column of `machine import` and, with hyphens, a flag.
+// specField is a field of a machine's spec. Its name is a column of `machine import` and, with
+// hyphens for underscores, a flag.
 type specField struct {
 	name, usage string
 	set         func(*berthv1.MachineSpec, string) error
@@ -32,17 +33,17 @@ func textField(name, usage string, field func(*berthv1.MachineSpec) *string) spe
 
 var machineFields = []specField{
 	textField("bmc", "`address` of the BMC: ipmi://HOST[:PORT] or redfish://HOST[:PORT][/PATH]", func(s *berthv1.MachineSpec) *string { return &s.Bmc }),
-	textField("username", "`user` on the BMC", func(s *berthv1.MachineSpec) *string { return &s.Username }),
+	textField("username", "`user` name for logging in to the BMC", func(s *berthv1.MachineSpec) *string { return &s.Username }),
 	textField("boot_mac", "MAC `address` of the interface that netboots", func(s *berthv1.MachineSpec) *string { return &s.BootMac }),
 	textField("firmware", "boot `mode`: bios or uefi (default: unchanged)", func(s *berthv1.MachineSpec) *string { return &s.Firmware }),
 	textField("arch", "`architecture`: amd64 or arm64 (default: detected)", func(s *berthv1.MachineSpec) *string { return &s.Arch }),
-	textField("zone", "`zone` of the conductors that can reach it", func(s *berthv1.MachineSpec) *string { return &s.Zone }),
+	textField("zone", "`zone` of the conductors that can reach the machine", func(s *berthv1.MachineSpec) *string { return &s.Zone }),
 	textField("pool", "node `pool`", func(s *berthv1.MachineSpec) *string { return &s.Pool }),
-	textField("rack", "`rack`, which constraints see as node.rack", func(s *berthv1.MachineSpec) *string { return &s.Rack }),
+	textField("rack", "`rack` name, available to constraints as node.rack", func(s *berthv1.MachineSpec) *string { return &s.Rack }),
 	textField("class", "hardware `class` (default: derived from the inventory)", func(s *berthv1.MachineSpec) *string { return &s.Class }),
 	textField("clean_method", "default cleaning `method`: metadata, discard or secure-erase", func(s *berthv1.MachineSpec) *string { return &s.CleanMethod }),
-	textField("host_node", "`name` of the agent that runs on it, for fencing", func(s *berthv1.MachineSpec) *string { return &s.HostNode }),
-	{"conductors", "only these `nodes`, separated by commas, may manage it", func(s *berthv1.MachineSpec, value string) error {
+	textField("host_node", "`name` of the node whose agent runs on the machine; used for fencing", func(s *berthv1.MachineSpec) *string { return &s.HostNode }),
+	{"conductors", "allow only these conductor `nodes`, separated by commas, to manage the machine", func(s *berthv1.MachineSpec, value string) error {
 		s.Conductors = strings.Fields(strings.ReplaceAll(value, ",", " "))
 		return nil
 	}},
@@ -95,12 +96,13 @@ func (f *enrollFlags) register(cmd *cobra.Command) {
 	}
 	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "read the BMC password from `file`, or from standard input with -")
 	cmd.Flags().BoolVar(&f.clean, "clean", false, "erase all disks after the inspection")
-	cmd.Flags().BoolVar(&f.adopt, "adopt", false, "keep the running system: do not reboot or inspect")
+	cmd.Flags().BoolVar(&f.adopt, "adopt", false, "keep the running operating system, and do not reboot or inspect the machine")
 	cmd.Flags().BoolVar(&f.update, "update", false, "change the given settings of a machine that is already enrolled")
 	f.machineFlags.register(cmd, true)
 }
 
-// request returns the enrollment of a machine. row overrides the flags, which override the stored spec.
+// request returns the enrollment request for a machine. row overrides the flags, which override
+// the stored spec.
 func (f *enrollFlags) request(name string, stored *berthv1.Machine, row map[string]string) (*berthv1.EnrollMachineRequest, error) {
 	q := &berthv1.EnrollMachineRequest{Name: name, Spec: proto.CloneOf(cmp.Or(stored.GetSpec(), &berthv1.MachineSpec{})), Update: stored != nil}
 	switch {
@@ -155,9 +157,9 @@ func (a *app) bmcPassword(file string, prompt bool) (string, error) {
 
 func (a *app) machineEnroll() *cobra.Command {
 	var f enrollFlags
-	cmd := a.machineLeaf("enroll NAME", "Add a machine by its BMC, and inspect it",
-		"Enrolling reboots the machine into the inspection ramdisk, unless -adopt is set. It erases nothing without -clean: "+
-			"a machine with data on its disks waits for `berth machine clean`.",
+	cmd := a.machineLeaf("enroll NAME", "Add a machine to the cluster and inspect its hardware",
+		"Enrolling reboots the machine into the inspection ramdisk, unless -adopt is set. Disks are erased only with -clean. "+
+			"Otherwise, a machine with data on its disks is not available to jobs until you run `berth machine clean`.",
 		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			var stored *berthv1.Machine
 			if f.update {

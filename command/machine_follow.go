@@ -28,7 +28,7 @@ func (f *machineFlags) register(cmd *cobra.Command, confirms bool) {
 }
 
 // finishMachines waits for the machines' operations and prints the result. It fails if a machine
-// ends up quarantined.
+// is quarantined.
 func (a *app) finishMachines(ctx context.Context, c *client.Client, f *machineFlags, machines ...*berthv1.Machine) (err error) {
 	if len(machines) != 1 {
 		return a.finishMachineList(ctx, c, f, machines)
@@ -80,7 +80,7 @@ func (a *app) awaitMachine(ctx context.Context, c *client.Client, m *berthv1.Mac
 	log := &stageLog{app: a, printed: map[string]bool{}}
 	for {
 		if m.Busy() && m.GetConductor() == nil && log.markPrinted("conductor") {
-			a.note("%s waits for a conductor in zone %s. Ctrl-C stops waiting, not the operation.", m.GetName(), m.GetSpec().GetZone())
+			a.note("%s is waiting for a conductor in zone %s. Ctrl-C stops watching; the operation continues.", m.GetName(), m.GetSpec().GetZone())
 		}
 		if verbose {
 			log.print(m)
@@ -179,7 +179,7 @@ func (a *app) printMachineResult(m *berthv1.Machine) {
 	case m.Busy():
 		a.printf("%s is %s. Follow it with: berth machine status -wait %s\n", name, phase, name)
 	case phase == berthv1.Machine_rescue:
-		a.printf("%s runs the rescue shell. Connect with: berth machine console %s\n", name, name)
+		a.printf("%s is running the rescue shell. Connect with: berth machine console %s\n", name, name)
 	case phase == berthv1.Machine_retained:
 		a.printf("%s is retained: its disks hold data. Erase them with: berth machine clean %s\n", name, name)
 	case phase == berthv1.Machine_available:

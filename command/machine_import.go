@@ -23,7 +23,7 @@ func (a *app) machineImport() *cobra.Command {
 	for _, field := range machineFields {
 		columns = append(columns, field.name)
 	}
-	cmd := a.machineLeaf("import FILE", "Enroll the machines of a CSV file or xlsx workbook",
+	cmd := a.machineLeaf("import FILE", "Enroll machines from a CSV file or xlsx workbook",
 		"The columns are "+strings.Join(columns, ", ")+". Flags supply the values of empty cells. "+
 			"Nothing is enrolled unless every row is valid. Machines that are already enrolled are skipped, unless -update is set.",
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -117,7 +117,7 @@ func (im *machineImport) add(ctx context.Context, row map[string]string) error {
 	if err != nil {
 		return err
 	}
-	m.Id = strconv.Itoa(len(im.checked)) // two rows collide even if they update the same machine
+	m.Id = strconv.Itoa(len(im.checked)) // a unique ID makes two rows collide even if they update the same machine
 	for _, other := range im.checked {
 		if err := m.Collision(other); err != nil {
 			return problem.New(problem.Exists, "", "%w in an earlier row", err)

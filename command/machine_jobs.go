@@ -35,7 +35,8 @@ func (f *follower) reportQuarantines(allocs []*berthv1.Alloc) (found bool) {
 	return found
 }
 
-// ownedMachines returns a clause that names the machines with a job's data, or "".
+// ownedMachines returns the part of a confirmation prompt that lists the machines holding a job's
+// data, or "".
 func ownedMachines(ctx context.Context, c *client.Client, job *berthv1.Job) (string, error) {
 	if !slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return g.MetalTask() != nil }) {
 		return "", nil

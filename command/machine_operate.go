@@ -14,8 +14,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// operateMachines applies an action to machines and follows it. It starts nothing unless the action
-// is valid for all of them, and confirmed where it erases disks or interrupts a running system.
+// operateMachines applies an action to machines and waits for the operations. It starts none
+// unless the action is valid for every machine. An action that erases disks or stops a running
+// operating system also needs confirmation.
 func (a *app) operateMachines(ctx context.Context, c *client.Client, f *machineFlags, action *berthv1.OperateMachineRequest, names []string) error {
 	var requests []*berthv1.OperateMachineRequest
 	var effects []string
@@ -50,8 +51,9 @@ func (a *app) operateMachines(ctx context.Context, c *client.Client, f *machineF
 	return a.finishMachines(ctx, c, f, started...)
 }
 
-// machineEffect describes what needs confirmation, or returns "". A retry needs none, because it
-// repeats an earlier request, unless the machine's record was restored from a snapshot.
+// machineEffect describes the effect of an action that needs confirmation, or returns "". A retry
+// repeats an earlier request, so it needs confirmation only if the machine's record was restored
+// from a snapshot.
 func machineEffect(action string, before, after *berthv1.Machine) string {
 	op := after.GetOperation()
 	switch {
@@ -74,7 +76,7 @@ func diskLabels(op *berthv1.MachineOperation) string {
 	return strings.Join(labels, ", ")
 }
 
-// machineAction returns a command that applies q. prepare may be nil.
+// machineAction returns a command that sends q for each machine. prepare, if not nil, runs first.
 func (a *app) machineAction(use, short, long string, q *berthv1.OperateMachineRequest, prepare func() error) *cobra.Command {
 	var f machineFlags
 	cmd := a.machineLeaf(use, short, long, func(ctx context.Context, c *client.Client, names []string) error {
@@ -91,8 +93,8 @@ func (a *app) machineAction(use, short, long string, q *berthv1.OperateMachineRe
 }
 
 func (a *app) machineInspect() *cobra.Command {
-	return a.machineAction("inspect NAME...", "Reboot machines into the ramdisk to update their inventory",
-		"Writes to no disk. A running system is booted again afterwards. `berth machine status` shows the inventory.",
+	return a.machineAction("inspect NAME...", "Refresh the hardware inventory of machines",
+		"Reboots each machine into the inspection ramdisk, without writing to its disks. An operating system that was running is booted again afterwards. To see the inventory, run `berth machine status`.",
 		&berthv1.OperateMachineRequest{Action: "inspect"}, nil)
 }
 
@@ -100,20 +102,20 @@ func (a *app) machineClean() *cobra.Command {
 	q := &berthv1.OperateMachineRequest{Action: "clean"}
 	cmd := a.machineAction("clean NAME...", "Erase the disks of machines and make them available to any job", "Stop the machine's job first.", q, nil)
 	cmd.Example += "\n  berth machine clean m14 -method secure-erase -disk S64FNE0R"
-	cmd.Flags().StringVar(&q.Method, "method", "", "`method`: metadata, discard or secure-erase (default: the machine's)")
+	cmd.Flags().StringVar(&q.Method, "method", "", "cleaning `method`: metadata, discard or secure-erase (default: the machine's -clean-method)")
 	cmd.Flags().StringSliceVar(&q.Disks, "disk", nil, "erase only this `disk`, given by serial, WWN or name; repeatable")
 	return cmd
 }
 
 func (a *app) machineReinstall() *cobra.Command {
-	return a.machineAction("reinstall NAME...", "Install the job's image again, and keep the data disks",
-		"Overwrites the root disk and erases the job's wipe_disks. The allocation stays on the machine.",
+	return a.machineAction("reinstall NAME...", "Reinstall the operating system of machines, keeping their data disks",
+		"Writes the job's image to the root disk again, and erases the disks that match the job's wipe_disks. The allocation stays on the machine.",
 		&berthv1.OperateMachineRequest{Action: "reinstall"}, nil)
 }
 
 func (a *app) machineAdopt() *cobra.Command {
 	q, owner := &berthv1.OperateMachineRequest{Action: "adopt"}, &berthv1.MachineOwner{}
-	cmd := a.machineAction("adopt NAME...", "Keep the systems on machines as they are",
+	cmd := a.machineAction("adopt NAME...", "Adopt machines without reinstalling their operating system",
 		"With -job and -group, the next instance of that group takes over the machine without reinstalling it.", q, func() error {
 			if owner.GetJob()+owner.GetGroup() == "" {
 				return nil
@@ -122,8 +124,8 @@ func (a *app) machineAdopt() *cobra.Command {
 			return nil
 		})
 	cmd.Example += "\n  berth machine adopt m14 m15 -job storage -group machine"
-	cmd.Flags().StringVar(&owner.Job, "job", "", "`job` that takes over the system")
-	cmd.Flags().StringVar(&owner.Group, "group", "", "`group` of that job")
+	cmd.Flags().StringVar(&owner.Job, "job", "", "`job` that takes over the machine")
+	cmd.Flags().StringVar(&owner.Group, "group", "", "`group` of that job that takes over the machine")
 	return cmd
 }
 
@@ -140,29 +142,29 @@ func switchTo(q *berthv1.OperateMachineRequest, flag *bool, action string) func(
 func (a *app) machineRescue() *cobra.Command {
 	var exit bool
 	q := &berthv1.OperateMachineRequest{Action: "rescue"}
-	cmd := a.machineAction("rescue NAME...", "Boot machines into a rescue shell", "The shell is on the serial console: `berth machine console NAME`.", q, switchTo(q, &exit, "unrescue"))
+	cmd := a.machineAction("rescue NAME...", "Boot machines into a rescue shell", "The shell runs on the serial console. To connect, run `berth machine console NAME`.", q, switchTo(q, &exit, "unrescue"))
 	cmd.Example += "\n  berth machine rescue -exit m14"
-	cmd.Flags().BoolVar(&exit, "exit", false, "leave rescue mode, and boot the installed system if it was running")
+	cmd.Flags().BoolVar(&exit, "exit", false, "leave rescue mode, and boot the installed operating system if it was running")
 	return cmd
 }
 
 func (a *app) machineMaintenance() *cobra.Command {
 	var off bool
 	q := &berthv1.OperateMachineRequest{Action: "maintenance"}
-	cmd := a.machineAction("maintenance NAME...", "Suspend placement, operations and fencing on machines",
-		"A running system is not affected. Power, console and sensors keep working.", q, func() error {
+	cmd := a.machineAction("maintenance NAME...", "Put machines into maintenance mode, or take them out of it",
+		"Maintenance suspends placement, operations and fencing. A running operating system is not affected, and the power, console and sensors commands keep working.", q, func() error {
 			if off && q.GetReason() != "" {
 				return problem.New(problem.Invalid, "-reason", "-reason cannot be combined with -off")
 			}
 			return switchTo(q, &off, "resume")()
 		})
 	cmd.Example += " -reason 'replacing a DIMM'\n  berth machine maintenance -off m14"
-	cmd.Flags().StringVar(&q.Reason, "reason", "", "`text` that `berth machine list` shows")
+	cmd.Flags().StringVar(&q.Reason, "reason", "", "`text` that records why the machine is in maintenance, shown by berth machine list")
 	cmd.Flags().BoolVar(&off, "off", false, "end the maintenance, and restart a suspended operation")
 	return cmd
 }
 
 func (a *app) machineRetry() *cobra.Command {
 	return a.machineAction("retry NAME...", "Lift the quarantine of machines and repeat the failed operation",
-		"After a snapshot restore, it also confirms that the machine's record is current.", &berthv1.OperateMachineRequest{Action: "retry"}, nil)
+		"After the cluster state is restored from a snapshot, this command also confirms that a machine's record is up to date.", &berthv1.OperateMachineRequest{Action: "retry"}, nil)
 }

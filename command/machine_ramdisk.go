@@ -16,8 +16,8 @@ func (a *app) machineRamdisk() *cobra.Command {
 	var o output
 	var options agent.RamdiskOptions
 	build := a.leaf("build", "Build the kernel, ramdisk and boot loaders for one architecture",
-		"Run it on each conductor, and again after upgrading Berth. It downloads Debian's kernel and firmware with apt and installs nothing. "+
-			"With -root it uses the files of an installed system instead. The ramdisk's init is a static berth binary.",
+		"Run this command on each conductor (an agent that manages machines), and again after upgrading Berth. It downloads Debian's kernel and firmware with apt, without installing them. "+
+			"With -root, it uses the files of an installed operating system instead. The ramdisk's init is a static berth binary.",
 		func(ctx context.Context, _ []string) error {
 			if options.Root == "" && !o.structured() {
 				a.note("Downloading the kernel and boot loaders.")
@@ -31,12 +31,12 @@ func (a *app) machineRamdisk() *cobra.Command {
 	build.Example = "  berth machine ramdisk build\n  berth machine ramdisk build -root / -modules usb_storage\n" +
 		"  berth machine ramdisk build -arch arm64 -binary ./arm64/berth"
 	f := build.Flags()
-	f.StringVarP(&options.Dir, "output", "o", "/var/lib/berth-boot", "boot `directory`, as in agent.metal.boot_dir")
-	f.StringVar(&options.Arch, "arch", "", "`architecture` of the machines: amd64 or arm64 (default: this host's)")
+	f.StringVarP(&options.Dir, "output", "o", "/var/lib/berth-boot", "output `directory`; must match agent.metal.boot_dir")
+	f.StringVar(&options.Arch, "arch", "", "`architecture` of the machines: amd64 or arm64 (default: this host's architecture)")
 	f.StringVar(&options.Root, "root", "", "take the kernel, firmware and boot loaders from this `directory`, such as /")
 	f.StringVar(&options.Kernel, "kernel", "", "kernel `version`, if -root has several")
 	f.StringSliceVar(&options.Modules, "modules", nil, "additional kernel `modules`, separated by commas")
-	f.StringVar(&options.Binary, "binary", "", "static berth `file` for the architecture (default: this program)")
+	f.StringVar(&options.Binary, "binary", "", "`file` with a static berth binary for the architecture (default: this program)")
 	o.register(build)
 	return a.group("ramdisk", "Manage the ramdisk that inspects, installs and cleans machines", "", build)
 }

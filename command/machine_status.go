@@ -69,7 +69,7 @@ func (a *app) printMachine(m *berthv1.Machine) error {
 	return a.table(machineNICs(m))
 }
 
-// machineSummary returns labelled values, of which some are empty.
+// machineSummary returns the labels and values that describe a machine. Values may be empty.
 func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 	spec, bmc, inventory := m.GetSpec(), m.GetBmcInfo(), m.GetInventory()
 	fields := [][2]string{

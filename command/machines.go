@@ -13,13 +13,14 @@ import (
 
 func (a *app) machineCommands() *cobra.Command {
 	return a.group("machine", "Manage bare-metal machines",
-		`A machine is a server behind a BMC. Enroll it, then install an operating system on it with a job whose driver is "metal".`,
+		`A machine is a physical server with a baseboard management controller (BMC). Enroll it, then install an operating system on it with a job whose driver is "metal".`,
 		a.machineEnroll(), a.machineImport(), a.machineList(), a.machineStatus(), a.machineInspect(), a.machinePower(), a.machineConsole(),
 		a.machineSensors(), a.machineClean(), a.machineReinstall(), a.machineAdopt(), a.machineRescue(), a.machineMaintenance(),
 		a.machineRetry(), a.machineDelete(), a.machineFencing(), a.machineRamdisk())
 }
 
-// machineLeaf is leaf for a command that needs a client and whose first argument is a machine.
+// machineLeaf is like leaf for a command that needs a client and whose first argument is a
+// machine.
 func (a *app) machineLeaf(use, short, long string, do func(context.Context, *client.Client, []string) error) *cobra.Command {
 	cmd := a.leaf(use, short, long, func(ctx context.Context, args []string) error {
 		c, err := a.api()
@@ -89,8 +90,8 @@ func (a *app) machineList() *cobra.Command {
 	})
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.Example = "  berth machine list\n  berth machine list -filter 'phase == \"available\"'"
-	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "only names that start with `prefix`")
-	cmd.Flags().StringVar(&q.Filter, "filter", "", "only machines for which the `expression` is true")
+	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "list only names that start with `prefix`")
+	cmd.Flags().StringVar(&q.Filter, "filter", "", "list only machines that match `expression`")
 	o.register(cmd)
 	return cmd
 }
@@ -123,7 +124,7 @@ func (a *app) printMachines(list []*berthv1.Machine) error {
 func (a *app) machineDelete() *cobra.Command {
 	var force, yes bool
 	cmd := a.machineLeaf("delete NAME", "Remove a machine from the cluster",
-		"Deletes the record and the BMC password. It does not contact the BMC, and leaves power and disks as they are.",
+		"Deletes the machine's record and its stored BMC password. The BMC is not contacted, so the power state and the disks are unchanged.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			m, err := c.Machines.GetMachine(ctx, &berthv1.GetMachineRequest{Machine: args[0]})
 			if err != nil {
@@ -139,7 +140,7 @@ func (a *app) machineDelete() *cobra.Command {
 			return nil
 		})
 	cmd.Example = "  berth machine delete m14"
-	cmd.Flags().BoolVar(&force, "force", false, "delete it even if it has an allocation or is being written to")
+	cmd.Flags().BoolVar(&force, "force", false, "delete the machine even if it has an allocation or an operation is writing to its disks")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

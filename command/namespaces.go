@@ -87,7 +87,7 @@ func (a *app) namespaceStatus() *cobra.Command {
 func (a *app) namespaceApply() *cobra.Command {
 	var o output
 	var f namespaceFlags
-	cmd := a.leaf("apply NAME", "Create or update a namespace", "Settings without a flag are unchanged. -meta key= removes a key. "+quotaHelp, nil)
+	cmd := a.leaf("apply NAME", "Create or update a namespace", "Only the settings that you specify are changed. To remove a metadata key, use -meta key=.\n"+quotaHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		c, err := a.api()
@@ -126,7 +126,7 @@ func (a *app) namespaceApply() *cobra.Command {
 	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "allow all drivers")
 	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
 	cmd.Flags().Uint32Var(&f.weight, "weight", 1, "fair-share weight, a `number` up to 10000")
-	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow using other namespaces' idle quota until they reclaim it; -borrow=false disables this")
+	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow the namespace to use the idle quota of other namespaces until they reclaim it; -borrow=false disables this")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeNamespaces
 	return cmd

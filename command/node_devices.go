@@ -80,7 +80,7 @@ func (a *app) devicePartition() *cobra.Command {
 	var o output
 	var whole bool
 	cmd := a.leaf("partition NODE GPU [PROFILE...]", "Divide an idle GPU into MIG instances",
-		"GPU is a PCI address or UUID. Each PROFILE, such as 3g.40gb, creates one instance and the\nexisting instances are destroyed. Work on other GPUs keeps running. The agent recreates the\nlayout after a reboot.",
+		"GPU is a PCI address or UUID. Each PROFILE, such as 3g.40gb, creates one MIG instance. The GPU's existing instances are destroyed. Tasks on other GPUs keep running. The agent recreates the layout after a reboot.",
 		func(ctx context.Context, args []string) error {
 			if whole == (len(args) > 2) {
 				return problem.New(problem.Invalid, "", "specify either MIG profiles or -whole")

@@ -24,7 +24,7 @@ func (a *app) nodeInventory() *cobra.Command {
 	var files []string
 	var all bool
 	cmd := a.leaf("inventory", "Show the hardware of this host, without a cluster",
-		"Prints the NUMA cells, the PCI functions, and the devices that an agent would offer.\nIt changes nothing. The JSON output is the Hardware message.",
+		"Prints the NUMA cells, the PCI functions, and the devices that an agent would offer.\nThis command is read-only. -json prints a berth.v1.Hardware object.",
 		func(ctx context.Context, _ []string) error {
 			cfg := config.Default()
 			root = filepath.Clean(root)
@@ -40,7 +40,7 @@ func (a *app) nodeInventory() *cobra.Command {
 			}
 			return a.show(&o, hw, func() error { return a.printInventory(hw, all) })
 		})
-	cmd.Flags().StringVar(&root, "root", "/", "read the snapshot of sys and proc in this `directory`")
+	cmd.Flags().StringVar(&root, "root", "/", "read the hardware from copies of /sys and /proc in this `directory`")
 	cmd.Flags().StringArrayVar(&files, "config", nil, "agent configuration `file` or directory (default "+config.DefaultDir+" without -root)")
 	cmd.Flags().BoolVar(&all, "all", false, "also list bridges and chipset functions")
 	o.register(cmd)
@@ -83,7 +83,8 @@ func (a *app) printHardwareNotes(hw *berthv1.Hardware) {
 	}
 }
 
-// pciClass names the classes that are listed without -all.
+// pciClass returns the name of a function's class, or "" for a class that is listed only with
+// -all.
 func pciClass(f *berthv1.PciFunction) string {
 	names := map[string]string{"01": "storage", "02": "network", "03": "display", "0b": "processor", "12": "accelerator"}
 	return names[fmt.Sprintf("%.2s", f.GetClass())]

@@ -17,7 +17,7 @@ func (a *app) nodeTopology() *cobra.Command {
 	var o output
 	var long bool
 	cmd := a.leaf("topology NODE", "Show a node's NUMA cells and devices, and their allocations",
-		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Free resources are available to the next placement. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
+		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {

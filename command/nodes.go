@@ -24,7 +24,7 @@ func (a *app) nodeStatus() *cobra.Command {
 	var long bool
 	var filter string
 	cmd := a.leaf("status [NODE]", "Show a node and its allocations",
-		"NODE is a name, an ID or a unique ID prefix. Without it, lists all nodes.",
+		"NODE is a name, an ID or a unique ID prefix. Without NODE, lists all nodes.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
 				return a.listNodes(ctx, &o, filter, long)
@@ -40,7 +40,7 @@ func (a *app) nodeStatus() *cobra.Command {
 
 // registerFilter adds the -filter flag to a list command.
 func registerFilter(cmd *cobra.Command, filter *string) {
-	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as 'status == \"ready\"'; -json shows the fields")
+	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as 'status == \"ready\"'; use -json to see the available fields")
 }
 
 func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool) error {
@@ -248,7 +248,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if n.GetStatus() != berthv1.Node_down && !n.IsMachine() { // the servers explain how to delete a machine
+			if n.GetStatus() != berthv1.Node_down && !n.IsMachine() { // for a machine, the servers' error explains how to delete it
 				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down can be removed", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}

@@ -179,7 +179,7 @@ func (a *app) schedulerSet() *cobra.Command {
 	var o output
 	var strategy string
 	var paused, preemption, fairShare bool
-	cmd := a.leaf("set", "Change the scheduler settings", "Settings without a flag are unchanged.", nil)
+	cmd := a.leaf("set", "Change the scheduler settings", "Only the settings that you specify are changed.", nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		changed := cmd.Flags().Changed
@@ -217,7 +217,7 @@ func (a *app) schedulerSet() *cobra.Command {
 		}
 		return a.show(&o, cfg, func() error { a.printScheduler(cfg); return nil })
 	}
-	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack fills nodes in turn, spread balances the load")
+	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack packs allocations onto few nodes, spread balances them across nodes")
 	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")
 	cmd.Flags().BoolVar(&preemption, "preemption", true, "allow higher-priority jobs to preempt running allocations; -preemption=false disables this")
 	cmd.Flags().BoolVar(&fairShare, "fair-share", false, "order jobs of equal priority by their namespace's share; -fair-share=false orders them by arrival")

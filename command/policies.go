@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) policyCommands() *cobra.Command {
-	return a.group("policy", "Manage access policies", "A policy grants capabilities in namespaces and in the cluster. `berth policy status admin` lists them all.",
+	return a.group("policy", "Manage access policies", "A policy grants capabilities in namespaces and in the cluster. To list all capabilities, run `berth policy status admin`.",
 		a.policyApply(), a.policyList(), a.policyStatus(), a.policyDelete())
 }
 
@@ -27,7 +27,7 @@ func (a *app) policyApply() *cobra.Command {
 			for _, rule := range rules {
 				namespace, capabilities, _ := strings.Cut(rule, "=")
 				if capabilities == "" {
-					return problem.New(problem.Invalid, "-allow", "invalid rule %q", rule).WithRemedy("write NAMESPACE=CAPABILITY,CAPABILITY")
+					return problem.New(problem.Invalid, "-allow", "invalid rule %q", rule).WithRemedy("use NAMESPACE=CAPABILITY,CAPABILITY")
 				}
 				policy.Namespaces = append(policy.Namespaces, &berthv1.NamespaceRule{Name: namespace, Capabilities: commaList(capabilities)})
 			}

@@ -17,7 +17,7 @@ func (a *app) queueCommand() *cobra.Command {
 	var o output
 	var limit uint32
 	cmd := a.leaf("queue", "Show the waiting jobs in order, and each namespace's share",
-		"Jobs are listed in the order in which they are offered free capacity, with the reason why each waits. "+
+		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
 			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.", nil)
 	cmd.Example = "  berth queue\n  berth queue -namespace research -json"
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -74,7 +74,7 @@ func (a *app) printQueuedJobs(q *berthv1.Queue, now time.Time) error {
 	return nil
 }
 
-// maxListedNodes is the number of held nodes that a row of the queue names.
+// maxListedNodes is the maximum number of held nodes listed in one row of the queue.
 const maxListedNodes = 3
 
 func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {

@@ -15,7 +15,7 @@ func (a *app) raftRecover() *cobra.Command {
 	cmd := a.leaf("recover", "Recover a cluster from one surviving server's data directory",
 		"Use this when a majority of the servers is permanently lost. Stop the surviving server and run this command on its host, as the server's user. "+
 			"The server then starts as a single-server cluster with all the state it had stored. Writes that only reached the lost servers are lost.\n"+
-			"With several survivors, compare them with -dry-run and recover only the one with the highest term, then the highest index.",
+			"If several servers survive, run -dry-run on each and recover only the one with the highest term. If the terms are equal, choose the highest index.",
 		func(ctx context.Context, _ []string) error {
 			cfg, err := f.load(a.Getenv)
 			if err != nil {
@@ -42,7 +42,7 @@ func (a *app) raftRecover() *cobra.Command {
 			return nil
 		})
 	f.register(cmd, []string{"data-dir"})
-	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the stopped server (default data_dir from the configuration)"
+	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the stopped server (default: data_dir from the configuration)"
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the last term and index without recovering")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd

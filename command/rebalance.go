@@ -17,10 +17,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const rebalanceHelp = "Computes moves of service allocations that would free whole nodes: first the GPUs of lightly used GPU nodes, then entire nodes. " +
-	"Each move depends on the ones before it. System and batch jobs, gangs, whole-node allocations and allocations protected by a disruption budget are not moved. " +
+const rebalanceHelp = "Finds moves of service allocations that would free whole nodes. The first moves free all GPUs of lightly used GPU nodes, and later moves empty nodes entirely. " +
+	"Each move depends on the ones before it. System and batch jobs, gangs, whole-node allocations and allocations protected by a disruption budget are not moved.\n" +
 	"-plan only prints the moves. -apply performs them in order: VMs are live-migrated where possible, " +
-	"and other allocations are stopped once their replacement is placed. It stops at the first failure and does not undo completed moves."
+	"and other allocations are stopped once their replacement is placed. The command stops at the first failure and does not undo completed moves."
 
 func (a *app) operatorRebalance() *cobra.Command {
 	var o output
@@ -47,7 +47,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&plan, "plan", false, "print the moves")
 	cmd.Flags().BoolVar(&apply, "apply", false, "perform the moves")
-	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default all pools)")
+	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default: all pools)")
 	cmd.Flags().Uint32Var(&maxMoves, "max-moves", 0, "maximum `number` of moves (default 1000)")
 	o.register(cmd)
 	return cmd

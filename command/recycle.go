@@ -13,14 +13,14 @@ import (
 
 func (a *app) recycleCommands() *cobra.Command {
 	return a.group("recycle", "List, restore and delete retained disks",
-		"VM disks and sticky disks that are no longer in use stay on their node for 7 days, or as long as stateful.recycle specifies.",
+		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle.",
 		a.recycleList(), a.recycleRestore(), a.recycleDelete())
 }
 
 func (a *app) recycleList() *cobra.Command {
 	var o output
 	var disks bool
-	cmd := a.leaf("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. -json and -t print those jobs, or with -disks the disks.", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ func (a *app) recycleRestore() *cobra.Command {
 	var to string
 	cmd := a.leaf("restore JOB|ID", "Restore a stopped job or a retained disk",
 		"With JOB, runs the job's last version again, with its disks.\n"+
-			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The data it replaces goes to the recycle bin.",
+			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The instance's current data is moved to the recycle bin.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -96,7 +96,7 @@ func (a *app) recycleRestore() *cobra.Command {
 			}
 			return a.followVersion(ctx, c, args[0], r, &o, &w)
 		})
-	cmd.Flags().StringVar(&to, "to", "", "restore the disk to the instance of this `allocation` instead of its own")
+	cmd.Flags().StringVar(&to, "to", "", "restore the disk to the instance of this `allocation` instead of its original instance")
 	w.register(cmd)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
@@ -118,7 +118,7 @@ func (a *app) recycleDelete() *cobra.Command {
 			return err
 		}
 		if !job.GetStopped() {
-			return problem.New(problem.Conflict, args[0], "the job is not stopped").WithRemedy("berth job stop %s", args[0])
+			return problem.New(problem.Conflict, args[0], "the job is not stopped").WithRemedy("stop it first with: berth job stop %s", args[0])
 		}
 		machines, err := ownedMachines(ctx, c, job)
 		if err != nil {

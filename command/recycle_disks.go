@@ -16,7 +16,8 @@ import (
 // restoreTimeout bounds a restore, which may copy disks between nodes.
 const restoreTimeout = 24 * time.Hour
 
-// retainedDisks queries the recycle bin. Servers of earlier releases have none.
+// retainedDisks queries the recycle bin. The result is empty for servers that predate the recycle
+// bin.
 func retainedDisks(ctx context.Context, c *client.Client, q *berthv1.ListRetainedDisksRequest) (*berthv1.ListRetainedDisksResponse, error) {
 	r, err := c.Recycle.ListRetainedDisks(ctx, q)
 	if problem.Is(err, problem.Unsupported) {
@@ -65,7 +66,7 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, 
 	})
 }
 
-// diskIDsOfJob returns the ids of a job's retained disks.
+// diskIDsOfJob returns the IDs of a job's retained disks.
 func diskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []string, err error) {
 	bin, err := retainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
 	for _, d := range bin.GetDisks() {
@@ -76,7 +77,8 @@ func diskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []stri
 	return ids, err
 }
 
-// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk with that id.
+// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk
+// with that ID.
 func (a *app) deleteDisks(ctx context.Context, c *client.Client, name string, yes bool) error {
 	ids, err := diskIDsOfJob(ctx, c, name)
 	if err != nil {
@@ -123,10 +125,10 @@ func (a *app) noteKeptDisks(job *berthv1.Job, purge bool) {
 	for _, g := range job.GetGroups() {
 		switch _, explicit := g.DiskRetention(); {
 		case g.MetalTask() != nil:
-			a.printf("The machines of group %s are powered off, and keep their disks until: berth machine clean NAME\n", g.GetName())
+			a.printf("The machines of group %s are powered off, and keep their disks until you run: berth machine clean NAME\n", g.GetName())
 		case explicit || !job.KeepsDisks(g.GetName()):
 		case purge:
-			a.printf("The disks of group %s go to the recycle bin: berth recycle list\n", g.GetName())
+			a.printf("The disks of group %s go to the recycle bin. List them with: berth recycle list\n", g.GetName())
 		default:
 			a.printf("The disks of group %s are kept until the job is purged.\n", g.GetName())
 		}

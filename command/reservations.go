@@ -157,8 +157,8 @@ func (a *app) reservationCreate() *cobra.Command {
 	cmd.Flags().Uint32Var(&count, "count", 0, "`number` of nodes to choose")
 	cmd.Flags().StringArrayVar(&constraints, "constraint", nil, "`constraint` on the chosen nodes, such as node.arch=arm64; repeatable")
 	cmd.Flags().StringVar(&pool, "pool", "", "node `pool` to choose from, or \"all\" (default \"default\")")
-	cmd.Flags().StringVar(&start, "start", "", "start `time` (default now)")
-	cmd.Flags().StringVar(&end, "end", "", "end `time` (default never)")
+	cmd.Flags().StringVar(&start, "start", "", "start `time` (default: now)")
+	cmd.Flags().StringVar(&end, "end", "", "end `time` (default: never)")
 	o.register(cmd)
 	return cmd
 }

@@ -20,7 +20,7 @@ func (a *app) schedulerCommands() *cobra.Command {
 
 func (a *app) schedulerList() *cobra.Command {
 	var o output
-	cmd := a.leaf("list [NAME]", "List external schedulers with their queues and claims", "",
+	cmd := a.leaf("list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {

@@ -68,8 +68,8 @@ func (a *app) serviceInfo() *cobra.Command {
 		}
 		return a.show(&o, s, func() error { return a.printService(s) })
 	})
-	cmd.Flags().StringVar(&tag, "tag", "", "only instances with this `tag`")
-	cmd.Flags().BoolVar(&ready, "ready", false, "only ready instances")
+	cmd.Flags().StringVar(&tag, "tag", "", "show only instances with this `tag`")
+	cmd.Flags().BoolVar(&ready, "ready", false, "show only ready instances")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeServices
 	return cmd

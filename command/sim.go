@@ -42,8 +42,8 @@ func (a *app) simBench() *cobra.Command {
 	var cfg bench.Config
 	var quiet bool
 	cmd := a.simLeaf("bench", "Benchmark placement on a generated cluster",
-		"Generates nodes and ask shapes from -seed, fills the cluster to -util, and then releases and places asks at a steady rate. Times are CPU time of one thread.\n"+
-			"The scheduler (engine) takes turns with reference policies, each on its own copy of the cluster: full_scan scores every node, log2_sample the first log2(n) nodes that fit in a random order, power_of_two two random nodes that fit, and sample_5_percent the next 5 % that fit. Slow references place fewer asks.\n"+
+		"Generates nodes and asks (placement requests) from -seed, and fills the cluster to the utilisation set by -util. Then releases and places asks at a steady rate. All times are CPU time of one thread.\n"+
+			"Berth's scheduler (the engine column) is compared with reference policies, each on its own copy of the cluster. Slow policies place fewer asks. The policies differ in the nodes that they score:\n  full_scan         every node\n  log2_sample       the first log2(n) nodes that fit, in random order\n  power_of_two      two random nodes that fit\n  sample_5_percent  the next 5 % of nodes that fit, in round-robin order\n"+
 			"To show fragmentation, the cluster is finally brought to 70 % utilisation. The result counts the empty nodes, and how many asks for two whole NUMA cells or for 4 GPUs still fit. See docs/bench.md.",
 		func(_ context.Context, out sim.Output) error {
 			progress := a.note
@@ -55,16 +55,16 @@ func (a *app) simBench() *cobra.Command {
 	cmd.Example = "  berth sim bench -nodes 100000 -references log2_sample"
 	f := cmd.Flags()
 	f.IntVar(&cfg.Nodes, "nodes", 10000, "`number` of nodes")
-	f.StringVar(&cfg.Cells, "cells", "mixed", "NUMA cells per node: 1, 2, 4, 8 or mixed (six hardware types, some with GPUs)")
+	f.StringVar(&cfg.Cells, "cells", "mixed", "`number` of NUMA cells per node: 1, 2, 4, 8 or mixed (six hardware types, some with GPUs)")
 	f.IntVar(&cfg.Asks, "asks", 20000, "`number` of asks to measure")
-	f.IntVar(&cfg.Shapes, "shapes", 20, "`number` of distinct ask shapes")
+	f.IntVar(&cfg.Shapes, "shapes", 20, "`number` of distinct ask shapes (combinations of resources)")
 	f.Float64Var(&cfg.Util, "util", 0.8, "`fraction` of the cluster's CPU or memory to keep in use, above 0 and at most 1")
 	f.IntVar(&cfg.JobSize, "job-size", 1, "`number` of instances per ask")
-	f.IntVar(&cfg.Classes, "classes", 0, "`number` of constraint classes, each matching about half of the nodes (default none)")
+	f.IntVar(&cfg.Classes, "classes", 0, "`number` of constraint classes, each matching about half of the nodes (default: none)")
 	f.BoolVar(&cfg.Spread, "spread", false, "spread each ask over racks of 40 nodes")
-	f.BoolVar(&cfg.Verify, "verify", false, "compare every placement with a full scan (distorts the times)")
+	f.BoolVar(&cfg.Verify, "verify", false, "compare every placement with a full scan (makes the measured times unreliable)")
 	f.Uint64Var(&cfg.Seed, "seed", 1, "random `seed`")
-	f.StringSliceVar(&cfg.References, "references", nil, "comma-separated `names` of the reference policies to measure (default all)")
+	f.StringSliceVar(&cfg.References, "references", nil, "comma-separated `names` of the reference policies to measure (default: all)")
 	f.BoolVar(&quiet, "quiet", false, "do not print progress")
 	return cmd
 }
@@ -73,7 +73,7 @@ func (a *app) simQueue() *cobra.Command {
 	var cfg queuesim.Config
 	cmd := a.simLeaf("queue", "Simulate a job queue and report utilisation and waiting times",
 		"Generates a stream of batch jobs, from one GPU to gangs of 64, and runs it in simulated time on nodes with 8 GPUs.\n"+
-			"The same stream runs under three policies. fair-share and fifo are Berth's queue with and without fair share: both hold capacity for the first job and backfill around it. greedy starts every job that fits and holds nothing.\n"+
+			"The same stream runs under three policies. The fair-share and fifo policies are Berth's queue with and without fair share. Both hold capacity for the job at the head of the queue, and backfill with other jobs. The greedy policy starts every job that fits and holds no capacity.\n"+
 			"Utilisation is measured until the last job arrives. BACKLOG counts the jobs that are still pending then.",
 		func(ctx context.Context, out sim.Output) error { return sim.Queue(ctx, out, cfg) })
 	cmd.Example = "  berth sim queue -nodes 32 -load 1.2 -limited 1"
@@ -87,10 +87,10 @@ func (a *app) simQueue() *cobra.Command {
 	return cmd
 }
 
-const replayHelp = "Replays a trace in the format given by -trace. Files may be gzipped, and CSV columns are identified by their headers. Violations are grants that an independent check rejects.\n" +
-	"openb (Alibaba's 2023 GPU trace): places the pods in -pods on the nodes in -nodes, one at a time. Pods never exit, and those that do not fit are dropped. The order comes from -arrivals, or is sampled from -seed until -tune times the cluster's GPUs are requested. Policy berth knows only the demand so far; the others reproduce the FGD paper (USENIX ATC '23). The result shows the allocated and the fragmented share of GPUs as requests grow from 0 to 130 %.\n" +
-	"huawei (mdl1104's VM placement dataset): places the VMs in -pods on the two-cell hosts in -nodes, with racks from -racks. VMs never exit. An affinity group shares a rack or host, an anti-affinity group uses distinct hosts, and fault domains use distinct racks. Fragmentation is the share of free CPUs on hosts that the next VM is not expected to fit.\n" +
-	"azure (Azure's 2017 VM trace): places the VMs in -pods on -hosts identical hosts, each VM in one NUMA cell, and releases them after the lifetimes in -durations. -flavors and -intervals decode the two files.\n" +
+const replayHelp = "Replays a trace in the format given by -trace. Files may be gzipped, and CSV columns are identified by their headers. The result counts violations, which are placements that an independent check finds invalid. The formats are:\n" +
+	"openb (Alibaba's 2023 GPU trace): places the pods in -pods on the nodes in -nodes, one at a time. Pods never exit, and those that do not fit are dropped. The order comes from -arrivals, or pods are sampled at random until their GPU demand reaches -tune times the cluster's capacity. The berth policy knows only the pods that have arrived so far. The other policies reproduce the FGD paper (USENIX ATC '23). The result shows the allocated and the fragmented share of GPUs as requests grow from 0 to 130 %.\n" +
+	"huawei (mdl1104's VM placement dataset): places the VMs in -pods on the hosts in -nodes, which have two NUMA cells each, with racks from -racks. VMs never exit. An affinity group shares a rack or host, an anti-affinity group uses distinct hosts, and fault domains use distinct racks. Fragmentation is the share of free CPUs on hosts where the next VM is not expected to fit.\n" +
+	"azure (Azure's 2017 VM trace): places the VMs in -pods on -hosts identical hosts, each VM in one NUMA cell, and releases them after the lifetimes in -durations. -flavors and -intervals map the codes in those two files to VM sizes and lifetimes.\n" +
 	"events (the output of /v1/events, one JSON object per line): places and releases the allocations in -pods at their recorded times. -nodes optionally names a snapshot with the initial state. Quotas and reservations are ignored."
 
 func (a *app) simReplay() *cobra.Command {
@@ -102,12 +102,12 @@ func (a *app) simReplay() *cobra.Command {
 	f.StringVar(&o.Trace, "trace", "openb", "trace `format`: "+sim.Traces())
 	f.StringVar(&o.Nodes, "nodes", "", "`file` with the nodes")
 	f.StringVar(&o.Pods, "pods", "", "`file` with the workload")
-	f.StringVar(&o.Arrivals, "arrivals", "", "openb: `file` with the order of pods and the tie-break order of nodes (default sampled from -seed)")
+	f.StringVar(&o.Arrivals, "arrivals", "", "openb: `file` with the order of pods and the tie-break order of nodes (default: sampled from -seed)")
 	f.StringVar(&o.Policy, "policy", "berth", "policy `name`: "+strings.Join(replay.Policies(), ", ")+"; for VM traces "+
 		strings.Join(vm.Policies(), ", ")+"; for events "+strings.Join(events.Policies(), ", "))
 	f.Int64Var(&o.Seed, "seed", 42, "openb: random `seed` for the order of pods and for policy Random")
 	f.Float64Var(&o.Tune, "tune", trace.Tune, "openb: total GPU demand as a `multiple` of the cluster's GPUs, without -arrivals")
-	f.StringVar(&o.Racks, "racks", "", "huawei: `file` with the rack of each host (default one rack)")
+	f.StringVar(&o.Racks, "racks", "", "huawei: `file` with the rack of each host (default: one rack)")
 	f.StringVar(&o.Affinity, "affinity", "rack", "huawei: `scope` of an affinity group: rack or host")
 	f.StringVar(&o.Durations, "durations", "", "azure: `file` with the lifetimes of the VMs")
 	f.StringVar(&o.Flavors, "flavors", "", "azure: `file` with the VM flavours")
@@ -125,7 +125,7 @@ func (a *app) simWhatif() *cobra.Command {
 	var live bool
 	var spec specFlags
 	cmd := a.simLeaf("whatif", "Preview the effect of adding, removing or draining nodes, or running a job",
-		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the job's instances, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
+		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the instances of -job, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
 			"-svg draws the resulting NUMA cells, cores, memory, hugepages and devices. In a browser, hover over a resource to see its holder.\n"+
 			"Exit codes: 0 if all instances can be placed, 2 if some cannot, 1 on error.",
 		func(ctx context.Context, out sim.Output) error {
@@ -151,7 +151,7 @@ func (a *app) simWhatif() *cobra.Command {
 	f.StringSliceVar(&w.Remove, "remove-nodes", nil, "comma-separated names or IDs of `nodes` to remove")
 	f.StringSliceVar(&w.Drain, "drain", nil, "comma-separated names or IDs of `nodes` to drain")
 	f.StringVar(&jobFile, "job", "", "spec `file` of a job to run or update")
-	f.StringVar(&w.SVG, "svg", "", "draw the cluster to this `file` (- for stdout)")
+	f.StringVar(&w.SVG, "svg", "", "draw the cluster to this `file` as SVG; use - for standard output")
 	f.BoolVar(&w.ByPriority, "by-priority", false, "colour the drawing by priority instead of by job")
 	spec.register(cmd)
 	return cmd

@@ -28,7 +28,8 @@ type snapshotContent struct {
 	Nodes       int    `json:"nodes"`
 	Evaluations int    `json:"evaluations"`
 	Allocs      int    `json:"allocs"`
-	// Encrypted reports whether a restore needs the server keys, and HasKeys whether the file has them.
+	// Encrypted reports whether a restore needs the server keys. HasKeys reports whether the file
+	// includes them.
 	Encrypted   bool `json:"encrypted,omitempty"`
 	HasKeys     bool `json:"has_keys,omitempty"`
 	wrappedKeys []byte

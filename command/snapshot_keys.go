@@ -26,7 +26,7 @@ const (
 )
 
 func addPassphraseFlag(cmd *cobra.Command, file *string, purpose string) {
-	cmd.Flags().StringVar(file, passphraseFlag, "", purpose+" with the passphrase in `file` (- is standard input)")
+	cmd.Flags().StringVar(file, passphraseFlag, "", purpose+" with the passphrase in `file`; use - for standard input")
 }
 
 func (a *app) readPassphrase(file string) (string, error) {
@@ -45,7 +45,7 @@ func (a *app) readPassphrase(file string) (string, error) {
 	}
 	passphrase := strings.TrimRight(string(data), "\r\n")
 	if utf8.RuneCountInString(passphrase) < minPassphrase || len(data) > maxPassphrase {
-		return "", problem.New(problem.Invalid, "-"+passphraseFlag, "a passphrase has at least %d characters and at most %d bytes", minPassphrase, maxPassphrase)
+		return "", problem.New(problem.Invalid, "-"+passphraseFlag, "the passphrase must have at least %d characters and at most %d bytes", minPassphrase, maxPassphrase)
 	}
 	return passphrase, nil
 }

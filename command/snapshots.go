@@ -14,7 +14,7 @@ import (
 
 func (a *app) snapshotSave() *cobra.Command {
 	var passphraseFile string
-	cmd := a.leaf("save [FILE]", "Save a snapshot of the cluster state", "FILE defaults to berth-<time>.snap; - is standard output. The file is written atomically.",
+	cmd := a.leaf("save [FILE]", "Save a snapshot of the cluster state", "FILE defaults to berth-<time>.snap. Use - for standard output. The file is written atomically.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -47,7 +47,7 @@ func (a *app) snapshotSave() *cobra.Command {
 			if err := os.Rename(tmp.Name(), name); err != nil {
 				return writeError(err)
 			}
-			a.printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, ui.Bytes(uint64(size)), name)
+			a.printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, ui.Bytes(uint64(size)), shellQuote(name))
 			return nil
 		})
 	addPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")

@@ -18,7 +18,7 @@ func (a *app) systemCommands() *cobra.Command {
 
 func (a *app) systemGC() *cobra.Command {
 	var o output
-	cmd := a.leaf("gc", "Run garbage collection now", "Deletes dead jobs, terminal allocations, old evaluations and down nodes without waiting for their retention to expire.",
+	cmd := a.leaf("gc", "Run garbage collection now", "Deletes stopped and finished jobs, terminal allocations, old evaluations and down nodes without waiting for their retention to expire.",
 		func(ctx context.Context, _ []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -43,7 +43,7 @@ var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "r
 func (a *app) eventsCommand() *cobra.Command {
 	var req berthv1.StreamEventsRequest
 	cmd := a.leaf("events", "Stream cluster events, one JSON object per line",
-		"Runs until Ctrl-C and reconnects if a server fails. Each event has an index; use -index to resume after one.", nil)
+		"Runs until Ctrl-C and reconnects if a server fails. Each event has an index. To resume after an event, pass its index to -index.", nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		for _, t := range req.GetTopics() {
@@ -69,7 +69,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		}
 		return err
 	}
-	cmd.Flags().Uint64Var(&req.Index, "index", 0, "start after this `revision` (default only new events)")
+	cmd.Flags().Uint64Var(&req.Index, "index", 0, "start after the event with this `index` (default: only new events)")
 	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "stream only these `topics`: "+strings.Join(eventTopics, ", "))
 	cmd.Flags().StringVar(&req.Job, "job", "", "stream only the events of this `job`")
 	return cmd

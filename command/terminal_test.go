@@ -58,7 +58,7 @@ func TestTerminal(t *testing.T) {
 		want, not  []string
 	}{
 		{name: "progress is drawn in place", args: []string{"job", "run", spec},
-			want: []string{"  placed     3/3   n1 n2", "\x1b[2A\x1b[J", "  running    3/3", "Done. berth job status api"}},
+			want: []string{"  placed     3/3   n1 n2", "\x1b[2A\x1b[J", "  running    3/3", "Done. For details, run: berth job status api"}},
 		{name: "statuses have colours", args: []string{"node", "status"}, want: []string{"\x1b[32mready\x1b[0m"}},
 		{name: "NO_COLOR disables colours", env: noColor, args: []string{"node", "status"}, want: []string{"ready"}, not: []string{"\x1b["}},
 		{name: "a flag disables colours", args: []string{"node", "status", "-no-color"}, want: []string{"ready"}, not: []string{"\x1b["}},

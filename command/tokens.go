@@ -27,10 +27,10 @@ func (a *app) tokenCreate() *cobra.Command {
 	var ttl time.Duration
 	cmd := a.leaf("create NAME POLICY...", "Create a token and print its secret",
 		"POLICY is a built-in role (admin, operator, developer, viewer, scheduler) or a custom policy. "+
-			"POLICY:NAMESPACE limits it to a namespace, as in `berth token create alice developer:shop`.",
+			"POLICY:NAMESPACE limits the policy to a namespace, as in `berth token create alice developer:shop`.",
 		func(ctx context.Context, args []string) error {
 			if a.flags.namespace != "" {
-				return problem.New(problem.Invalid, "-namespace", "this flag does not limit a token").WithRemedy("write POLICY:%s", a.flags.namespace)
+				return problem.New(problem.Invalid, "-namespace", "this flag does not limit a token").WithRemedy("use POLICY:%s", a.flags.namespace)
 			}
 			c, err := a.api()
 			if err != nil {
@@ -48,7 +48,7 @@ func (a *app) tokenCreate() *cobra.Command {
 			})
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", 30*24*time.Hour, "lifetime of the token")
-	cmd.Flags().Uint32Var(&q.RateLimit, "rate-limit", 0, "`requests` per second (default: the servers' auth.rate_limit)")
+	cmd.Flags().Uint32Var(&q.RateLimit, "rate-limit", 0, "maximum `requests` per second (default: the servers' auth.rate_limit)")
 	o.register(cmd)
 	return cmd
 }
@@ -91,7 +91,7 @@ func (a *app) tokenList() *cobra.Command {
 }
 
 func (a *app) tokenRevoke() *cobra.Command {
-	return a.leaf("revoke TOKEN", "Revoke a token and end its open streams", "TOKEN is an ID, a unique name or the secret.", func(ctx context.Context, args []string) error {
+	return a.leaf("revoke TOKEN", "Revoke a token and close its open streams", "TOKEN is an ID, a unique name or the secret.", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -109,7 +109,7 @@ func (a *app) tokenRecover() *cobra.Command {
 	var f daemonFlags
 	var ttl time.Duration
 	cmd := a.leaf("recover", "Create an admin token on a server's host",
-		"Use this when every admin token is lost or has expired. It needs write access to the data directory of a server, which can keep running.",
+		"Use this when every admin token is lost or has expired. The command needs write access to a server's data directory. The server can keep running.",
 		func(context.Context, []string) error {
 			cfg, err := f.load(a.Getenv)
 			if err != nil {
@@ -129,7 +129,7 @@ func (a *app) tokenRecover() *cobra.Command {
 			return nil
 		})
 	f.register(cmd, []string{"data-dir"})
-	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the server (default data_dir from the configuration)"
+	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the server (default: data_dir from the configuration)"
 	cmd.Flags().DurationVar(&ttl, "ttl", 24*time.Hour, "lifetime of the token")
 	return cmd
 }

@@ -17,7 +17,7 @@ import (
 
 func (a *app) varCommands() *cobra.Command {
 	return a.group("var", "Manage variables (key/value data for task templates)",
-		"A variable holds up to 60 KiB of keys and values under a path such as app/db. A secured cluster encrypts variables; check with: berth operator keyring status",
+		"A variable holds up to 60 KiB of keys and values under a path such as app/db. A secured cluster encrypts variables. To check the encryption, run: berth operator keyring status",
 		a.varList(), a.varGet(), a.varPut(), a.varDelete())
 }
 
@@ -169,7 +169,7 @@ func (a *app) varDelete() *cobra.Command {
 type checkRevision struct{ revision uint64 }
 
 func (f *checkRevision) register(cmd *cobra.Command) {
-	cmd.Flags().Uint64Var(&f.revision, "check", 0, "proceed only if the variable is at `revision`; 0 requires that it does not exist")
+	cmd.Flags().Uint64Var(&f.revision, "check", 0, "proceed only if the variable is at `revision`; with 0, proceed only if the variable does not exist")
 }
 
 func (f *checkRevision) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check") }

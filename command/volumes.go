@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const volumeNodeUsage = "name or ID of the `node`, if several have a volume of this name"
+const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volume with this name"
 
 func (a *app) volumeCommands() *cobra.Command {
 	return a.group("volume", "Manage volumes (directories that outlive jobs)",
@@ -77,7 +77,7 @@ func (a *app) volumeList() *cobra.Command {
 			return a.table(t)
 		})
 	})
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that start with `prefix`")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.register(cmd)
 	return cmd
 }
@@ -153,7 +153,7 @@ func (a *app) volumeDelete() *cobra.Command {
 		return nil
 	})
 	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
-	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the record")
+	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the volume's record and leave its data on the node")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

@@ -16,10 +16,10 @@ import (
 // Agent configures `berth bench agent`, which starts this program as a server and an agent, runs
 // tasks with the exec driver, and measures the processes from outside.
 type Agent struct {
-	// Tasks is the size of the job whose start is timed, Sleeping the number of idle tasks, and
-	// Single the number of one-task jobs for the latency measurement.
+	// Tasks is the number of tasks in the job whose start is timed. Sleeping is the number of idle
+	// tasks. Single is the number of one-task jobs for the latency measurement.
 	Tasks, Sleeping, Single int
-	// Settle is the delay before memory is measured, and Nap the period over which the CPU time of
+	// Settle is the delay before memory is measured. Nap is the period over which the CPU time of
 	// sleeping tasks is measured.
 	Settle, Nap time.Duration
 	// Dir is an empty data directory that the caller removes. It contains no mounts after Run

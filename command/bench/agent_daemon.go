@@ -38,11 +38,11 @@ func startDaemon(logPath string, fail context.CancelCauseFunc, args ...string) (
 	d := &daemon{cmd: exec.Command(program), logPath: logPath, exited: make(chan struct{})}
 	d.cmd.Args = append([]string{"berth"}, args...)
 	d.cmd.Stdout, d.cmd.Stderr = out, out
-	// A separate process group keeps Ctrl-C from the daemons, so that they are stopped in order.
+	// A separate process group shields the daemons from Ctrl-C, so that they are stopped in order.
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	d.cmd.Env = []string{"BERTH_AGENT_CONTAINER_PRIVATE=true"} // leave the host's containerd alone
+	d.cmd.Env = []string{"BERTH_AGENT_CONTAINER_PRIVATE=true"} // do not use the host's containerd
 	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "BERTH_") { // those configure the host's real daemons
+		if !strings.HasPrefix(e, "BERTH_") { // BERTH_ variables configure the host's real daemons
 			d.cmd.Env = append(d.cmd.Env, e)
 		}
 	}

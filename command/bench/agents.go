@@ -21,16 +21,16 @@ import (
 // all sessions, but a few spread the work.
 const connsPerServer = 2
 
-// maxConcurrentOpens limits concurrent session setups per server. A real fleet does not connect in
-// one instant, and the measurement is the servers' admission rate.
+// maxConcurrentOpens limits concurrent session setups per server. The agents of a real fleet do
+// not all connect simultaneously, and the benchmark measures the servers' admission rate.
 const maxConcurrentOpens = 256
 
 // agents simulates sessions that report their assignments as running without running them. They
 // decode as little as possible, so that the servers dominate the measurement.
 type agents struct {
 	nodes []*berthv1.Node
-	// onArrival is called when n new allocations of a job reach an agent whose session is on the
-	// server with that index.
+	// onArrival is called when n new allocations of a job reach an agent. server is the index of
+	// the server that holds the agent's session.
 	onArrival func(job string, server, n int, at time.Time)
 
 	dir      string // see Fleet

@@ -23,8 +23,8 @@ import (
 type Container struct {
 	// Archive is an OCI archive of an image that contains sleep.
 	Archive string
-	// Starts is the number of timed starts on each side. Idle containers are left running to
-	// measure memory.
+	// Starts is the number of timed starts, for Berth and for ctr each. Idle is the number of
+	// containers that are left running to measure memory.
 	Starts, Idle int
 	// Dir, Timeout and Progress are as in Agent.
 	Dir      string
@@ -82,7 +82,7 @@ func (c Container) job(name string, count int) *berthv1.Job {
 	return j
 }
 
-// measureStarts alternates between the two sides, so both see the same load.
+// measureStarts alternates between ctr and Berth, so that both run under the same load.
 func (c Container) measureStarts(h *host, r *ContainerResult) error {
 	logf(c.Progress, "starting %d containers with Berth and with ctr", c.Starts)
 	image, err := h.ctr("images", "list", "--quiet")

@@ -78,8 +78,8 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 	})
 }
 
-// reportInterval batches arrivals, because reading them costs the servers' process CPU time. A
-// job's arrivals within one interval get the timestamp of the last.
+// reportInterval is the period over which arrivals are batched, because reading them uses CPU time
+// in the servers' process. A job's arrivals within one interval all get the latest timestamp.
 const reportInterval = 10 * time.Millisecond
 
 // arrivalKey identifies a job and the server through which its allocations arrived.
@@ -123,11 +123,11 @@ func readArrival(line string) (job string, server, n int, at time.Time, err erro
 	return job, server, n, time.Unix(0, nanos), err
 }
 
-// A small fleet has a small heap, which may grow so that garbage collection does not take CPU time
-// from the servers.
+// A small fleet has a small heap, so it runs with a high GC percentage. Garbage collection then
+// takes less CPU time from the servers.
 const (
 	fleetGC        = 800    // percent
-	smallFleetSize = 10_000 // about 30 KB each
+	smallFleetSize = 10_000 // nodes, at about 30 KB each
 )
 
 // benchCommand returns a command that runs a `berth bench` subcommand of this program.

@@ -8,8 +8,9 @@ import (
 
 // Legs breaks down the latency of a one-allocation job from submission to its agent.
 type Legs struct {
-	// The legs are consecutive. They end when the leader proposes the job, applies the job,
-	// applies its allocation (0 if in the same entry), and when the agent receives it.
+	// The legs are consecutive phases. They end, in order, when the leader proposes the job,
+	// applies the job and applies its allocation (0 if both are in one log entry), and when the
+	// agent receives the allocation.
 	ToLeader   Quantiles `json:"to_leader"`
 	Registered Quantiles `json:"registered"`
 	Placed     Quantiles `json:"placed"`

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cpuTimes is cumulative CPU time. In-process agents count as servers.
+// cpuTimes is cumulative CPU time. Agents that run in this process are included in servers.
 type cpuTimes struct{ servers, agents time.Duration }
 
 func (r *run) cpu() (t cpuTimes) {

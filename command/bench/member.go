@@ -17,7 +17,7 @@ import (
 type Member struct {
 	Servers, Nodes int // cluster size
 	Dir            string
-	Ports          []string // its previous ports
+	Ports          []string // addresses that the server used before the restart
 	Join           string   // gossip address of another server
 	// Revision is the state revision to catch up to.
 	Revision uint64
@@ -81,7 +81,7 @@ func (r *run) restart(ctx context.Context, i int, revision uint64) (time.Duratio
 	return took, nil
 }
 
-// runMember runs m, as a subprocess if the agents are in one too.
+// runMember runs m. It uses a subprocess if the simulated agents also run in a subprocess.
 func (r *run) runMember(ctx context.Context, m Member, in io.Reader, out io.Writer) error {
 	if !r.plane.Apart {
 		return m.Run(ctx, in, out)

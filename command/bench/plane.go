@@ -65,8 +65,8 @@ type Result struct {
 	CPUPerAlloc       float64 `json:"cpu_us_per_alloc"`
 	PlacedCPUPerAlloc float64 `json:"cpu_until_durable_us_per_alloc"`
 	AgentsCPUPerAlloc float64 `json:"agents_cpu_us_per_alloc"`
-	// AllocsPerCPUSecond divides by the CPU time of servers and agents, so it does not depend on
-	// other load on the host. CPUsUsed is their average CPU usage in that period.
+	// AllocsPerCPUSecond is the number of allocations per second of server and agent CPU time, so
+	// it does not depend on other load on the host. CPUsUsed is the average number of CPUs in use.
 	AllocsPerCPUSecond float64 `json:"allocs_per_cpu_second"`
 	CPUsUsed           float64 `json:"cpus_used"`
 

@@ -21,10 +21,10 @@ import (
 
 const credentialTTL = 24 * time.Hour
 
-// keysFile is in the directory of a secured run, where all of its processes find it.
+// keysFile returns the path of a secured run's keys, which all processes of the run share.
 func keysFile(runDir string) string { return filepath.Join(runDir, "keys.json") }
 
-// loadKeys returns nil for an unsecured run.
+// loadKeys returns the keys of a secured run, or nil for an unsecured run.
 func loadKeys(runDir string) (*pki.ServerKeys, error) {
 	if _, err := os.Stat(keysFile(runDir)); runDir == "" || os.IsNotExist(err) {
 		return nil, nil
@@ -50,7 +50,8 @@ func (r *run) createCredentials() error {
 	return pki.WriteFile(keysFile(r.dir), keys.Export())
 }
 
-// importToken has the first server import the admin token before other servers receive it.
+// importToken makes the first server import the admin token, before any other server gets a
+// request with that token.
 func (r *run) importToken(ctx context.Context) error {
 	conn, err := r.conn(r.addresses[0])
 	if err == nil && r.plane.Secured {
@@ -93,9 +94,10 @@ func nodeCredentials(keys *pki.ServerKeys, node *berthv1.Node) (credentials.Tran
 	return credentials.NewTLS(nodeKeys.ClientTLS()), nil
 }
 
-// SecurityCost compares a secured control plane with an unsecured one. A certificate names one node,
-// so secured agents cannot share connections as the simulated ones otherwise do. Unsecured separates
-// the cost of connections from the cost of security.
+// SecurityCost compares a secured control plane with an unsecured one. A certificate identifies
+// one node, so secured agents cannot share connections as simulated agents otherwise do. The
+// Unsecured run also has one connection per node, which separates the cost of connections from the
+// cost of security.
 type SecurityCost struct {
 	Shared    *Result `json:"unsecured_shared_connections"`
 	Unsecured *Result `json:"unsecured"`

@@ -35,8 +35,8 @@ type simAgent struct {
 	server   int // index of the server that was dialed last
 	allocs   map[rows.ID]struct{}
 	sequence uint64
-	// Like a real agent, it has one report in flight (reported), and repeats it until it is
-	// durable. Later updates accumulate, already encoded, in updates.
+	// Like a real agent, a simAgent has at most one report in flight (reported), and resends that
+	// report until it is durable. Later updates accumulate, already encoded, in updates.
 	reported mem.SliceBuffer
 	updates  []byte
 
@@ -134,9 +134,9 @@ func (s *simAgent) send(m mem.SliceBuffer) error {
 	return s.stream.SendMsg(m)
 }
 
-// sendHeartbeats sends a heartbeat each period until ctx is cancelled; as with real agents, a
-// report can replace one. It uses timers to avoid one goroutine per node. lastSent is the time of
-// the previous heartbeat.
+// sendHeartbeats sends a heartbeat each period until ctx is cancelled. As with real agents, a
+// report counts as a heartbeat. Timers avoid one goroutine per node. lastSent is the time of the
+// previous heartbeat.
 func (s *simAgent) sendHeartbeats(ctx context.Context, lastSent time.Time) {
 	if ctx.Err() != nil {
 		return
@@ -155,7 +155,7 @@ func (s *simAgent) sendHeartbeats(ctx context.Context, lastSent time.Time) {
 // heartbeat is an encoded AgentMessage with an empty Heartbeat.
 var heartbeat = mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), nil))
 
-// handleAck sends the next report after a durable one, and repeats one that was not durable.
+// handleAck sends the next report if the previous one is durable, and otherwise resends it.
 func (s *simAgent) handleAck(body []byte) error {
 	ack := &berthv1.ReportAck{}
 	if err := proto.Unmarshal(body, ack); err != nil {

@@ -5,17 +5,17 @@ import "time"
 // Container configures the container driver.
 type Container struct {
 	Socket            string            `cfg:"socket" check:"path" doc:"Socket of containerd. Default /run/containerd/containerd.sock."`
-	Private           bool              `cfg:"private" doc:"Run a private containerd below data_dir instead of using socket. Default: only with -dev, if no containerd is running."`
+	Private           bool              `cfg:"private" doc:"Run a private containerd below data_dir instead of connecting to socket. Default: false, except with -dev when no containerd is running."`
 	Snapshotter       string            `cfg:"snapshotter" check:"word" doc:"containerd snapshotter. Default overlayfs."`
 	Runtimes          map[string]string `cfg:"runtimes" doc:"Runtimes in addition to runc, runsc and kata, each a containerd runtime type or the path of a runc-compatible binary: { crun = \"/usr/bin/crun\" }."`
 	AllowPrivileged   bool              `cfg:"allow_privileged" doc:"Allow privileged containers, any capability and any seccomp setting."`
-	AllowCapabilities []string          `cfg:"allow_capabilities" doc:"Capabilities that cap_add may add to the default set."`
+	AllowCapabilities []string          `cfg:"allow_capabilities" doc:"Linux capabilities that jobs may request with cap_add, in addition to the default set."`
 	HostPaths         []string          `cfg:"host_paths" check:"path" doc:"Host files and directories that containers may bind-mount. Default: none."`
 	ImageDirs         []string          `cfg:"image_dirs" check:"path" doc:"Directories from which jobs may load image archives. Default: none; with -dev: all."`
-	DockerConfig      string            `cfg:"docker_config" check:"path" doc:"Directory of the Docker config.json with registry credentials and helpers. Default: $DOCKER_CONFIG or ~/.docker."`
+	DockerConfig      string            `cfg:"docker_config" check:"path" doc:"Directory that contains Docker's config.json, for registry credentials and credential helpers. Default: $DOCKER_CONFIG or ~/.docker."`
 	CertsDirs         []string          `cfg:"certs_dirs" check:"path" doc:"Directories with certificates or a hosts.toml per registry. Default: /etc/containerd/certs.d and /etc/docker/certs.d."`
 	Mirrors           map[string]string `cfg:"mirrors" doc:"Mirror to try first, by registry: { \"docker.io\" = \"https://mirror.example\" }."`
-	PlainHTTP         []string          `cfg:"plain_http" check:"hostport" doc:"Registries without TLS, in addition to those on loopback."`
+	PlainHTTP         []string          `cfg:"plain_http" check:"hostport" doc:"Registries to access without TLS, in addition to those on loopback."`
 	PullStallTimeout  time.Duration     `cfg:"pull_stall_timeout" doc:"How long a registry may send no data before the request fails. Default 30s."`
 	ImageMaxAge       time.Duration     `cfg:"image_max_age" doc:"How long an unused image is kept. Default 72h."`
 	ImageGCThreshold  int               `cfg:"image_gc_threshold" check:"between 1 and 100" doc:"Disk usage, in percent, above which unused images are deleted early. Default 85."`

@@ -9,22 +9,22 @@ import (
 
 // Devices selects and configures the node's devices.
 type Devices struct {
-	Include          []string `cfg:"include" doc:"Glob patterns for the only devices to offer: ID, kind, PCI address, vendor:device, UUID, PF or plugin resource. Default: GPUs, accelerators, VFs and plugin devices."`
+	Include          []string `cfg:"include" doc:"Offer only the devices that match these glob patterns. A pattern matches a device's ID, kind, PCI address, vendor:device, UUID, physical function or plugin resource. Default: GPUs, accelerators, VFs and plugin devices."`
 	Exclude          []string `cfg:"exclude" doc:"Glob patterns for devices that are never offered."`
 	KubeletPluginDir string   `cfg:"kubelet_plugin_dir" check:"path" doc:"Directory where kubelet device plugins register, usually /var/lib/kubelet/device-plugins. Default: plugins are disabled."`
 	NVIDIADriverRoot string   `cfg:"nvidia_driver_root" check:"path" doc:"Root of the NVIDIA driver installation. Default /."`
-	FatalXids        []int    `cfg:"fatal_xids" check:"between 1 and 999" doc:"Xid errors that fail a GPU, in addition to the built-in list."`
-	SRIOV            []SRIOV  `cfg:"sriov" doc:"The VFs of one physical function (PF). The label is its interface name or PCI address."`
+	FatalXids        []int    `cfg:"fatal_xids" check:"between 1 and 999" doc:"NVIDIA Xid errors that mark a GPU as unhealthy, in addition to the built-in list."`
+	SRIOV            []SRIOV  `cfg:"sriov" doc:"SR-IOV virtual functions (VFs) of one physical function (PF). The label is the PF's interface name or PCI address."`
 }
 
 // SRIOV configures the VFs of one physical function.
 type SRIOV struct {
 	Name              string
-	VFs               int    `cfg:"vfs" check:"between 1 and 4096" doc:"Number of VFs to enable. It is not changed while a VF is in use. Default: leave it unchanged."`
+	VFs               int    `cfg:"vfs" check:"between 1 and 4096" doc:"Number of VFs to enable. The number is not changed while a VF is in use. Default: the current number."`
 	Network           string `cfg:"network" check:"word" doc:"Name by which jobs request these VFs."`
 	VLAN              int    `cfg:"vlan" check:"between 0 and 4094" doc:"VLAN that the PF enforces. Default: untagged."`
 	RateMbit          int    `cfg:"rate_mbit" check:"between 0 and 10000000" doc:"Transmit limit per VF in Mbit/s. Default: unlimited."`
-	MTU               int    `cfg:"mtu" check:"between 68 and 65535" doc:"MTU of each VF's interface. Default: the driver's."`
+	MTU               int    `cfg:"mtu" check:"between 68 and 65535" doc:"MTU of each VF's interface. Default: set by the network driver."`
 	Trust             bool   `cfg:"trust" doc:"Allow VFs to change their MAC address and use promiscuous mode."`
 	DisableSpoofCheck bool   `cfg:"disable_spoof_check" doc:"Allow VFs to send frames with any source MAC address."`
 	FirstAddress      string `cfg:"first_address" doc:"Address of VF 0 in CIDR notation; VF n gets this address plus n. Use a different range on each node."`
@@ -33,7 +33,7 @@ type SRIOV struct {
 func (d Devices) check(report func(field, remedy, format string, args ...any)) {
 	for _, pattern := range slices.Concat(d.Include, d.Exclude) {
 		if _, err := path.Match(pattern, ""); err != nil {
-			report("agent.devices", `write it like "0000:3b:*" or "gpu"`, "invalid device pattern %q", pattern)
+			report("agent.devices", `use a value such as "0000:3b:*" or "gpu"`, "invalid device pattern %q", pattern)
 		}
 	}
 	d.checkAddresses(report)
@@ -54,7 +54,7 @@ func (d Devices) checkAddresses(report func(field, remedy, format string, args .
 		field := fmt.Sprintf("agent.devices.sriov[%s].first_address", pf.Name)
 		first, err := netip.ParsePrefix(pf.FirstAddress)
 		if err != nil || first.Addr().IsMulticast() || first.Addr().IsUnspecified() {
-			report(field, `write it like "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
+			report(field, `use a value such as "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
 			continue
 		}
 		for n, ip := 0, first.Addr(); n < max(pf.VFs, 1); n, ip = n+1, ip.Next() {

@@ -116,7 +116,7 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		case f == nil:
 			p.add(attr.NameRange, fmt.Sprintf("unknown attribute %q in %s", attr.Name, blockName), suggestion(attr.Name, fields))
 		case f.block, f.isLabeled():
-			p.add(attr.NameRange, fmt.Sprintf("%q is a block", attr.Name), fmt.Sprintf("write it as %s { ... }", attr.Name))
+			p.add(attr.NameRange, fmt.Sprintf("%q is a block", attr.Name), fmt.Sprintf("use %s { ... }", attr.Name))
 		default:
 			p.attribute(attr, f)
 		}
@@ -130,9 +130,9 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		case f.isLabeled():
 			p.labeledBlock(b, f, seen)
 		case !f.block && f.value.Kind() == reflect.Map:
-			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute", b.Type), fmt.Sprintf("write it as %s = { ... }", b.Type))
+			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute", b.Type), fmt.Sprintf("use %s = { ... }", b.Type))
 		case !f.block:
-			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute, not a block", b.Type), fmt.Sprintf("write it as %s = ...", b.Type))
+			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute, not a block", b.Type), fmt.Sprintf("use %s = ...", b.Type))
 		case len(b.Labels) > 0:
 			p.add(b.LabelRanges[0], fmt.Sprintf("the block %q takes no label", b.Type), "")
 		case seen[b.Type]:

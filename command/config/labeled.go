@@ -19,7 +19,7 @@ func (f *field) isLabeled() bool {
 // labeledBlock adds a block to f, or merges it into the one with that label from an earlier file.
 func (p *parser) labeledBlock(b *hclsyntax.Block, f *field, seen map[string]bool) {
 	if len(b.Labels) != 1 || b.Labels[0] == "" {
-		p.add(b.TypeRange, fmt.Sprintf("block %q needs one label", b.Type), "write it as "+b.Type+labelPlaceholder+" { ... }")
+		p.add(b.TypeRange, fmt.Sprintf("block %q needs one label", b.Type), "use "+b.Type+labelPlaceholder+" { ... }")
 		return
 	}
 	key := fmt.Sprintf("%s %q", b.Type, b.Labels[0])

@@ -135,7 +135,7 @@ func (c *Config) ReadEnv(getenv func(string) string) error {
 	return nil
 }
 
-// Set sets the setting at path from a flag's value. Errors name flag.
+// Set sets the setting at path from a flag's value. flag is the name to use in errors.
 func (c *Config) Set(flag, path, text string) error {
 	var err error
 	walk(c, func(f field) {

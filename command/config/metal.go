@@ -11,18 +11,18 @@ import (
 
 // Metal configures the conductor of bare-metal machines.
 type Metal struct {
-	Zone         string         `cfg:"zone" check:"word" doc:"Zone whose machines this conductor manages. Default default."`
+	Zone         string         `cfg:"zone" check:"word" doc:"Zone whose machines this conductor manages. Default \"default\"."`
 	BootDir      string         `cfg:"boot_dir" check:"path" doc:"Output directory of berth machine ramdisk build. Default /var/lib/berth-boot."`
-	HTTPPort     int            `cfg:"http_port" check:"between 1 and 65535" doc:"Port for boot files and phone-home calls. Default 7465."`
-	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"Port for ramdisks. Default 7466."`
+	HTTPPort     int            `cfg:"http_port" check:"between 1 and 65535" doc:"HTTP port that serves boot files and receives phone-home calls from installed machines. Default 7465."`
+	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"HTTPS port that the ramdisks on machines connect to. Default 7466."`
 	Console      string         `cfg:"console" doc:"Serial console of the ramdisk. Default ttyS0,115200 on amd64 and ttyAMA0,115200 on arm64."`
-	BMCCAFile    string         `cfg:"bmc_ca_file" check:"path" doc:"CA certificates of Redfish BMCs. Default: the system's roots."`
-	Attempts     int            `cfg:"attempts" check:"between 1 and 20" doc:"Attempts of an operation before the machine is quarantined. Default 3."`
+	BMCCAFile    string         `cfg:"bmc_ca_file" check:"path" doc:"CA certificates of Redfish BMCs. Default: the host's root CAs."`
+	Attempts     int            `cfg:"attempts" check:"between 1 and 20" doc:"Number of times that an operation is attempted before the machine is quarantined. Default 3."`
 	BootTimeout  time.Duration  `cfg:"boot_timeout" doc:"Timeout of each netboot stage: DHCP, kernel download and ramdisk start. Default 10m."`
 	StallTimeout time.Duration  `cfg:"stall_timeout" doc:"How long writing or erasing a disk may make no progress. Default 2m."`
 	LLDPWait     time.Duration  `cfg:"lldp_wait" doc:"How long inspection waits for the switches' LLDP announcements. Default 35s."`
-	ImageCache   Size           `cfg:"image_cache" doc:"Disk space for images that no deployment uses. Default 32GiB."`
-	Networks     []MetalNetwork `cfg:"network" doc:"A provisioning network. The label is its interface."`
+	ImageCache   Size           `cfg:"image_cache" doc:"Disk space for cached images that no installation is using. Default 32GiB."`
+	Networks     []MetalNetwork `cfg:"network" doc:"A provisioning network. The label is the name of the conductor's interface on that network."`
 }
 
 // MetalNetwork configures DHCP on one interface.
@@ -52,7 +52,7 @@ func (m Metal) check(drivers []string, report func(field, remedy, format string,
 		report("agent.metal", `add "metal" to agent.drivers`, "the block has no effect without the metal driver")
 	}
 	if !consolePattern.MatchString(m.Console) {
-		report("agent.metal.console", `write it like "ttyS1,115200"`, "invalid console %q", m.Console)
+		report("agent.metal.console", `use a value such as "ttyS1,115200"`, "invalid console %q", m.Console)
 	}
 	if m.HTTPPort != 0 && m.HTTPPort == m.HTTPSPort {
 		report("agent.metal.https_port", "use two ports", "%d is also the http_port", m.HTTPPort)
@@ -60,7 +60,7 @@ func (m Metal) check(drivers []string, report func(field, remedy, format string,
 	for _, n := range m.Networks {
 		field := fmt.Sprintf("agent.metal.network[%s]", n.Name)
 		if first, _ := n.Addresses(); n.Range != "" && !first.IsValid() {
-			report(field+".range", `write it like "10.0.0.100-10.0.0.200"`, "invalid range %q", n.Range)
+			report(field+".range", `use a value such as "10.0.0.100-10.0.0.200"`, "invalid range %q", n.Range)
 		}
 		announced := slices.DeleteFunc(append([]string{n.Router}, n.DNS...), func(s string) bool { return s == "" })
 		if n.Range == "" && len(announced) > 0 {

@@ -106,14 +106,14 @@ func (f *field) setString(text string) *valueError {
 	case durationType:
 		d, err := time.ParseDuration(text)
 		if err != nil || d < 0 {
-			return &valueError{fmt.Sprintf("%q is not a duration", text), `write it like "30s" or "1h30m"`}
+			return &valueError{fmt.Sprintf("%q is not a duration", text), `use a value such as "30s" or "1h30m"`}
 		}
 		f.value.SetInt(int64(d))
 		return nil
 	case sizeType:
 		n, ok := parseSize(text)
 		if !ok {
-			return &valueError{fmt.Sprintf("%q is not a size", text), `write it like "512MiB" or "2GiB"`}
+			return &valueError{fmt.Sprintf("%q is not a size", text), `use a value such as "512MiB" or "2GiB"`}
 		}
 		f.value.SetUint(n)
 		return nil
@@ -150,7 +150,7 @@ func parseSize(text string) (uint64, bool) {
 func checkInt(check string, n int64) *valueError {
 	var from, to int64
 	if _, err := fmt.Sscanf(check, "between %d and %d", &from, &to); err == nil && (n < from || n > to) {
-		return &valueError{fmt.Sprintf("%d is out of range", n), fmt.Sprintf("it must be from %d to %d", from, to)}
+		return &valueError{fmt.Sprintf("%d is out of range", n), fmt.Sprintf("use a number from %d to %d", from, to)}
 	}
 	return nil
 }
@@ -166,14 +166,14 @@ func checkString(check, text string) *valueError {
 	switch check {
 	case "path":
 		if !filepath.IsAbs(text) {
-			return &valueError{fmt.Sprintf("%q is not an absolute path", text), "start it with /"}
+			return &valueError{fmt.Sprintf("%q is not an absolute path", text), "use a path that starts with /"}
 		}
 	case "place":
 		if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" {
 			return nil
 		}
 		if !filepath.IsAbs(text) {
-			return &valueError{fmt.Sprintf("%q is neither an absolute path nor a URL", text), "write it like /srv/backups or https://host/backups/"}
+			return &valueError{fmt.Sprintf("%q is neither an absolute path nor a URL", text), "use a value such as /srv/backups or https://host/backups/"}
 		}
 	case "base url":
 		return checkBaseURL(text)
@@ -183,7 +183,7 @@ func checkString(check, text string) *valueError {
 		}
 	case "prefix":
 		if _, err := parsePrefix(text); err != nil {
-			return &valueError{fmt.Sprintf("%q is not an IP address or CIDR prefix", text), `write it like "169.254.10.0/24"`}
+			return &valueError{fmt.Sprintf("%q is not an IP address or CIDR prefix", text), `use a value such as "169.254.10.0/24"`}
 		}
 	case "hostport":
 		return checkHostPort(text)
@@ -193,11 +193,11 @@ func checkString(check, text string) *valueError {
 		}
 	case "taint":
 		if _, err := ParseTaint(text); err != nil {
-			return &valueError{fmt.Sprintf("%q is not a taint", text), "write it like dedicated=web:keep_off or spot:avoid"}
+			return &valueError{fmt.Sprintf("%q is not a taint", text), "use a value such as dedicated=web:keep_off or spot:avoid"}
 		}
 	case "cpus":
 		if _, err := topology.ParseCPUSet(text); err != nil {
-			return &valueError{fmt.Sprintf("%q is not a list of CPUs", text), `write it like "0,64" or "0-3"`}
+			return &valueError{fmt.Sprintf("%q is not a list of CPUs", text), `use a value such as "0,64" or "0-3"`}
 		}
 	case "base64 key":
 		if key, err := base64.StdEncoding.DecodeString(text); err != nil || !slices.Contains([]int{16, 24, 32}, len(key)) {
@@ -213,14 +213,14 @@ func checkHostPort(text string) *valueError {
 	if err != nil {
 		host, port = trimBrackets(text), "1"
 		if strings.Contains(host, ":") && net.ParseIP(host) == nil {
-			return &valueError{fmt.Sprintf("%q is not an address", text), `write it like "10.0.0.1" or "10.0.0.1:7461"`}
+			return &valueError{fmt.Sprintf("%q is not an address", text), `use a value such as "10.0.0.1" or "10.0.0.1:7461"`}
 		}
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return &valueError{fmt.Sprintf("%q is not a port", port), "a port is a number from 1 to 65535"}
+		return &valueError{fmt.Sprintf("%q is not a port", port), "use a number from 1 to 65535"}
 	}
 	if host == "" || strings.ContainsAny(host, " /?#@[]\t\n") {
-		return &valueError{fmt.Sprintf("%q is not an address", text), `write it like "10.0.0.1" or "10.0.0.1:7461"`}
+		return &valueError{fmt.Sprintf("%q is not an address", text), `use a value such as "10.0.0.1" or "10.0.0.1:7461"`}
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func alternatives(choices []string) string {
 func checkBaseURL(text string) *valueError {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, "?#@") {
-		return &valueError{fmt.Sprintf("%q is not a base URL", text), "write it like https://berth.example:7460"}
+		return &valueError{fmt.Sprintf("%q is not a base URL", text), "use a value such as https://berth.example:7460"}
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ func ParseTaint(text string) (*berthv1.Taint, error) {
 	n, ok := berthv1.Taint_Effect_value[cmp.Or(effect, "keep_off")]
 	if !ok || key == "" {
 		return nil, problem.New(problem.Invalid, text, "invalid taint").
-			WithRemedy("write it like dedicated=web:keep_off or spot:avoid; the effect is keep_off (default) or avoid")
+			WithRemedy("use a value such as dedicated=web:keep_off or spot:avoid; the effect is keep_off (default) or avoid")
 	}
 	return &berthv1.Taint{Key: key, Value: value, Effect: berthv1.Taint_Effect(n)}, nil
 }

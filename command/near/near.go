@@ -3,11 +3,11 @@ package near
 
 import "github.com/hbollon/go-edlib"
 
-// maxLength bounds the words that are compared.
+// maxLength is the maximum length of a word for which a correction is suggested.
 const maxLength = 64
 
-// Word returns the candidate closest to typed, or "" if none is close. A close candidate
-// differs in at most a third of its letters, and in at most 3.
+// Word returns the candidate closest to typed, or "" if none is close. A candidate is close if its
+// edit distance is at most a third of its length (but at least 1), and at most 3.
 func Word(typed string, candidates []string) string {
 	if len(typed) > maxLength {
 		return ""

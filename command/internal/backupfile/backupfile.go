@@ -1,8 +1,11 @@
 // Package backupfile reads and writes the header that turns a snapshot into a complete backup.
 //
-// A backup is the 8 bytes "BERTHBAK", the length of the wrapped keys (4 bytes, little endian), the
-// server key file encrypted with a passphrase in the age format, the SHA-256 of all that, and a
-// snapshot file. The checksum detects damage without the passphrase.
+// A backup consists of, in order:
+//   - the 8 bytes "BERTHBAK"
+//   - the length of the wrapped keys (4 bytes, little endian)
+//   - the wrapped keys: the server key file, encrypted with a passphrase in the age format
+//   - the SHA-256 of the preceding bytes, which detects damage without the passphrase
+//   - a snapshot file
 package backupfile
 
 import (
@@ -19,7 +22,7 @@ import (
 const (
 	magic   = "BERTHBAK"
 	maxKeys = 1 << 20
-	// maxWorkFactor limits the memory that a file can make scrypt use to 1 GiB.
+	// maxWorkFactor limits scrypt's memory use to 1 GiB, whatever parameters a file specifies.
 	maxWorkFactor = 20
 )
 

@@ -14,10 +14,10 @@ import (
 
 // compose translates a Compose project into one job with a group for each service.
 //
-// All groups register the Berth service that is named after the project, with their Compose names
-// as tags. TAG.SERVICE.NAMESPACE.berth is in DNS, so with that search domain "db" resolves as in
-// Compose, and projects do not see each other's names. Bridge addresses are private to a node,
-// so a constraint keeps the groups together.
+// All groups register one Berth service, named after the project, with their Compose names as
+// tags. DNS serves TAG.SERVICE.NAMESPACE.berth, so with the search domain SERVICE.NAMESPACE.berth
+// a name such as "db" resolves as in Compose, and only within its project. Bridge addresses are
+// private to a node, so a constraint places all groups on the same node.
 type compose struct {
 	*converter
 	project   *types.Project
@@ -51,7 +51,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		c.note(job, &node{name: name, path: name}, "the variable is not set and is read as empty; set it with -var %s=...", name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(project.DisabledServices)) {
-		c.drop(job, &node{name: name, path: "services." + name}, "its profile is not active; select it with -var COMPOSE_PROFILES=...")
+		c.drop(job, &node{name: name, path: "services." + name}, "the service's profile is not active; select it with -var COMPOSE_PROFILES=...")
 	}
 	for _, service := range project.Services {
 		for name, dependency := range service.DependsOn {
@@ -102,7 +102,7 @@ func (c *compose) group(b *block, n *node) {
 			init.used = true
 			t := c.task(g, init, g.tasks.add(validName(init.name, maxName)))
 			t.section("lifecycle").setText("hook", "prestart")
-			c.note(t, init, "it now runs before each instance of %s, in the same network", n.name)
+			c.note(t, init, "the service now runs before each instance of %s, in the same network", n.name)
 			init.block("networks").ignore()
 			init.get("restart")
 			c.reportLeftovers(t, init)
@@ -213,7 +213,7 @@ func (c *compose) service(g *composeGroup, n *node, task string) {
 			check.set("failure_threshold", retries)
 		}
 	case health != nil:
-		c.drop(b, health, "it has no test, and Berth ignores an image's HEALTHCHECK")
+		c.drop(b, health, "the health check has no test, and Berth ignores an image's HEALTHCHECK")
 	}
 }
 

@@ -30,7 +30,7 @@ func (c *converter) hostMount(config *block, n *node, source, target string, rea
 	return b
 }
 
-// propagation sets the propagation mode of a mount in config, after privileges were converted.
+// propagation sets the propagation mode of a mount in config. Call it after privileges.
 func (c *converter) propagation(config, mount *block, n *node, mode string) {
 	switch {
 	case mode == "" || mode == "rprivate":

@@ -48,7 +48,8 @@ type Options struct {
 	Environ []string
 	// Namespace is the namespace of a Compose application. The default is "default".
 	Namespace string
-	// MHzPerCore converts Nomad's cpu. The default is DefaultMHzPerCore.
+	// MHzPerCore is the clock rate for converting Nomad's cpu setting to cores. The default is
+	// DefaultMHzPerCore.
 	MHzPerCore int
 }
 
@@ -65,7 +66,7 @@ type Note struct {
 type Result struct {
 	Spec  []byte
 	Notes []Note
-	// Job is Spec after parsing. If it is nil, Invalid lists what must be fixed by hand.
+	// Job is the parsed Spec. If Job is nil, Invalid lists the errors to fix manually.
 	Job     *berthv1.Job
 	Invalid error
 }
@@ -83,7 +84,7 @@ var (
 // Detect returns the format of a file that is recognizably not a Berth spec, or "".
 func Detect(filename string, src []byte) Format {
 	src = bytes.TrimPrefix(src, bom)
-	converted := bytes.Contains(src, []byte(commentPrefix)) // often saved under the name of its source
+	converted := bytes.Contains(src, []byte(commentPrefix)) // the output is often saved under a Nomad file name
 	switch isJob := jobBlock.Match(src); {
 	case isJob && (nomadName.MatchString(filename) && !converted || nomadSyntax.Match(src)), !isJob && nomadJSON.Match(src):
 		return Nomad
@@ -123,7 +124,7 @@ type converter struct {
 	opts  Options
 	file  *block
 	notes []Note
-	// required holds stand-in values for variables without a default, to validate the output.
+	// required holds placeholder values for variables without a default, to validate the output.
 	required map[string]string
 	noted    map[string]bool
 }
@@ -152,7 +153,7 @@ func (c *converter) drop(b *block, n *node, format string, args ...any) {
 // reportLeftovers reports every unused node below n.
 func (c *converter) reportLeftovers(b *block, n *node) { c.reportUnused(b, n, "") }
 
-// reportUnused implements reportLeftovers. prefix locates n relative to b.
+// reportUnused implements reportLeftovers. prefix is the path of n relative to b.
 func (c *converter) reportUnused(b *block, n *node, prefix string) {
 	for _, child := range n.items() {
 		switch {
@@ -217,7 +218,7 @@ func dnsLabel(name string) string {
 // envName returns a port or meta key as it appears in BERTH_ variables.
 func envName(name string) string { return notInEnv.ReplaceAllString(strings.ToUpper(name), "_") }
 
-// nameSet hands out unique names.
+// nameSet generates unique names.
 type nameSet map[string]int
 
 func (s nameSet) add(name string) string {

@@ -184,7 +184,8 @@ func (n *node) walk(visit func(text string)) {
 	}
 }
 
-// inherited returns a setting from the first of the blocks that has it, and marks it in all.
+// inherited returns a setting from the first block that has it, and marks the setting as used in
+// every block.
 func inherited(name string, blocks ...*node) (found *node) {
 	for _, b := range slices.Backward(blocks) {
 		if n := b.get(name); n != nil {

@@ -53,7 +53,8 @@ func (c *nomad) str(n *node) string { return c.inline(n.text()) }
 
 func (c *nomad) flag(n *node) bool { return c.str(n) == "true" }
 
-// number returns a scalar's value. If it is set but not a number, it is reported as unused.
+// number returns a scalar's numeric value. A scalar that is not a number is reported as not
+// converted.
 func (c *nomad) number(n *node) (float64, bool) {
 	x, err := strconv.ParseFloat(c.str(n), 64)
 	if ok := err == nil && x > -1e15 && x < 1e15; ok || n == nil {
@@ -63,7 +64,7 @@ func (c *nomad) number(n *node) (float64, bool) {
 	return 0, false
 }
 
-// rename returns a valid name for n, and notes if it differs from name.
+// rename returns valid, the Berth name of n, and adds a note if it differs from the original name.
 func (c *nomad) rename(b *block, n *node, name, valid string) string {
 	if valid != name {
 		c.note(b, n, "%q is renamed to %q", name, valid)
@@ -101,7 +102,7 @@ func (c *nomad) convertJob() *block {
 	for _, group := range n.blocks("group") {
 		c.group(b, group, names)
 	}
-	for _, task := range n.blocks("task") { // a task outside a group gets a group of its own
+	for _, task := range n.blocks("task") { // a task outside a group is wrapped in a new group
 		c.group(b, &node{name: "group", label: task.label, path: task.path, line: task.line, children: []*node{task}}, names)
 	}
 	c.reportLeftovers(b, n)

@@ -22,7 +22,8 @@ type nomadReader struct {
 	evaluator *jobspec.Evaluator
 	variables map[string]*variable
 	locals    map[string]*local
-	// references caches Variables, which does not work on an expression after its evaluation.
+	// references caches the results of Expression.Variables, which does not work on an expression
+	// that has been evaluated.
 	references map[hclsyntax.Expression][]hcl.Traversal
 	// budget is the remaining size of the result, with each value counting as at least valueCost.
 	budget int
@@ -85,7 +86,7 @@ func parseHCL2(src []byte, filename string) (*hclsyntax.Body, error) {
 	return file.Body.(*hclsyntax.Body), nil
 }
 
-// spend charges for a value, and reports whether reading can continue.
+// spend subtracts the size of v from the budget, and reports whether reading can continue.
 func (r *nomadReader) spend(v cty.Value) bool {
 	_ = cty.Walk(v, func(_ cty.Path, v cty.Value) (bool, error) {
 		if r.budget -= valueCost; v.Type() == cty.String && !v.IsNull() {

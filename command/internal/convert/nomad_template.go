@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// valueKind is what the translator knows about a value in a template.
+// valueKind is the inferred type of a value in a template.
 type valueKind int
 
 const (
@@ -51,7 +51,7 @@ type edit struct {
 // translateTemplate returns a template with Berth's functions, and remarks for the user.
 func translateTemplate(text, left, right string) (string, []string, error) {
 	if strings.Count(text, "(") > maxTemplateNesting {
-		return "", nil, fmt.Errorf("it has more than %d parentheses", maxTemplateNesting)
+		return "", nil, fmt.Errorf("the template has more than %d parentheses", maxTemplateNesting)
 	}
 	tree, trees := parse.New("line"), map[string]*parse.Tree{}
 	tree.Mode = parse.SkipFuncCheck
@@ -130,7 +130,8 @@ func (t *templateTranslator) list(list *parse.ListNode, dot valueKind) {
 	}
 }
 
-// action translates a top-level pipeline. It returns the kind of its value, or with iterate, of its elements.
+// action translates a top-level pipeline. It returns the kind of the pipeline's value or, if
+// iterate is set, the kind of the value's elements.
 func (t *templateTranslator) action(pipe *parse.PipeNode, dot valueKind, iterate bool) valueKind {
 	text, kind := t.pipeline(pipe, dot)
 	if iterate {

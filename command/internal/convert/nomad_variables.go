@@ -158,7 +158,8 @@ func (r *nomadReader) assignText(name, text string) (err error) {
 	return r.assignExpr(v, body.Attributes["value"].Expr)
 }
 
-// variableValue returns the value of a variable, for a place that cannot keep the reference.
+// variableValue returns the value of a variable, for a context in which a reference is not
+// allowed.
 func (r *nomadReader) variableValue(name string) (cty.Value, error) {
 	v := r.variables[name]
 	switch {

@@ -149,7 +149,8 @@ func (b *block) write(out *bytes.Buffer) {
 	out.WriteString("}\n")
 }
 
-// Strings carry a reference to an HCL variable as its name between two noncharacters.
+// variableMark matches a reference to an HCL variable inside a string. The reference is encoded as
+// the variable's name between two Unicode noncharacters.
 var variableMark = regexp.MustCompile("\ufdd0([\\w-]+)\ufdd1")
 
 func markVariable(name string) string { return "\ufdd0" + name + "\ufdd1" }
@@ -196,7 +197,8 @@ var (
 	notInHeredoc   = regexp.MustCompile(`EOT|[$%]{2}|[$%]\n|[\x00-\x08\x0b-\x1f]`)
 )
 
-// stringExpr is like quote, but uses a heredoc for text of several lines where that is exact.
+// stringExpr is like quote, but uses a heredoc for multi-line text that a heredoc can represent
+// exactly.
 func stringExpr(text string) string {
 	if strings.Count(text, "\n") < 2 || !strings.HasSuffix(text, "\n") || notInHeredoc.MatchString(text) {
 		return quote(text)

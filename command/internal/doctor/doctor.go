@@ -1,5 +1,5 @@
 // Package doctor checks whether the local host can run Berth, and suggests a fix for each finding.
-// The checks change nothing and contact no other host. Package command is the only caller.
+// The checks are read-only and contact no other host. Package command is the only caller.
 package doctor
 
 import (
@@ -19,7 +19,8 @@ import (
 // Status is the outcome of a check.
 type Status string
 
-// Fail means that the daemon cannot start or cannot run any task. Warn means that a feature is unavailable.
+// Check outcomes. Fail means that the daemon cannot start or cannot run any task. Warn means that
+// a feature is unavailable.
 const (
 	OK   Status = "ok"
 	Warn Status = "warn"

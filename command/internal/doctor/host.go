@@ -40,7 +40,7 @@ func (h *host) missing(programs ...string) string {
 }
 
 func (h *host) checkClock() Result {
-	const fix = "run an NTP client such as chrony, or: timedatectl set-ntp true"
+	const fix = "run an NTP client such as chrony, or run timedatectl set-ntp true"
 	state, err := h.adjtimex(&unix.Timex{})
 	switch {
 	case err != nil:
@@ -53,7 +53,7 @@ func (h *host) checkClock() Result {
 
 func (h *host) checkRoot() Result {
 	if h.uid != 0 {
-		return Result{"root", Fail, "the agent needs root, and other checks may be wrong without it", "sudo berth doctor"}
+		return Result{"root", Fail, "the agent needs root, and other checks may be wrong without it", "run sudo berth doctor"}
 	}
 	return pass("root", "running as root")
 }
@@ -62,7 +62,7 @@ func (h *host) checkCgroups() Result {
 	version, missing, err := h.cgroups()
 	switch {
 	case err != nil:
-		return Result{"cgroups", Fail, err.Error(), "mount -t cgroup2 none /sys/fs/cgroup"}
+		return Result{"cgroups", Fail, err.Error(), "run mount -t cgroup2 none /sys/fs/cgroup"}
 	case len(missing) > 0:
 		return Result{"cgroups", Warn, version + "; these limits are not enforced: " + strings.Join(missing, ", "),
 			"enable the controllers in the kernel (check its command line for cgroup_disable), or delegate them to this container"}
@@ -97,7 +97,7 @@ func (h *host) checkContainerd(c config.Container) Result {
 		return pass("containerd", "installed; the agent starts a private instance")
 	}
 	return Result{"containerd", Warn, "containers are unavailable: cannot connect to " + socket,
-		"systemctl enable --now containerd, or set agent.container.socket"}
+		"run systemctl enable --now containerd, or set agent.container.socket"}
 }
 
 func (h *host) checkQEMU() Result {

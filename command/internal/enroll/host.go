@@ -73,7 +73,7 @@ func Open(role, configDir string, settings map[string]string) (h *Host, err erro
 
 func (h *Host) defaultDataDir() string {
 	if defaultDir := config.Default().DataDir; h.Role == pki.RoleServer && !hasRaft(packagedDataDirs[h.Role]) && hasRaft(defaultDir) {
-		return defaultDir // a server that was started without the unit
+		return defaultDir // the server was started without the systemd unit
 	}
 	return packagedDataDirs[h.Role]
 }
@@ -113,7 +113,8 @@ func (h *Host) KeysFile() string {
 // HasKeys reports whether the host was set up for this role before.
 func (h *Host) HasKeys() bool { return exists(h.KeysFile()) }
 
-// Prepare creates the directories and checks that they are writable, before a token is spent.
+// Prepare creates the directories and checks that they are writable. Call it before using a join
+// token, which may be single-use.
 func (h *Host) Prepare() error {
 	for _, d := range []struct{ flag, dir string }{{"-config-dir", h.ConfigDir}, {"-data-dir", h.Config.DataDir}} {
 		err := os.MkdirAll(d.dir, 0o755)

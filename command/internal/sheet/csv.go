@@ -14,8 +14,8 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// readCSV returns the header and the records below it. The delimiter is the one with which
-// the header names the most columns.
+// readCSV returns the header and the records below it. It chooses the delimiter that yields the
+// most known column names in the header.
 func readCSV(data []byte, columns []string) ([]record, error) {
 	data, err := decodeText(data)
 	if err != nil {
@@ -54,7 +54,8 @@ func decodeText(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// parseCSV returns the non-empty records; with topOnly, just those that can be the header.
+// parseCSV returns the non-empty records. If topOnly is set, it stops after the last record that
+// could be the header.
 func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err error) {
 	r := csv.NewReader(bytes.NewReader(data))
 	r.Comma, r.Comment, r.FieldsPerRecord = delimiter, '#', -1

@@ -1,6 +1,6 @@
-// Package sheet reads tables from CSV files and xlsx workbooks as spreadsheets save them.
-// The caller names the columns that it knows; they identify the header and the delimiter.
-// Values stay text. The command line uses it for `job run -rows`.
+// Package sheet reads tables from CSV files and xlsx workbooks as spreadsheets save them. The
+// caller passes the known column names, which are used to find the header and the delimiter. All
+// values are returned as text. The CLI uses the package for `job run -rows` and `machine import`.
 package sheet
 
 import (
@@ -28,9 +28,9 @@ var errTooManyRows = fmt.Errorf("the table has more than %d rows; split the file
 
 // Row is one non-empty row below the header.
 type Row struct {
-	// Line is the line of a CSV file or the row number of a worksheet, from 1.
+	// Line is the line of a CSV file or the row number of a worksheet, starting at 1.
 	Line int
-	// Values holds the non-empty cells by column name, spelled as the caller spelled it.
+	// Values holds the non-empty cells, keyed by the column names that were passed to Read.
 	Values map[string]string
 }
 
@@ -84,7 +84,8 @@ func appendRecord(records []record, line int, cells []string) ([]record, error) 
 
 func nonEmpty(cell string) bool { return strings.TrimSpace(cell) != "" }
 
-// findHeader returns the index of the first record that names the most columns, and their number.
+// findHeader returns the index of the first record with the most known column names, and the
+// number of those names.
 func findHeader(records []record, columns []string) (index, matches int) {
 	for i, r := range records[:min(len(records), maxTitleRows+1)] {
 		named := map[string]bool{}
@@ -102,8 +103,8 @@ func findHeader(records []record, columns []string) (index, matches int) {
 
 var separators = strings.NewReplacer(" ", "_", "\u00a0", "_", "-", "_")
 
-// match returns the columns that a heading may mean. An exact match wins; otherwise case and
-// the kind of word separator are ignored.
+// match returns the columns that match a heading. An exact match takes precedence. Otherwise, case
+// and the kind of word separator are ignored.
 func match(heading string, columns []string) (found []string) {
 	heading = strings.TrimSpace(heading)
 	if slices.Contains(columns, heading) {
@@ -124,9 +125,9 @@ func headings(header record, columns []string) ([]string, error) {
 		switch found := match(cell, columns); {
 		case !nonEmpty(cell):
 		case len(found) == 0:
-			return nil, fmt.Errorf("line %d: unknown column %.80q; the header may name: %s", header.line, cell, strings.Join(columns, ", "))
+			return nil, fmt.Errorf("line %d: unknown column %.80q; the valid columns are: %s", header.line, cell, strings.Join(columns, ", "))
 		case len(found) > 1:
-			return nil, fmt.Errorf("line %d: column %q is ambiguous; write %s", header.line, cell, strings.Join(found, " or "))
+			return nil, fmt.Errorf("line %d: column %q is ambiguous; use %s", header.line, cell, strings.Join(found, " or "))
 		case slices.Contains(names, found[0]):
 			return nil, fmt.Errorf("line %d: column %q appears twice", header.line, found[0])
 		default:

@@ -29,7 +29,8 @@ type Progress struct {
 	lastPrinted time.Duration
 }
 
-// NewProgress returns a Progress that writes to out, the standard output that term describes.
+// NewProgress returns a Progress that writes to out. term must describe out as its standard
+// output.
 func NewProgress(out io.Writer, term Terminal) *Progress {
 	return &Progress{out: out, live: term.Out, width: term.Width, start: time.Now(), lastPrinted: -time.Hour}
 }

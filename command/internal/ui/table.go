@@ -13,7 +13,7 @@ type Column struct {
 	// Drop orders the removal of columns from a table that is too wide, highest first. A column
 	// with 0 is never removed.
 	Drop int
-	// Shrink is the width down to which text may be truncated. 0 disables truncation.
+	// Shrink is the minimum width to which text may be truncated. 0 disables truncation.
 	Shrink int
 	// Right aligns the column to the right.
 	Right bool

@@ -54,7 +54,7 @@ func (w *PrefixWriter) Write(p []byte) (int, error) {
 // Flush writes an unterminated last line, with a newline.
 func (w *PrefixWriter) Flush() {
 	if len(w.partial) > 0 {
-		_, _ = w.w.Write(w.appendLine(nil)) // nothing follows that could report the error
+		_, _ = w.w.Write(w.appendLine(nil)) // there is no later write that could report an error
 	}
 }
 
