@@ -16,12 +16,12 @@ import (
 // in upper case after BERTH_, in the environment; check is the validation rule; doc is the text
 // for the reference; and reload marks the settings that SIGHUP applies.
 type Config struct {
-	DataDir   string `cfg:"data_dir" check:"path" doc:"Directory for persistent state. Default /var/lib/berth, or a temporary one with -dev."`
+	DataDir   string `cfg:"data_dir" check:"path" doc:"Directory for persistent state. Default /var/lib/berth, or a temporary directory with -dev."`
 	Name      string `cfg:"name" doc:"Name of this server and node. Default: the hostname."`
-	Region    string `cfg:"region" doc:"Region that the cluster belongs to. Default global."`
+	Region    string `cfg:"region" doc:"Region that the cluster belongs to. Default \"global\"."`
 	LogLevel  string `cfg:"log_level" check:"one of debug info warn error" doc:"Log level: debug, info (default), warn or error." reload:"yes"`
 	LogFormat string `cfg:"log_format" check:"one of text json" doc:"Log format: text (default) or json."`
-	Bind      string `cfg:"bind" check:"ip" doc:"IP address to listen on, unless the addresses block overrides it. Default 127.0.0.1; berth cluster init and join set 0.0.0.0."`
+	Bind      string `cfg:"bind" check:"ip" doc:"IP address to listen on, unless the addresses block overrides it. Default 127.0.0.1; berth cluster init and berth cluster join set it to 0.0.0.0."`
 
 	Server    Server    `cfg:"server" doc:"Server settings."`
 	Agent     Agent     `cfg:"agent" doc:"Agent settings."`
@@ -29,50 +29,50 @@ type Config struct {
 	Addresses Endpoints `cfg:"addresses" doc:"Listen addresses that override bind."`
 	Ports     Ports     `cfg:"ports" doc:"Ports to listen on."`
 	Advertise Endpoints `cfg:"advertise" doc:"Addresses at which other hosts reach this server, as host or host:port. Default: the listen addresses."`
-	TLS       TLS       `cfg:"tls" doc:"Manually managed certificates. For automatic ones, see [secure-cluster.md](secure-cluster.md)."`
+	TLS       TLS       `cfg:"tls" doc:"Manually managed certificates. For certificates that Berth issues and renews, see [secure-cluster.md](secure-cluster.md)."`
 }
 
 // Server configures the server.
 type Server struct {
 	Enabled             bool          `cfg:"enabled" doc:"Run a server in this process; implied by berth server."`
-	BootstrapExpect     int           `cfg:"bootstrap_expect" check:"between 0 and 9" doc:"Number of servers that bootstrap the cluster: 1, 3 or 5, the same on each. Default 0: join an existing cluster."`
+	BootstrapExpect     int           `cfg:"bootstrap_expect" check:"between 0 and 9" doc:"Number of servers that bootstrap the cluster: 1, 3 or 5. Use the same value on each server. Default 0, which joins an existing cluster."`
 	Join                []string      `cfg:"join" check:"hostport" doc:"Gossip addresses of other servers, host or host:port. They are retried until one responds." reload:"yes"`
 	GossipKey           string        `cfg:"gossip_key" check:"base64 key" doc:"Key that encrypts gossip: 16, 24 or 32 bytes in base64."`
-	IdentityIssuer      string        `cfg:"identity_issuer" check:"base url" doc:"URL at which verifiers of workload identities reach the HTTP port; the same on every server. It becomes the iss claim and enables OpenID Connect discovery."`
+	IdentityIssuer      string        `cfg:"identity_issuer" check:"base url" doc:"URL of the HTTP API for services that verify workload identity tokens. Use the same value on each server. The URL becomes the iss claim and enables OpenID Connect discovery."`
 	HeartbeatTTL        time.Duration `cfg:"heartbeat_ttl" doc:"Time without a heartbeat after which a node is marked down. Default 4.5s."`
-	AgentRestartTimeout time.Duration `cfg:"agent_restart_timeout" doc:"Replaces a shorter heartbeat_ttl for a node whose agent was stopped with SIGTERM or SIGINT, so that the agent can restart. Default 20s."`
-	DeadServerGrace     time.Duration `cfg:"dead_server_grace" doc:"Time after which the leader removes a dead server from the Raft configuration, if the others form a quorum. Default 1m."`
+	AgentRestartTimeout time.Duration `cfg:"agent_restart_timeout" doc:"Time that an agent has to restart after SIGTERM or SIGINT before its node is marked down. If heartbeat_ttl is longer, it applies instead. Default 20s."`
+	DeadServerGrace     time.Duration `cfg:"dead_server_grace" doc:"Time after which the leader removes a dead server from the Raft configuration, if the remaining servers form a quorum. Default 1m."`
 
-	KeysFile         string        `cfg:"keys_file" check:"path" doc:"Key file from berth cluster init or join. Turns on mTLS and gossip encryption. Its directory must be writable."`
-	CertificateHosts []string      `cfg:"certificate_hosts" doc:"DNS names and IP addresses for this server's certificate, in addition to the advertised ones and localhost."`
-	CertificateTTL   time.Duration `cfg:"certificate_ttl" doc:"Lifetime of node certificates, which are renewed after a third of it. Default 2160h (90 days)."`
+	KeysFile         string        `cfg:"keys_file" check:"path" doc:"Key file written by berth cluster init or berth cluster join. Turns on mTLS and gossip encryption. Its directory must be writable."`
+	CertificateHosts []string      `cfg:"certificate_hosts" doc:"DNS names and IP addresses for this server's certificate, in addition to the advertised addresses and localhost."`
+	CertificateTTL   time.Duration `cfg:"certificate_ttl" doc:"Lifetime of node certificates. A certificate is renewed after a third of its lifetime. Default 2160h (90 days)."`
 }
 
 // Agent configures the agent.
 type Agent struct {
 	Enabled   bool              `cfg:"enabled" doc:"Run an agent in this process; implied by berth agent."`
 	Servers   []string          `cfg:"servers" check:"hostport" doc:"gRPC addresses of servers, host or host:port. The remaining servers are discovered automatically." reload:"no"`
-	KeysFile  string            `cfg:"keys_file" check:"path" doc:"Key file from berth cluster join. Turns on mTLS. Its directory must be writable."`
+	KeysFile  string            `cfg:"keys_file" check:"path" doc:"Key file written by berth cluster join. Turns on mTLS. Its directory must be writable."`
 	Pool      string            `cfg:"pool" check:"word" doc:"Node pool. Default \"default\"."`
 	Meta      map[string]string `cfg:"meta" doc:"Node metadata, available to constraints as meta.<key>." reload:"yes"`
-	Taints    []string          `cfg:"taints" check:"taint" doc:"Node taints. key=value:keep_off excludes jobs that do not tolerate it, and key=value:avoid makes the node their last resort." reload:"yes"`
-	Address   string            `cfg:"address" check:"ip" doc:"IP address at which the node's workloads are reachable. Default: that of the default route."`
+	Taints    []string          `cfg:"taints" check:"taint" doc:"Node taints. With key=value:keep_off, only jobs that tolerate the taint are placed on the node. With key=value:avoid, other jobs are placed there only if they fit nowhere else." reload:"yes"`
+	Address   string            `cfg:"address" check:"ip" doc:"IP address at which the node's workloads are reachable. Default: the address of the default route's interface."`
 	MinPort   int               `cfg:"min_port" check:"between 1 and 65535" doc:"Start of the dynamic port range. Default 20000."`
 	MaxPort   int               `cfg:"max_port" check:"between 1 and 65535" doc:"End of the dynamic port range. Default 32000."`
 	PluginDir string            `cfg:"plugin_dir" check:"path" doc:"Directory of driver plugins, which are executables named berth-driver-<name>."`
 	Drivers   []string          `cfg:"drivers" check:"word" doc:"Built-in drivers to enable. Default: container, exec and qemu."`
 	MaxDead   int               `cfg:"max_dead_allocs" check:"between 0 and 100000" doc:"Number of terminal allocations whose directories are kept. Default 50."`
-	Backups   []string          `cfg:"backups" check:"place" doc:"Destinations for VM backups: host directories, and URLs that accept PUT. A backup goes to the first unless it names another. Default: none, or a directory in data_dir with -dev."`
+	Backups   []string          `cfg:"backups" check:"place" doc:"Destinations for VM backups: host directories, and URLs that accept PUT. Backups use the first destination unless -place selects another. Default: none, or a directory in data_dir with -dev."`
 	Storage   map[string]string `cfg:"storage" doc:"Shared storage that other hosts also mount, by name: { fast = \"/mnt/fast\" }. VMs with disks on it restart on another host if this one fails."`
-	Disk      Disk              `cfg:"disk" doc:"Protection of the filesystem that holds data_dir."`
+	Disk      Disk              `cfg:"disk" doc:"Disk size enforcement and disk pressure on the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"Resources reserved for the operating system."`
 	Network   Network           `cfg:"network" doc:"Bridge and CNI networks of allocations."`
 	DNS       DNS               `cfg:"dns" doc:"DNS server for service and node names, such as web.default.berth."`
 	Metrics   Metrics           `cfg:"metrics" doc:"Prometheus metrics of the host, its tasks and its devices; see [monitoring.md](monitoring.md)."`
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
-	Fetch     Fetch             `cfg:"fetch" doc:"What artifact, image and backup URLs may reach; see [url-policy.md](url-policy.md)."`
+	Fetch     Fetch             `cfg:"fetch" doc:"Access policy for artifact, image and backup URLs; see [url-policy.md](url-policy.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The qemu driver, which runs VMs."`
-	Metal     Metal             `cfg:"metal" doc:"The conductor of bare-metal machines, enabled by the driver metal; see [bare-metal-conductor.md](bare-metal-conductor.md)."`
+	Metal     Metal             `cfg:"metal" doc:"Bare-metal provisioning service (conductor), enabled by the metal driver; see [bare-metal-conductor.md](bare-metal-conductor.md)."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`
@@ -85,7 +85,7 @@ type Qemu struct {
 	ImageKeys  []string `cfg:"image_keys" doc:"Minisign public keys. If set, every image from outside the cluster's store must be signed by one of them."`
 	ImageCache Size     `cfg:"image_cache" doc:"Disk space for cached images that no VM uses. Default 32GiB."`
 
-	MigrationMinPort int           `cfg:"migration_min_port" check:"between 1 and 65535" doc:"First TCP port for incoming live migrations; each needs two. Default: any ephemeral port."`
+	MigrationMinPort int           `cfg:"migration_min_port" check:"between 1 and 65535" doc:"First TCP port for incoming live migrations; each migration needs two ports. Default: any ephemeral port."`
 	MigrationMaxPort int           `cfg:"migration_max_port" check:"between 1 and 65535" doc:"Last TCP port for incoming live migrations."`
 	ShutdownTimeout  time.Duration `cfg:"shutdown_timeout" doc:"How long guests may take to shut down when the host shuts down. Default 2m."`
 }
@@ -98,7 +98,7 @@ type Disk struct {
 
 // Metrics configures the agent's Prometheus endpoint.
 type Metrics struct {
-	Address string `cfg:"address" check:"hostport" doc:"Address that serves /metrics without authentication, such as 127.0.0.1:7465. Default: disabled."`
+	Address string `cfg:"address" check:"hostport" doc:"Address on which to serve /metrics without authentication, such as 127.0.0.1:7465. Default: disabled."`
 }
 
 // DNS configures the agent's DNS server.
@@ -110,9 +110,9 @@ type DNS struct {
 
 // Reserved lists the resources that are not offered to jobs.
 type Reserved struct {
-	CPUs   string `cfg:"cpus" check:"cpus" doc:"CPUs, in the kernel's list format: 0,64 or 0-1."`
-	Memory Size   `cfg:"memory" doc:"Memory, such as 2GiB."`
-	Disk   Size   `cfg:"disk" doc:"Disk space in data_dir, such as 10GiB."`
+	CPUs   string `cfg:"cpus" check:"cpus" doc:"Reserved CPUs in the kernel's list format, such as 0,64 or 0-1."`
+	Memory Size   `cfg:"memory" doc:"Reserved memory, such as 2GiB."`
+	Disk   Size   `cfg:"disk" doc:"Reserved disk space in data_dir, such as 10GiB."`
 	Ports  []int  `cfg:"ports" check:"between 1 and 65535" doc:"Ports that are never assigned to jobs."`
 }
 
@@ -121,17 +121,17 @@ type Size uint64
 
 // Endpoints holds an address for each of a server's listeners.
 type Endpoints struct {
-	HTTP   string `cfg:"http" check:"hostport" doc:"REST API, metrics."`
-	GRPC   string `cfg:"grpc" check:"hostport" doc:"API, agents, other servers."`
-	Raft   string `cfg:"raft" check:"hostport" doc:"Raft between servers."`
+	HTTP   string `cfg:"http" check:"hostport" doc:"HTTP API, web console and metrics."`
+	GRPC   string `cfg:"grpc" check:"hostport" doc:"gRPC API for clients, agents and servers."`
+	Raft   string `cfg:"raft" check:"hostport" doc:"Raft replication between servers."`
 	Gossip string `cfg:"gossip" check:"hostport" doc:"Gossip between servers, TCP and UDP."`
 }
 
 // Ports holds a port for each of a server's listeners.
 type Ports struct {
-	HTTP   int `cfg:"http" check:"between 0 and 65535" doc:"REST API, metrics. Default 7460."`
-	GRPC   int `cfg:"grpc" check:"between 0 and 65535" doc:"API, agents, other servers. Default 7461."`
-	Raft   int `cfg:"raft" check:"between 0 and 65535" doc:"Raft between servers. Default 7462."`
+	HTTP   int `cfg:"http" check:"between 0 and 65535" doc:"HTTP API, web console and metrics. Default 7460."`
+	GRPC   int `cfg:"grpc" check:"between 0 and 65535" doc:"gRPC API for clients, agents and servers. Default 7461."`
+	Raft   int `cfg:"raft" check:"between 0 and 65535" doc:"Raft replication between servers. Default 7462."`
 	Gossip int `cfg:"gossip" check:"between 0 and 65535" doc:"Gossip between servers. Default 7463."`
 }
 

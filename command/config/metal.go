@@ -14,7 +14,7 @@ type Metal struct {
 	Zone         string         `cfg:"zone" check:"word" doc:"Zone whose machines this conductor manages. Default \"default\"."`
 	BootDir      string         `cfg:"boot_dir" check:"path" doc:"Output directory of berth machine ramdisk build. Default /var/lib/berth-boot."`
 	HTTPPort     int            `cfg:"http_port" check:"between 1 and 65535" doc:"HTTP port that serves boot files and receives phone-home calls from installed machines. Default 7465."`
-	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"HTTPS port that the ramdisks on machines connect to. Default 7466."`
+	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"HTTPS port from which ramdisks fetch their operations and images. Default 7466."`
 	Console      string         `cfg:"console" doc:"Serial console of the ramdisk. Default ttyS0,115200 on amd64 and ttyAMA0,115200 on arm64."`
 	BMCCAFile    string         `cfg:"bmc_ca_file" check:"path" doc:"CA certificates of Redfish BMCs. Default: the host's root CAs."`
 	Attempts     int            `cfg:"attempts" check:"between 1 and 20" doc:"Number of times that an operation is attempted before the machine is quarantined. Default 3."`

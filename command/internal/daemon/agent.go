@@ -30,7 +30,7 @@ func (d *daemon) newAgent() error {
 	}
 	if len(servers) == 0 {
 		return problem.New(problem.Invalid, "agent.servers", "no servers are configured").
-			WithRemedy("set -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }, or try Berth out with `berth agent -dev`")
+			WithRemedy("set -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }, or start a development cluster with `berth agent -dev`")
 	}
 	tlsConfig, certificate, err := d.agentTLS()
 	if err != nil {

@@ -65,7 +65,7 @@ type daemon struct {
 	reconfigure func(meta map[string]string, taints []*berthv1.Taint)
 	// images returns the cluster's image store. It is nil without an agent.
 	images func() (*session.Images, error)
-	// grpcAddress and httpAddress are those of the in-process server, if any.
+	// grpcAddress and httpAddress are the addresses of the in-process server, if any.
 	grpcAddress, httpAddress string
 	// temporary reports whether the data directory is deleted on exit.
 	temporary bool

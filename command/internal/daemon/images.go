@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// clusterImages lets a driver read the cluster's images. It looks the agent up on each call,
-// because drivers are created first and must not import it.
+// clusterImages lets a driver read the cluster's images. It looks up the agent on each call,
+// because drivers are created before the agent and must not import its package.
 type clusterImages struct{ d *daemon }
 
 // Resolve implements image.Cluster.

@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// releaseStartupMemory releases the memory that only package initialization has used. Every package
-// of the binary is initialized, including the server and the CLI, which an agent never runs again.
-// The kernel maps code and constants back in from the page cache when they are next used.
+// releaseStartupMemory releases the memory that only package initialization has used. Every
+// package of the binary is initialized, including the server and the CLI, although an agent never
+// uses them. The kernel maps code and constants back in from the page cache when they are next
+// used.
 func releaseStartupMemory() error {
 	debug.FreeOSMemory()
 	smaps, err := os.ReadFile("/proc/self/smaps")
@@ -28,8 +29,9 @@ func releaseStartupMemory() error {
 
 type mapping struct{ start, end uintptr }
 
-// unmodifiedMappings returns the read-only file mappings in the text of /proc/PID/smaps that equal
-// their files. Relocations and breakpoints modify such mappings, and would be lost with the pages.
+// unmodifiedMappings parses /proc/PID/smaps and returns the read-only file mappings whose pages
+// are identical to the file. Mappings that relocations or breakpoints have modified are excluded,
+// because releasing their pages would discard the modifications.
 func unmodifiedMappings(smaps string) (found []mapping) {
 	var m mapping
 	var readOnlyFile bool

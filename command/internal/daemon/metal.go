@@ -8,7 +8,8 @@ import (
 	"github.com/berthd/berth/command/config"
 )
 
-// metalDriver in agent.drivers enables the conductor. Its tasks run on machines, not on the agent's node.
+// metalDriver is the entry of agent.drivers that enables the conductor. Metal tasks run on
+// machines, not on the agent's node.
 const metalDriver = "metal"
 
 // metalConfig returns the conductor's configuration, or nil if the agent is not a conductor.

@@ -39,7 +39,8 @@ func (d *daemon) loadPlugins() ([]drivers.Driver, error) {
 			d.log.Warn("ignoring a file that is not an executable named "+pluginPrefix+"<name>", "file", filepath.Join(dir, e.Name()))
 			continue
 		}
-		// A plugin named container may predate the built-in driver, and replaces it.
+		// A plugin named container replaces the built-in driver, because the plugin may predate
+		// it.
 		if builtin[name] != nil && name != "container" {
 			return nil, problem.New(problem.Conflict, filepath.Join(dir, e.Name()), "the driver %s is built in", name).
 				WithRemedy("rename the plugin's driver")

@@ -23,7 +23,7 @@ func (d *daemon) reload(ctx context.Context) {
 		}
 		return
 	}
-	// Defaults that assemble filled in are not differences.
+	// Keep the defaults that assemble filled in, so that they do not count as changes.
 	next.Name, next.DataDir = cmp.Or(next.Name, d.cfg.Name), cmp.Or(next.DataDir, d.cfg.DataDir)
 	var applied, restart []string
 	for _, diff := range d.cfg.Differences(next) {

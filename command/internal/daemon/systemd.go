@@ -33,6 +33,6 @@ func hostStopping(getenv func(string) string) bool {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // exits non-zero in every state except "running"
 	return strings.TrimSpace(string(state)) == "stopping"
 }
