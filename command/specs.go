@@ -58,11 +58,11 @@ func completeFiles(_ *cobra.Command, args []string, _ string) ([]string, cobra.S
 	return []string{"hcl", "json", "yaml", "yml"}, cobra.ShellCompDirectiveFilterFileExt
 }
 
-// maxSpecBytes limits the size of a spec, at about a thousand times that of a large one.
+// maxSpecBytes is the maximum size of a job spec. It is far larger than any realistic spec.
 const maxSpecBytes = 16 << 20
 
-// readSpec reads a spec, from standard input for "-". Relative paths in it are resolved against
-// dir.
+// readSpec reads the named spec, or standard input if name is "-". It also returns the directory
+// against which relative paths in the spec are resolved.
 func (a *app) readSpec(name string) (src []byte, dir string, err error) {
 	in := a.In
 	dir = filepath.Dir(name)
@@ -105,7 +105,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 func (a *app) jobInit() *cobra.Command {
 	var force, full bool
 	cmd := a.leaf("init [FILE]", "Write an example job spec",
-		"Writes a runnable example to FILE (default example.hcl; - is standard output). With -full, the example documents every field.",
+		"Writes a runnable example to FILE (default example.hcl). Use - for standard output. With -full, the example documents every field.",
 		func(_ context.Context, args []string) error {
 			name := "example.hcl"
 			if len(args) > 0 {
@@ -134,7 +134,7 @@ func (a *app) jobInit() *cobra.Command {
 			if err := f.Close(); err != nil {
 				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
-			a.printf("Wrote %s. Run it with: berth job run %s\n", name, name)
+			a.printf("Wrote %s. Run it with: berth job run %s\n", name, shellQuote(name))
 			return nil
 		})
 	cmd.Flags().BoolVar(&full, "full", false, "include every field, with comments")
@@ -147,10 +147,11 @@ func (a *app) jobValidate() *cobra.Command {
 	var o output
 	var local bool
 	cmd := a.leaf("validate FILE", "Validate a job spec",
-		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Checks that depend on the cluster run on a server, unless -local is set.",
+		"FILE is a job spec in HCL, JSON or YAML, or - for standard input. Checks that depend on the cluster run on a server, unless -local is set.",
 		func(ctx context.Context, args []string) error {
 			job, err := a.loadJob(args[0], &f)
 			if err != nil {
+				a.showSpecProblems(&o, err)
 				return nothingSubmitted(err)
 			}
 			r := &berthv1.ValidateJobResponse{Warnings: jobspec.Warnings(job)}
@@ -190,6 +191,19 @@ func (a *app) jobValidate() *cobra.Command {
 	return cmd
 }
 
+// showSpecProblems prints the error of a spec that cannot be loaded as a validation result, if o
+// selects structured output.
+func (a *app) showSpecProblems(o *output, err error) {
+	if !o.structured() {
+		return
+	}
+	r := &berthv1.ValidateJobResponse{}
+	for _, p := range flatten([]*problem.Error{problem.From(err)}) {
+		r.Problems = append(r.Problems, p.Proto())
+	}
+	_ = a.show(o, r, nil) // the caller reports err, which takes precedence
+}
+
 // joinProblems combines the problems from the API into one error.
 func joinProblems(problems []*berthv1.Problem) error {
 	causes := make([]*problem.Error, 0, len(problems))
@@ -216,7 +230,7 @@ func (a *app) warn(warnings []string) {
 func (a *app) jobFmt() *cobra.Command {
 	var check bool
 	cmd := a.leaf("fmt FILE...", "Format job specs",
-		"Rewrites HCL files in canonical format; - formats standard input to standard output. With -check, writes nothing and exits with 1 if a file needs formatting.",
+		"Rewrites HCL files in canonical format. If FILE is -, formats standard input to standard output. With -check, writes nothing and exits with 1 if a file needs formatting.",
 		func(_ context.Context, args []string) error {
 			changed := 0
 			for _, name := range args {
@@ -262,13 +276,18 @@ func (a *app) formatFile(name string, check bool) (changed bool, err error) {
 	return true, writeFile(name, out)
 }
 
-// writeFile atomically replaces a file's content.
+// writeFile atomically replaces the content of an existing file. If name is a symbolic link, it
+// replaces the link's target.
 func writeFile(name string, data []byte) error {
 	mode := os.FileMode(0o644)
 	if info, err := os.Stat(name); err == nil {
 		mode = info.Mode().Perm()
 	}
-	if err := atomicfile.Write(name, data, mode, atomicfile.SyncFile); err != nil {
+	target, err := filepath.EvalSymlinks(name)
+	if err == nil {
+		err = atomicfile.Write(target, data, mode, atomicfile.SyncFile)
+	}
+	if err != nil {
 		return problem.New(problem.Invalid, name, "cannot write the file: %w", ui.PathCause(err))
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Replay holds the options of berth sim replay, named after its flags.
+// Replay holds the options of berth sim replay. The fields are named after the flags.
 type Replay struct {
 	Trace, Nodes, Pods, Arrivals, Policy string
 	Seed                                 int64
