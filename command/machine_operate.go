@@ -125,7 +125,7 @@ func (a *app) machineAdopt() *cobra.Command {
 		})
 	cmd.Example += "\n  berth machine adopt m14 m15 -job storage -group machine"
 	cmd.Flags().StringVar(&owner.Job, "job", "", "`job` that takes over the machine")
-	cmd.Flags().StringVar(&owner.Group, "group", "", "`group` of that job that takes over the machine")
+	cmd.Flags().StringVar(&owner.Group, "group", "", "`group`, in the job set by -job, that takes over the machine")
 	return cmd
 }
 

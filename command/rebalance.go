@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const rebalanceHelp = "Finds moves of service allocations that would free whole nodes. The first moves free all GPUs of lightly used GPU nodes, and later moves empty nodes entirely. " +
+const rebalanceHelp = "Finds moves of service allocations that would free whole nodes. The plan first frees all GPUs of lightly used GPU nodes, and then empties entire nodes. " +
 	"Each move depends on the ones before it. System and batch jobs, gangs, whole-node allocations and allocations protected by a disruption budget are not moved.\n" +
 	"-plan only prints the moves. -apply performs them in order: VMs are live-migrated where possible, " +
 	"and other allocations are stopped once their replacement is placed. The command stops at the first failure and does not undo completed moves."

@@ -57,7 +57,7 @@ func (a *app) simBench() *cobra.Command {
 	f.IntVar(&cfg.Nodes, "nodes", 10000, "`number` of nodes")
 	f.StringVar(&cfg.Cells, "cells", "mixed", "`number` of NUMA cells per node: 1, 2, 4, 8 or mixed (six hardware types, some with GPUs)")
 	f.IntVar(&cfg.Asks, "asks", 20000, "`number` of asks to measure")
-	f.IntVar(&cfg.Shapes, "shapes", 20, "`number` of distinct ask shapes (combinations of resources)")
+	f.IntVar(&cfg.Shapes, "shapes", 20, "`number` of distinct ask shapes, which are combinations of requested resources")
 	f.Float64Var(&cfg.Util, "util", 0.8, "`fraction` of the cluster's CPU or memory to keep in use, above 0 and at most 1")
 	f.IntVar(&cfg.JobSize, "job-size", 1, "`number` of instances per ask")
 	f.IntVar(&cfg.Classes, "classes", 0, "`number` of constraint classes, each matching about half of the nodes (default: none)")
@@ -125,7 +125,7 @@ func (a *app) simWhatif() *cobra.Command {
 	var live bool
 	var spec specFlags
 	cmd := a.simLeaf("whatif", "Preview the effect of adding, removing or draining nodes, or running a job",
-		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the instances of -job, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
+		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the instances of the job set by -job, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
 			"-svg draws the resulting NUMA cells, cores, memory, hugepages and devices. In a browser, hover over a resource to see its holder.\n"+
 			"Exit codes: 0 if all instances can be placed, 2 if some cannot, 1 on error.",
 		func(ctx context.Context, out sim.Output) error {
