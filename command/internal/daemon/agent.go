@@ -74,8 +74,7 @@ func (d *daemon) newAgent() error {
 	if err != nil {
 		return err
 	}
-	d.agent, d.images = a, a.Images
-	d.reconfigure = a.Reconfigure
+	d.agent, d.images, d.reconfigure = a, a.Images, a.Reconfigure
 	if d.opts.Dev {
 		d.stopWorkloads = a.StopWorkloads
 	}
