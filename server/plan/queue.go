@@ -116,7 +116,11 @@ func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.Qu
 		if r.listNodes(out, h.hold); !h.hold.Start().IsZero() {
 			out.StartBy = timestamppb.New(h.hold.Start())
 		}
-		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", reconcile.Plural(h.hold.Waiting(), "allocation"))
+		awaited := reconcile.Plural(h.hold.Waiting(), "allocation")
+		if h.turn.Inherited() {
+			awaited += " of the previous gang"
+		}
+		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", awaited)
 	case !l.feasible(c):
 		return berthv1.QueuedJob_unschedulable, "cannot fit even in an empty cluster: " + mainObstacle(j.blockedEval)
 	}
