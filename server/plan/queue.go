@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -18,8 +19,11 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// maxHeldNodes limits the node names that Queue lists for a job.
-const maxHeldNodes = 16
+// Limits of the node names that Queue lists for a job.
+const (
+	maxHeldNodes        = 16
+	maxUnavailableNodes = 3
+)
 
 // Queue returns the blocked jobs in order, with the reason why each waits, and the shares of all
 // namespaces. It is safe for concurrent use while Run runs.
@@ -73,7 +77,7 @@ func shareOf(view *state.View, ns *berthv1.Namespace, capacity scheduler.Use) *b
 
 func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 	l.protectQueue(nil, now) // report the hold that the next placement would create
-	r := reporter{l: l, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}}
+	r := reporter{l: l, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: l.unavailableNodes()}
 	for i, queued := range l.blocked.Jobs(l.order(), "") {
 		out := &berthv1.QueuedJob{
 			Position: uint32(i + 1), Namespace: queued.Namespace, Job: queued.Name, Priority: queued.Priority,
@@ -97,6 +101,28 @@ type reporter struct {
 	l      *Loop
 	behind map[*queue.Class]bool
 	quotas map[string]quotaHold
+	// unavailable is appended to the reason of an unschedulable job.
+	unavailable string
+}
+
+// unavailableNodes returns a note that names the nodes that are not ready or not eligible, or "" if
+// there are none.
+func (l *Loop) unavailableNodes() string {
+	var names []string
+	for _, n := range l.nodes {
+		if n.GetStatus() != berthv1.Node_ready || n.GetEligibility() != berthv1.Node_eligible {
+			names = append(names, n.GetName())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	list := strings.Join(names[:min(len(names), maxUnavailableNodes)], ", ")
+	if omitted := len(names) - maxUnavailableNodes; omitted > 0 {
+		list += fmt.Sprintf(" and %d more", omitted)
+	}
+	return " (unavailable: " + list + ")"
 }
 
 // reason returns why a job waits, and adds its holds to out.
@@ -122,7 +148,7 @@ func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.Qu
 		}
 		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", awaited)
 	case !l.feasible(c):
-		return berthv1.QueuedJob_unschedulable, "cannot fit even in an empty cluster: " + mainObstacle(j.blockedEval)
+		return berthv1.QueuedJob_unschedulable, "cannot fit even if the available nodes were empty: " + mainObstacle(j.blockedEval) + r.unavailable
 	}
 	if reason := r.quotaObstacle(j, c); reason != "" {
 		return berthv1.QueuedJob_quota, reason

@@ -204,6 +204,32 @@ func TestUnschedulableJobsHoldNothing(t *testing.T) {
 	})
 }
 
+func TestUnschedulableReasonNamesUnavailableNodes(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		wantNote := func(want string) {
+			t.Helper()
+			c.runBatch(time.Second)
+			detail := c.queue().GetJobs()[0].GetDetail()
+			if _, note, _ := strings.Cut(detail, " (unavailable: "); note != want || !strings.HasPrefix(detail, "cannot fit even if the available nodes were empty: ") {
+				t.Errorf("got %q, want the unavailable nodes %q", detail, want)
+			}
+		}
+		for i := range 6 {
+			c.node(fmt.Sprint("n", i), 1000, 4000)
+		}
+		c.register(newJob("gang", 7, 1000, asBatch, asGang))
+		wantNote("")
+		c.setNode("n1", berthv1.Node_down)
+		c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
+			NodeIds: []string{nodeID("n0")}, Eligibility: berthv1.Node_ineligible.Enum()}}})
+		wantNote("n0, n1)")
+		for _, name := range []string{"n2", "n3", "n4"} {
+			c.setNode(name, berthv1.Node_initializing)
+		}
+		wantNote("n0, n1, n2 and 2 more)")
+	})
+}
+
 func TestHoldsAreNotBlamedForAJobThatNeverFits(t *testing.T) {
 	for _, limit := range []string{"node", "quota"} {
 		withLoop(t, func(c *cluster) {
