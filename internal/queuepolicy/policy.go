@@ -67,7 +67,8 @@ func (Policy) Outranks(a, b Job) bool { return compareRank(a, b) < 0 }
 
 // Displaces reports whether j replaces head as the job at the head of the queue. Once the hold has
 // progressed, j must outrank head. Without this rule, shares, which change with every placement,
-// could repeatedly move the hold to another job before it is complete.
+// could repeatedly move the hold to another job before it is complete. A successor,
+// which may be out of order, must also be outranked.
 func (p Policy) Displaces(j Job, head Head) bool {
 	return p.Outranks(j, head.Job) || !head.Progressed && !head.Inherited() && p.Compare(j, head.Job) < 0
 }
