@@ -247,7 +247,7 @@ func TestFindByID(t *testing.T) {
 		status int
 		reason string
 	}{
-		"aaa":    {400, "too short"},
+		"aaa":    {400, `no node is named "aaa"`},
 		"twin":   {400, "cccc4444 (twin), dddd5555 (twin)"},
 		"eeee":   {404, "not found"},
 		"%ff%fe": {400, "UTF-8"},

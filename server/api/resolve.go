@@ -106,6 +106,10 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	}
 	switch len(named) {
 	case 0:
+		if len(given) < minPrefix {
+			return nil, problem.New(problem.Invalid, nodes.field, "no node is named %q", given).
+				WithRemedy("list them with %s; an ID prefix needs at least %d characters", nodes.list, minPrefix)
+		}
 		return nodes.find(view, given)
 	case 1:
 		return named[0], nil
