@@ -98,7 +98,7 @@ type Disk struct {
 
 // Metrics configures the agent's Prometheus endpoint.
 type Metrics struct {
-	Address string `cfg:"address" check:"hostport" doc:"Address on which to serve /metrics without authentication, such as 127.0.0.1:7465. Default: disabled."`
+	Address string `cfg:"address" check:"hostport" doc:"Address on which to serve /metrics without authentication, such as 127.0.0.1:7467. Default: disabled."`
 }
 
 // DNS configures the agent's DNS server.
