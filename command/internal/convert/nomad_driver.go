@@ -38,35 +38,22 @@ func (s *nomadScope) driver(task *block) {
 	}
 }
 
-// relativePath matches a path that is relative to Nomad's task directory.
-var relativePath = regexp.MustCompile(`(^|[\s"'=:]|[^.]\./|^\./)(local|secrets|alloc)/`)
-
 func (s *nomadScope) execConfig(b *block, n *node, java bool) {
 	command, args := s.interpolate(b, n.get("command")), s.interpolateList(b, n, "args")
 	if java {
 		command, args = "java", slices.Concat(s.javaArguments(b, n), args)
 	}
-	if s.providesFile(command) || relativePath.MatchString(command) {
+	if s.providesFile(command) || relativeCommand.MatchString(command) {
 		dir, name := taskPath(command)
 		command = path.Join("/", dir, name)
 	}
 	s.command = command
 	b.setText("command", command)
 	b.setList("args", args)
-	// Nomad starts a process next to local, secrets and alloc, whereas Berth starts it in /local.
-	relative := slices.ContainsFunc(args, relativePath.MatchString)
-	for _, name := range []string{"env", "template"} {
-		for _, setting := range s.task.blocks(name) {
-			for _, value := range setting.children {
-				relative = relative || (name == "env" || value.name == "data") && relativePath.MatchString(value.text())
-			}
-		}
-	}
 	if dir := n.get("work_dir"); dir != nil {
 		b.setText("work_dir", absolute(s.interpolate(b, dir)))
-	} else if relative {
-		b.setText("work_dir", "/")
-		s.note(b, n, `work_dir = "/" keeps paths such as local/file working, but it is read-only; write files to /local`)
+	} else {
+		s.keepRelativePaths(b, n, args)
 	}
 	b.copy(n, "pid_mode", "ipc_mode", "oom_score_adj")
 	b.setList("cap_add", n.texts("cap_add"))
