@@ -80,7 +80,7 @@ const maxListedNodes = 3
 func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {
 	text := j.GetReason().String() + ": " + ui.OneLine(j.GetDetail())
 	if nodes := j.GetHeldNodes(); len(nodes) > 0 {
-		text += " on " + strings.Join(nodes[:min(len(nodes), maxListedNodes)], ", ")
+		text += "; holds " + strings.Join(nodes[:min(len(nodes), maxListedNodes)], ", ")
 		if len(nodes) > maxListedNodes {
 			text += ", ..."
 		}
