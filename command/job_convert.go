@@ -88,13 +88,11 @@ func (a *app) printConversion(file string, result *convert.Result) error {
 func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
 	var specErrs *jobspec.Errors
 	format := convert.Detect(name, src)
-	if parseErr == nil {
-		format = convert.Detect("", src) // a valid spec may have any file name
-	}
 	switch {
 	case format == "":
 	case parseErr == nil:
-		a.note("%s looks like a %s. If it is one, convert it with: berth job convert %s", name, format, shellQuote(name))
+		a.note("Warning: %s looks like a %s, but is read as a Berth spec, in which units and defaults differ. To convert it, run: berth job convert %s",
+			name, format, shellQuote(name))
 	case errors.As(parseErr, &specErrs):
 		first := specErrs.Diagnostics[0]
 		return problem.New(problem.Invalid, first.Place(), "%s; the file looks like a %s", first.Summary, format).
