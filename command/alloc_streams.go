@@ -16,7 +16,8 @@ import (
 func (a *app) allocLogs() *cobra.Command {
 	var req berthv1.LogsRequest
 	var stderr bool
-	cmd := a.leaf("logs ALLOC [TASK]", "Print a task's output", "TASK is optional if the allocation has one task. By default, prints the last 10 KiB.",
+	var cmd *cobra.Command
+	cmd = a.leaf("logs ALLOC [TASK]", "Print a task's output", "TASK is optional if the allocation has one task. By default, prints the last 10 KiB.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -32,7 +33,7 @@ func (a *app) allocLogs() *cobra.Command {
 			if req.TailLines < 0 || req.TailBytes < 0 {
 				return problem.New(problem.Invalid, "-n, -c", "the number of lines or bytes must not be negative")
 			}
-			err = c.FollowLogs(ctx, &req, func(f *berthv1.LogFrame) error {
+			err = readLogs(ctx, c, &req, cmd.Flags().Changed("tail") && req.TailLines == 0, func(f *berthv1.LogFrame) error {
 				if f.GetNotice() != "" {
 					a.note("[%s]", ui.OneLine(f.GetNotice()))
 				}
@@ -45,9 +46,9 @@ func (a *app) allocLogs() *cobra.Command {
 			return err
 		})
 	cmd.Flags().BoolVarP(&req.Follow, "follow", "f", false, "stream new output")
-	cmd.Flags().Int64VarP(&req.TailLines, "lines", "n", 0, "start `n` lines before the end")
-	cmd.Flags().Int64Var(&req.TailLines, "tail", 0, "same as -lines `n`")
-	cmd.Flags().Int64VarP(&req.TailBytes, "bytes", "c", 0, "start `n` bytes before the end")
+	cmd.Flags().Int64VarP(&req.TailLines, "lines", "n", 0, "start `n` lines before the end; 0 selects the default, the last 10 KiB")
+	cmd.Flags().Int64Var(&req.TailLines, "tail", 0, "start `n` lines before the end; 0 prints no existing output")
+	cmd.Flags().Int64VarP(&req.TailBytes, "bytes", "c", 0, "start `n` bytes before the end; 0 selects the default, the last 10 KiB")
 	cmd.Flags().BoolVar(&req.FromStart, "all", false, "start at the oldest retained output")
 	cmd.Flags().BoolVar(&stderr, "stderr", false, "print standard error instead of standard output")
 	registerTask(cmd, &req.Task, "the only task")

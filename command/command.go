@@ -105,6 +105,8 @@ type app struct {
 	term   ui.Terminal
 	flags  connectionFlags
 	client *client.Client
+	// specNamespace is the namespace of the job spec that the command loaded, if any.
+	specNamespace string
 	// stalest describes the most outdated response received with -stale, or is nil.
 	stalest *client.Freshness
 }

@@ -213,7 +213,7 @@ func (a *app) printDeploymentChange(action berthv1.DeploymentAction, d *berthv1.
 		outcome = fmt.Sprintf("is marked as failed. For details, run: berth job status %s", d.GetJob())
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_NONE:
 	}
-	a.printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), outcome)
+	a.suggestf(d.GetNamespace(), "The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), outcome)
 }
 
 func (a *app) completeDeployments(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {

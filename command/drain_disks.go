@@ -24,7 +24,7 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		if err != nil {
 			return err
 		}
-		reason := "the replacement is not placed yet; see berth job status " + a.GetJob()
+		reason := w.formatUnreplaced(a)
 		if next != nil {
 			a.NextAlloc = next.GetId() // the successor may have been placed after the allocations were listed
 			reason = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet; see berth alloc status " + ui.ShortID(next.GetId())
@@ -35,6 +35,11 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		}
 	}
 	return nil
+}
+
+// formatUnreplaced describes an allocation that has no successor yet.
+func (w *drainWatch) formatUnreplaced(a *berthv1.Alloc) string {
+	return w.qualify(a.GetNamespace(), "the replacement is not placed yet; see berth job status "+a.GetJob())
 }
 
 // isCopying reports whether an allocation's successor is still waiting for its disks.
@@ -53,7 +58,7 @@ func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
 	for _, d := range w.disks.GetDisks() {
 		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
 		if d.GetCopiedTo() == "" && !moved {
-			w.progressf("Unused disks of %s remain on the node (%s). List them with: berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
+			w.progressf("Unused disks of %s remain on the node (%s). List them with: %s\n", d.Instance(), ui.ShortID(d.GetId()), w.qualify(d.GetNamespace(), "berth recycle list"))
 		}
 	}
 }

@@ -172,7 +172,7 @@ func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) erro
 		outcome, detail = "finished", allocStatusText(a)
 		w.tally.finished++
 	case job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch:
-		detail = "the replacement is not placed yet; see berth job status " + a.GetJob()
+		detail = w.formatUnreplaced(a)
 		w.tally.unplaced++
 	default:
 		w.tally.stopped++

@@ -46,8 +46,11 @@ func (a *app) formatProblem(prefix string, p *problem.Error) string {
 		b.WriteString(p.Field + ": ")
 	}
 	b.WriteString(p.Reason)
-	if p.Remedy != "" {
-		b.WriteString(finalPeriod(p.Reason) + " " + capitalize(p.Remedy))
+	if remedy := p.Remedy; remedy != "" {
+		if !strings.HasPrefix(remedy, usagePrefix) {
+			remedy = a.qualify(cmp.Or(a.specNamespace, a.flags.namespace), remedy)
+		}
+		b.WriteString(finalPeriod(p.Reason) + " " + capitalize(remedy))
 	}
 	text := ui.OneLine(strings.TrimRight(b.String(), ". "))
 	width := 0
@@ -86,10 +89,13 @@ func capitalize(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
+// usagePrefix starts the remedy of a usage error.
+const usagePrefix = "usage: "
+
 // usageError returns an error with exit code 64 that includes the command's usage.
 func usageError(cmd *cobra.Command, format string, args ...any) error {
 	e := problem.New(problem.Invalid, cmd.CommandPath(), format, args...).
-		WithRemedy("usage: %s; see `%s -help`", useLine(cmd), cmd.CommandPath())
+		WithRemedy(usagePrefix+"%s; see `%s -help`", useLine(cmd), cmd.CommandPath())
 	return &exitStatus{code: exitUsage, err: e}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -100,7 +101,7 @@ func (a *app) printEvaluation(e *berthv1.Evaluation) {
 	}
 	a.printf("\n%s, %s\n", formatEnum(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
 	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
-		a.printf("last evaluated %s; for the current state, run: berth explain %s\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
+		a.suggestf(e.GetNamespace(), "last evaluated %s; for the current state, run: berth explain %s\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
 	}
 	for _, g := range e.GetGroups() {
 		a.printf("\n%s: %s\n", g.GetGroup(), formatOutcome(g))
@@ -256,6 +257,7 @@ func (a *app) printExplainResult(ctx context.Context, e *berthv1.Evaluation) err
 			return err
 		}
 		a.printf("%s: all instances are placed (evaluated %s).\n", job, evaluatedAt)
+		return a.printBatchFailures(ctx, e)
 	case berthv1.Evaluation_superseded:
 		a.printEvaluation(e)
 	case berthv1.Evaluation_blocked:
@@ -294,4 +296,41 @@ func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (found boo
 		}
 	}
 	return found, err
+}
+
+// printBatchFailures prints the failed instances of an evaluation's job, if it is a batch job that
+// has not changed since the evaluation.
+func (a *app) printBatchFailures(ctx context.Context, e *berthv1.Evaluation) error {
+	c, err := a.api()
+	if err != nil {
+		return err
+	}
+	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: e.GetNamespace(), Job: e.GetJob()})
+	if problem.Is(err, problem.NotFound) {
+		return nil // an evaluation can outlive its job
+	}
+	if err != nil || !isBatch(job) || job.GetStopped() || job.GetVersion() != e.GetJobVersion() {
+		return err
+	}
+	allocs, err := jobAllocs(ctx, c, job.GetNamespace(), job.GetName())
+	if err != nil {
+		return err
+	}
+	failed := slices.DeleteFunc(latestAllocs(job, allocs), func(alloc *berthv1.Alloc) bool {
+		return !alloc.TimedOut() && (alloc.GetStatus() != berthv1.Alloc_failed || alloc.GetDesired() != berthv1.Alloc_run)
+	})
+	switch {
+	case job.Failed():
+		a.printf("The job failed: %s.\n", ui.OneLine(job.GetStatusReason()))
+	case len(failed) == 0:
+		return nil
+	}
+	for _, alloc := range failed[:min(len(failed), shownFailures)] {
+		a.printf("  %s; see berth alloc status %s\n", formatFailure(alloc), ui.ShortID(alloc.GetId()))
+	}
+	if more := len(failed) - shownFailures; more > 0 {
+		a.printf("  ... and %d more\n", more)
+	}
+	a.suggestf(job.GetNamespace(), "For the output of its tasks, run: berth logs %s\n", job.GetName())
+	return nil
 }

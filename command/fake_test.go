@@ -481,7 +481,15 @@ func (f *fakeCluster) Logs(r *berthv1.LogsRequest, s grpc.ServerStreamingServer[
 		return err
 	}
 	n := int64(3)
-	if r.GetTailLines() > 0 {
+	switch {
+	case r.GetTask() == "silent": // its log is empty so far
+		n = 0
+	case r.GetTailBytes() == 1:
+		n = 0
+		if err := s.Send(&berthv1.LogFrame{Data: []byte("\n")}); err != nil {
+			return err
+		}
+	case r.GetTailLines() > 0:
 		n = min(n, r.GetTailLines())
 	}
 	for i := 3 - n; i < 3; i++ {

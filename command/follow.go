@@ -65,7 +65,7 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 		a.printf("  unchanged: identical to v%d\n", r.GetVersion())
 	}
 	if w.detach {
-		a.printf("Accepted (evaluation %s). For details, run: berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
+		a.suggestf(job.GetNamespace(), "Accepted (evaluation %s). For details, run: berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
 		return nil
 	}
 	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), lastStatus: map[string]berthv1.Alloc_Status{}}
@@ -146,7 +146,7 @@ func (f *follower) run(ctx context.Context) error {
 }
 
 func (f *follower) reportInterrupt() error {
-	f.printf("Stopped watching; the job is not affected. For details, run: berth job status %s\n", f.job.GetName())
+	f.suggestf(f.job.GetNamespace(), "Stopped watching; the job is not affected. For details, run: berth job status %s\n", f.job.GetName())
 	if f.blocked {
 		return &exitStatus{code: exitNotPlaced}
 	}
@@ -199,7 +199,7 @@ func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 	}
 	f.printPreparing(s.allocs)
 	if f.reportUpdates(s.allocs) && !f.usesDeployments() {
-		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
+		f.suggestf(f.job.GetNamespace(), "\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
 		return true, &exitStatus{code: exitError}
 	}
 	if f.handover.pending(s) {
@@ -247,9 +247,9 @@ func (f *follower) isSettled() bool {
 
 func (f *follower) reportSuccess() error {
 	if isBatch(f.job) {
-		f.printf("Started. Follow its output with: berth logs -f %s\n", f.job.GetName())
+		f.suggestf(f.job.GetNamespace(), "Started. Follow its output with: berth logs -f %s\n", f.job.GetName())
 	} else {
-		f.printf("Done. For details, run: berth job status %s\n", f.job.GetName())
+		f.suggestf(f.job.GetNamespace(), "Done. For details, run: berth job status %s\n", f.job.GetName())
 	}
 	return nil
 }
@@ -257,10 +257,10 @@ func (f *follower) reportSuccess() error {
 // reportFinished reports a job that has nothing left to start.
 func (f *follower) reportFinished(job *berthv1.Job) error {
 	if job.GetStopped() || job.Failed() {
-		f.printf("%s\n", formatResult(job))
+		f.suggestf(job.GetNamespace(), "%s\n", formatResult(job))
 		return &exitStatus{code: exitError}
 	}
-	f.printf("Job %s has already completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
+	f.suggestf(f.job.GetNamespace(), "Job %s has already completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
 	return nil
 }
 
@@ -337,14 +337,14 @@ func (f *follower) reportBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool
 	f.printWaiting(e.GetGroups())
 	if f.wait == 0 && isPreempting(e) {
 		f.wait = preemptionGrace
-		f.printf("\nWaiting up to a minute for the preempted allocations to exit. For details, run: berth explain %s\n", f.job.GetName())
+		f.suggestf(f.job.GetNamespace(), "\nWaiting up to a minute for the preempted allocations to exit. For details, run: berth explain %s\n", f.job.GetName())
 		return false, nil
 	}
 	if f.wait == 0 {
-		f.printf("\nNot placed. The job is queued until capacity is available. For details, run: berth explain %s\n", f.job.GetName())
+		f.suggestf(f.job.GetNamespace(), "\nNot placed. The job is queued until capacity is available. For details, run: berth explain %s\n", f.job.GetName())
 		return true, &exitStatus{code: exitNotPlaced}
 	}
-	f.printf("\nWaiting for capacity. Ctrl-C stops watching; the job stays queued. For details, run: berth explain %s\n", f.job.GetName())
+	f.suggestf(f.job.GetNamespace(), "\nWaiting for capacity. Ctrl-C stops watching; the job stays queued. For details, run: berth explain %s\n", f.job.GetName())
 	return false, nil
 }
 

@@ -52,7 +52,7 @@ func (w *watchFlags) checkFollow(job *berthv1.Job) error {
 // wait limits how long the job may be blocked.
 func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, wait time.Duration) error {
 	logs := a.newLogStreams(c, job, &instanceFlags{}, &berthv1.LogsRequest{Follow: true})
-	status := &app{Streams: Streams{Out: logs.stderr(), Err: logs.stderr()}}
+	status := &app{Streams: Streams{Out: logs.stderr(), Err: logs.stderr(), Getenv: a.Getenv}, flags: a.flags}
 	status.printf("%s\n", formatJob(job, r.GetVersion()))
 
 	watchCtx, cancel := context.WithCancelCause(ctx)
@@ -64,10 +64,10 @@ func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv
 	logs.wg.Wait()
 	switch {
 	case ctx.Err() != nil:
-		status.printf("Stopped watching; the job is not affected. For details, run: berth job status %s\n", job.GetName())
+		status.suggestf(job.GetNamespace(), "Stopped watching; the job is not affected. For details, run: berth job status %s\n", job.GetName())
 		return &exitStatus{code: exitInterrupted}
 	case errors.Is(context.Cause(watchCtx), errStillBlocked):
-		status.printf("Not placed. The job is queued until capacity is available. For details, run: berth explain %s\n", job.GetName())
+		status.suggestf(job.GetNamespace(), "Not placed. The job is queued until capacity is available. For details, run: berth explain %s\n", job.GetName())
 		return &exitStatus{code: exitNotPlaced}
 	case err != nil:
 		return err
@@ -84,7 +84,7 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 	if err != nil {
 		return last, err
 	}
-	blocked := false
+	blocked, printed := false, map[string]bool{}
 	deadline := time.AfterFunc(time.Hour, func() { cancel(errStillBlocked) })
 	deadline.Stop() // started while the job is blocked
 	defer deadline.Stop()
@@ -94,6 +94,7 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 		allocs := slices.DeleteFunc(slices.Clone(s.allocs), func(alloc *berthv1.Alloc) bool {
 			return alloc.GetJobVersion() < r.GetVersion() && alloc.GetCreateRevision() < eval.GetCreateRevision() && (alloc.Terminal() || !alloc.Wanted())
 		})
+		a.printRetries(allocs, printed)
 		logs.start(ctx, allocs, true)
 		logs.cancelLost(s.allocs)
 
@@ -116,12 +117,51 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 	return last, err
 }
 
+// printRetries prints the task restarts and the reschedules of allocs that are not yet in printed,
+// and adds them to it.
+func (a *app) printRetries(allocs []*berthv1.Alloc, printed map[string]bool) {
+	once := func(key, line string) {
+		if line != "" && !printed[key] {
+			printed[key] = true
+			a.printf("%s\n", line)
+		}
+	}
+	for _, alloc := range allocs {
+		for _, t := range alloc.GetTasks() {
+			if t.GetRestarts() > 0 {
+				once(fmt.Sprintf("%s/%s/%d", alloc.GetId(), t.GetTask(), t.GetRestarts()), formatRestart(alloc, t))
+			}
+		}
+		if status := alloc.GetStatus(); status != berthv1.Alloc_failed && status != berthv1.Alloc_lost {
+			continue
+		}
+		if at := rescheduleTime(alloc); at != nil {
+			once(alloc.GetId(), formatFailure(alloc)+"; rescheduling "+ui.Ago(at, time.Now()))
+		} else if next := alloc.GetNextAlloc(); next != "" {
+			once(alloc.GetId(), formatFailure(alloc)+"; rescheduled as "+ui.ShortID(next))
+		}
+	}
+}
+
+// formatFailure describes a failed or lost allocation: "g[0] failed on n1: task t failed".
+func formatFailure(alloc *berthv1.Alloc) string {
+	verb := "failed"
+	if alloc.GetStatus() == berthv1.Alloc_lost {
+		verb = "was lost"
+	}
+	text := fmt.Sprintf("%s %s on %s", instanceName(alloc), verb, nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()))
+	if reason := cmp.Or(alloc.GetStatusReason(), alloc.GetDesiredReason()); reason != "" {
+		text += ": " + ui.OneLine(reason)
+	}
+	return text
+}
+
 // reportResult prints the outcome of a finished job, and returns its exit code.
 func (a *app) reportResult(s observation, unchanged bool) int {
 	job := s.status.GetJob()
 	if !job.Failed() && !job.GetStopped() {
 		if unchanged {
-			a.printf("Job %s is unchanged and has completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
+			a.suggestf(job.GetNamespace(), "Job %s is unchanged and has completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
 		} else {
 			a.printf("Job %s completed.\n", job.GetName())
 		}
@@ -135,7 +175,7 @@ func (a *app) reportResult(s observation, unchanged bool) int {
 		a.printf("%s failed on %s: %s\n", instanceName(alloc), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.OneLine(allocReason(alloc)))
 		code = cmp.Or(code, exitCodeOf(alloc))
 	}
-	a.printf("%s\n", formatResult(job))
+	a.suggestf(job.GetNamespace(), "%s\n", formatResult(job))
 	return cmp.Or(code, exitError)
 }
 

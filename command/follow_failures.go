@@ -58,7 +58,7 @@ func (f *follower) reportFailures(ctx context.Context, failed []*berthv1.Alloc) 
 			}
 		}
 	}
-	f.printf("\nFailed. The job remains registered. Stop it with: berth job stop %s\n", f.job.GetName())
+	f.suggestf(f.job.GetNamespace(), "\nFailed. The job remains registered. Stop it with: berth job stop %s\n", f.job.GetName())
 	return &exitStatus{code: exitError}
 }
 
@@ -150,21 +150,21 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 		return live == 0
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the job is still stopping. For details, run: berth job status %s\n", job)
+		a.suggestf(c.Namespace(), "Stopped watching; the job is still stopping. For details, run: berth job status %s\n", job)
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
 		return err
 	}
 	if retention > 0 {
-		a.printf("Stopped job %s. Its disks are kept for %s. Restore it with: berth recycle restore %s\n", job, ui.Age(retention), job)
+		a.suggestf(c.Namespace(), "Stopped job %s. Its disks are kept for %s. Restore it with: berth recycle restore %s\n", job, ui.Age(retention), job)
 		return nil
 	}
 	if purge {
 		a.printf("Stopped and purged job %s.\n", job)
 		return nil
 	}
-	a.printf("Stopped job %s. Start it again with: berth job start %s\n", job, job)
+	a.suggestf(c.Namespace(), "Stopped job %s. Start it again with: berth job start %s\n", job, job)
 	return nil
 }
 

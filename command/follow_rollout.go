@@ -98,10 +98,10 @@ func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 // reportSuperseded prints that a newer version has replaced the watched one.
 func (f *follower) reportSuperseded(job *berthv1.Job) error {
 	if to := job.GetRevertedTo(); to != 0 {
-		f.printf("The deployment of v%d failed; reverting %s to v%d (as v%d). For details, run: berth deployment list -job %s\n",
+		f.suggestf(f.job.GetNamespace(), "The deployment of v%d failed; reverting %s to v%d (as v%d). For details, run: berth deployment list -job %s\n",
 			f.version, job.GetName(), to, job.GetVersion(), job.GetName())
 	} else {
-		f.printf("v%d superseded v%d. For details, run: berth job status %s\n", job.GetVersion(), f.version, job.GetName())
+		f.suggestf(f.job.GetNamespace(), "v%d superseded v%d. For details, run: berth job status %s\n", job.GetVersion(), f.version, job.GetName())
 	}
 	return &exitStatus{code: exitError}
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // watchedWriter calls cancel once text has been written.
@@ -56,5 +58,26 @@ func TestInterrupt(t *testing.T) {
 		if code != c.code || !strings.Contains(out.String(), "Stopped watching; the job is not affected. For details, run: berth job status "+c.job) {
 			t.Errorf("%s: exit code %d, want %d\n%s%s", c.job, code, c.code, out.String(), stderr)
 		}
+	}
+}
+
+func TestRetriesArePrintedOnce(t *testing.T) {
+	task := &berthv1.TaskState{Task: "t", Restarts: 1, Events: []*berthv1.TaskEvent{{Type: "exited", ExitCode: 3}}}
+	alloc := &berthv1.Alloc{Id: "a0000000", Group: "g", NodeName: "n1", Status: berthv1.Alloc_running, Tasks: []*berthv1.TaskState{task}}
+	a, out, _ := testApp()
+	printed := map[string]bool{}
+	for _, change := range []func(){
+		func() {},
+		func() { task.Events = append(task.Events, &berthv1.TaskEvent{Type: "exited", ExitCode: 4}) },
+		func() { alloc.Status, alloc.StatusReason = berthv1.Alloc_failed, "task t failed" },
+		func() { alloc.NextAlloc = "b0000000" },
+		func() {},
+	} {
+		change()
+		a.printRetries([]*berthv1.Alloc{alloc}, printed)
+	}
+	const want = "g[0] on n1: t exited with code 3; restart 1\ng[0] failed on n1: task t failed; rescheduled as b0000000\n"
+	if out.String() != want {
+		t.Errorf("got %q, want %q", out, want)
 	}
 }

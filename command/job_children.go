@@ -182,11 +182,11 @@ func formatUntil(t *timestamppb.Timestamp) string {
 func (a *app) printParent(job *berthv1.Job, s *berthv1.JobStatus) {
 	switch {
 	case job.GetParameters() != nil:
-		a.printf("Dispatch a run with: berth job dispatch %s\n", job.GetName())
+		a.suggestf(job.GetNamespace(), "Dispatch a run with: berth job dispatch %s\n", job.GetName())
 	case s.GetNextScheduled() == nil:
 		a.printf("No run is scheduled: the schedule is paused or has no future times.\n")
 	default:
-		a.printf("Next run at %s, in %s. For details, run: berth job status %s\n", localTime(s.GetNextScheduled()), formatUntil(s.GetNextScheduled()), job.GetName())
+		a.suggestf(job.GetNamespace(), "Next run at %s, in %s. For details, run: berth job status %s\n", localTime(s.GetNextScheduled()), formatUntil(s.GetNextScheduled()), job.GetName())
 	}
 }
 

@@ -24,7 +24,8 @@ const maxFollowedTasks = 100
 func (a *app) jobLogs() *cobra.Command {
 	var selected instanceFlags
 	var req berthv1.LogsRequest
-	cmd := a.leaf("logs JOB [TASK]", "Print the output of a job's tasks",
+	var cmd *cobra.Command
+	cmd = a.leaf("logs JOB [TASK]", "Print the output of a job's tasks",
 		"Prints the last 10 KiB of each task's standard output and standard error, to the corresponding stream. If several tasks are selected, "+
 			"each line starts with its instance and task. For a periodic or parameterized job, shows the latest run.\n"+
 			fmt.Sprintf("With -f, also streams instances that start later, up to %d tasks at a time, until the job finishes.", maxFollowedTasks),
@@ -47,6 +48,7 @@ func (a *app) jobLogs() *cobra.Command {
 				return err
 			}
 			logs := a.newLogStreams(c, job, &selected, &req)
+			logs.onlyNew = cmd.Flags().Changed("tail") && req.GetTailLines() == 0
 			if req.GetFollow() {
 				return logs.follow(ctx)
 			}
@@ -54,7 +56,7 @@ func (a *app) jobLogs() *cobra.Command {
 		})
 	selected.register(cmd)
 	cmd.Flags().BoolVarP(&req.Follow, "follow", "f", false, "stream new output")
-	cmd.Flags().Int64Var(&req.TailLines, "tail", 0, "start `n` lines before the end of each stream")
+	cmd.Flags().Int64Var(&req.TailLines, "tail", 0, "start `n` lines before the end of each stream; 0 prints no existing output")
 	cmd.Flags().BoolVar(&req.FromStart, "all", false, "start at the oldest retained output")
 	cmd.MarkFlagsMutuallyExclusive("tail", "all")
 	cmd.ValidArgsFunction = a.completeJobs
@@ -90,6 +92,7 @@ type logStreams struct {
 	selected *instanceFlags
 	req      *berthv1.LogsRequest // template for each stream
 	prefixed bool
+	onlyNew  bool // skip the existing output of tasks that have already started
 
 	started map[string]context.CancelFunc // by allocation ID and task
 	slots   chan struct{}
@@ -235,7 +238,7 @@ func (l *logStreams) copy(ctx context.Context, alloc *berthv1.Alloc, task, strea
 	}
 	req := proto.CloneOf(l.req)
 	req.AllocId, req.Task, req.Stream, req.FromStart = alloc.GetId(), task, stream, fromStart
-	err := l.client.FollowLogs(ctx, req, func(f *berthv1.LogFrame) error {
+	err := readLogs(ctx, l.client, req, l.onlyNew, func(f *berthv1.LogFrame) error {
 		if f.GetNotice() != "" {
 			fmt.Fprintf(l.stderr(), "[%s: %s]\n", name, ui.OneLine(f.GetNotice()))
 		}

@@ -78,6 +78,7 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 	if err != nil {
 		return nil, err
 	}
+	_ = a.suggestConvert(spec, src, nil) // only warns
 	table, err := readRows(file, variables)
 	if err != nil {
 		return nil, err
@@ -230,7 +231,7 @@ func (a *app) showRows(o *output, rows []*rowJob) error {
 		if r.Wanted > 0 {
 			placed = fmt.Sprintf("%d/%d", r.Placed, r.Wanted)
 		}
-		t.Add(r.Row, r.Job, version, ui.Status(r.Result), placed, r.Problem)
+		t.Add(r.Row, r.Job, version, ui.Status(r.Result), placed, a.qualify(r.Namespace, r.Problem))
 		tally[r.Result]++
 	}
 	if err := a.table(t); err != nil {

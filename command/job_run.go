@@ -69,7 +69,7 @@ func (a *app) printPlan(job *berthv1.Job, spec string, r *berthv1.PlanJobRespons
 	for _, at := range r.GetNextScheduled() {
 		a.printf("runs at %s\n", localTime(at))
 	}
-	a.printf("\nTo apply this plan unless the job changes first, run:\n  berth job run -check-index %d%s\n", r.GetSpecRevision(), spec)
+	a.suggestf(job.GetNamespace(), "\nTo apply this plan unless the job changes first, run:\n  berth job run -check-index %d%s\n", r.GetSpecRevision(), spec)
 }
 
 func (a *app) jobRun() *cobra.Command {

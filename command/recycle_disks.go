@@ -128,7 +128,7 @@ func (a *app) noteKeptDisks(job *berthv1.Job, purge bool) {
 			a.printf("The machines of group %s are powered off, and keep their disks until you run: berth machine clean NAME\n", g.GetName())
 		case explicit || !job.KeepsDisks(g.GetName()):
 		case purge:
-			a.printf("The disks of group %s go to the recycle bin. List them with: berth recycle list\n", g.GetName())
+			a.suggestf(job.GetNamespace(), "The disks of group %s go to the recycle bin. List them with: berth recycle list\n", g.GetName())
 		default:
 			a.printf("The disks of group %s are kept until the job is purged.\n", g.GetName())
 		}

@@ -99,6 +99,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 	if job.GetNamespace() == "" {
 		job.Namespace = cmp.Or(a.flags.currentNamespace(a.Getenv), "default")
 	}
+	a.specNamespace = job.GetNamespace()
 	return job, nil
 }
 
@@ -134,7 +135,7 @@ func (a *app) jobInit() *cobra.Command {
 			if err := f.Close(); err != nil {
 				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
-			a.printf("Wrote %s. Run it with: berth job run %s\n", name, shellQuote(name))
+			a.suggestf(a.flags.namespace, "Wrote %s. Run it with: berth job run %s\n", name, shellQuote(name))
 			return nil
 		})
 	cmd.Flags().BoolVar(&full, "full", false, "include every field, with comments")
