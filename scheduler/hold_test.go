@@ -130,27 +130,6 @@ func TestRenewHold(t *testing.T) {
 	}
 }
 
-func TestHoldAfter(t *testing.T) {
-	c := newCluster(t, "node a; cell 4x1 200", "node b; cell 4x1 200", "node c; cell 4x1 200", "node d; cell 4x1 200")
-	c.mustStart("first mem=200 nodes=a,b", "other mem=200 nodes=c")
-	after := func(running, spec string) *Hold {
-		return c.f.HoldAfter(c.asks(running)[0].Group.Key, c.asks(spec), c.on, epoch)
-	}
-	const second = "second gang count=2 mem=200"
-	if after("absent", second) != nil || after("first", "large gang count=3 mem=200") != nil || len(c.f.holds) > 0 {
-		t.Fatal("a gang that does not fit in the job's capacity has a hold")
-	}
-	h := after("first", second)
-	if nodes := slices.Sorted(slices.Values(h.Nodes())); !slices.Equal(nodes, []string{"id-a", "id-b"}) || h.Waiting() != 2 {
-		t.Fatalf("hold on %v for %d allocations", nodes, h.Waiting())
-	}
-	c.mustStart("free mem=200")
-	if c.exit("first"); c.start("small") > 0 {
-		t.Error("the hold did not keep the freed capacity")
-	}
-	h.Suspend(func() { c.mustStart(second) })
-}
-
 func TestHoldWays(t *testing.T) {
 	fleet := func() *cluster {
 		c := newCluster(t, "node a; cell 4x1 400")

@@ -25,7 +25,6 @@ type Job struct {
 // Head is the job at the head of the queue, for which capacity is held.
 type Head struct {
 	Job
-	Turn
 	// Start is the time by which all held capacity will be free, or zero if that is unknown.
 	Start time.Time
 	// Progressed is set once the hold has collected capacity from an allocation that exited.
@@ -67,10 +66,9 @@ func (Policy) Outranks(a, b Job) bool { return compareRank(a, b) < 0 }
 
 // Displaces reports whether j replaces head as the job at the head of the queue. Once the hold has
 // progressed, j must outrank head. Without this rule, shares, which change with every placement,
-// could repeatedly move the hold to another job before it is complete. A successor,
-// which may be out of order, must also be outranked.
+// could repeatedly move the hold to another job before it is complete.
 func (p Policy) Displaces(j Job, head Head) bool {
-	return p.Outranks(j, head.Job) || !head.Progressed && !head.Inherited() && p.Compare(j, head.Job) < 0
+	return p.Outranks(j, head.Job) || !head.Progressed && p.Compare(j, head.Job) < 0
 }
 
 // MayUseHold reports whether j may be placed in the capacity that is held for head. That is

@@ -36,7 +36,6 @@ func TestMayUseHold(t *testing.T) {
 	now := time.Unix(1000, 0)
 	owner := Job{Seq: 1, Namespace: "busy", Priority: 50}
 	fresh, progressed, timed := Head{Job: owner}, Head{Job: owner, Progressed: true}, Head{Job: owner, Start: now.Add(time.Hour)}
-	successor := Head{Job: owner, Turn: Turn{Ends: now.Add(time.Hour)}}
 	for name, test := range map[string]struct {
 		job  Job
 		head Head
@@ -47,8 +46,6 @@ func TestMayUseHold(t *testing.T) {
 		"borrower":                     {Job{Seq: 2, Priority: 99, Borrows: true}, fresh, false},
 		"lower share":                  {Job{Seq: 2, Namespace: "idle", Priority: 50}, fresh, true},
 		"lower share, hold progressed": {Job{Seq: 2, Namespace: "idle", Priority: 50}, progressed, false},
-		"lower share, successor":       {Job{Seq: 2, Namespace: "idle", Priority: 50}, successor, false},
-		"higher priority, successor":   {Job{Seq: 2, Priority: 51}, successor, true},
 		"exits in time":                {Job{Seq: 2, MaxRunTime: time.Hour}, timed, true},
 		"exits too late":               {Job{Seq: 2, MaxRunTime: time.Hour + 1}, timed, false},
 		"no maximum run time":          {Job{Seq: 2}, timed, false},
@@ -74,45 +71,6 @@ func TestDominantShare(t *testing.T) {
 	} {
 		if share, resource := DominantShare(test.used, capacity, test.weight); share != test.share || resource != test.resource {
 			t.Errorf("%+v: got %v of %q", test, share, resource)
-		}
-	}
-}
-
-func TestTurn(t *testing.T) {
-	began := time.Unix(1000, 0)
-	first := Turn{Began: began}
-	if _, ok := first.Pass(began.Add(minCollection - 1)); ok || first.Inherited() || first.Expired(began.Add(time.Hour)) {
-		t.Error("a short collection has a successor, or the first head's turn is limited")
-	}
-	end := began.Add(2 * time.Hour)
-	second, ok := first.Pass(began.Add(time.Hour))
-	if !ok || !second.Inherited() || second.Expired(end.Add(-1)) || !second.Expired(end) {
-		t.Fatalf("after a collection of one hour: %+v, %v", second, ok)
-	}
-	if third, ok := second.Pass(end.Add(-1)); !ok || third != second {
-		t.Errorf("a successor changed the turn to %+v, %v", third, ok)
-	}
-	if _, ok := second.Pass(end); ok {
-		t.Error("an expired turn was passed on")
-	}
-}
-
-func TestMaySucceed(t *testing.T) {
-	busy, idle := Job{Namespace: "busy", Priority: 50}, Job{Namespace: "idle", Priority: 50}
-	for name, test := range map[string]struct {
-		policy       Policy
-		job, started Job
-		want         bool
-	}{
-		"same namespace": {fair, busy, busy, true},
-		"lower share":    {fair, idle, busy, true},
-		"higher share":   {fair, busy, idle, false},
-		"no fair share":  {Policy{}, busy, idle, true},
-		"lower priority": {fair, Job{Namespace: "idle", Priority: 49}, busy, false},
-		"borrower":       {fair, Job{Namespace: "idle", Priority: 50, Borrows: true}, busy, false},
-	} {
-		if got := test.policy.MaySucceed(test.job, test.started); got != test.want {
-			t.Errorf("%s: got %v", name, got)
 		}
 	}
 }

@@ -65,7 +65,6 @@ type simulation struct {
 
 	head    *job
 	hold    *scheduler.Hold
-	turn    queuepolicy.Turn
 	renewed time.Duration
 }
 
@@ -131,7 +130,11 @@ type attempt struct {
 // jobs in queue order.
 func (s *simulation) schedule() {
 	s.shares = map[string]float64{}
-	s.maintainHead()
+	if s.head != nil && !s.isHeadDisplaced() && s.start(s.head, true) {
+		s.setHead(nil)
+	} else if s.head != nil && (s.now-s.renewed >= renewInterval || !s.hold.Valid()) {
+		s.renew()
+	}
 	failed := map[attempt]bool{}
 	rest := slices.Clone(s.queues)
 	for j := s.pop(rest); j != nil; j = s.pop(rest) {
@@ -143,8 +146,7 @@ func (s *simulation) schedule() {
 		try := attempt{j.size, first || s.policy.MayUseHold(j.Job, head, s.clock())}
 		switch started := !failed[try] && s.start(j, try.usesHold); {
 		case started && j == s.head:
-			s.passHold()
-			clear(failed)
+			s.setHead(nil)
 		case started && first && s.head != nil:
 			s.renew()
 		case !started && first && j != s.head && s.holds:
@@ -160,46 +162,11 @@ func (s *simulation) schedule() {
 	s.queues = slices.DeleteFunc(s.queues, func(q []*job) bool { return len(q) == 0 })
 }
 
-// maintainHead starts the head if it fits, and otherwise keeps its hold up to date.
-func (s *simulation) maintainHead() {
-	switch {
-	case s.head == nil:
-	case s.turn.Expired(s.clock()):
-		s.setHead(nil)
-	case s.turn.Inherited() && s.hold.Valid(): // other capacity is offered in queue order
-	case !s.isHeadDisplaced() && s.start(s.head, true):
-		s.passHold()
-	case s.turn.Inherited():
-		s.setHead(nil)
-	case s.now-s.renewed >= renewInterval || !s.hold.Valid():
-		s.renew()
-	}
-}
-
-// passHold releases the hold of a head that has started, or passes it to a successor.
-func (s *simulation) passHold() {
-	started := s.head
-	turn, ok := s.turn.Pass(s.clock())
-	if s.setHead(nil); !ok || sizes[started.size].instances == 1 {
-		return
-	}
-	rest := slices.Clone(s.queues)
-	for j := s.pop(rest); j != nil; j = s.pop(rest) {
-		if _, running := s.started[j]; running || j.size != started.size || !s.policy.MaySucceed(j.Job, started.Job) {
-			continue
-		}
-		if s.hold = s.fleet.HoldAfter(started.asks[0].Group.Key, j.asks, s.holdersOn, s.clock()); s.hold != nil {
-			s.head, s.turn = j, turn
-		}
-		return
-	}
-}
-
 func (s *simulation) headState() queuepolicy.Head {
 	if s.head == nil {
 		return queuepolicy.Head{}
 	}
-	return queuepolicy.Head{Job: s.head.Job, Turn: s.turn, Start: s.hold.Start(), Progressed: s.hold.Progressed()}
+	return queuepolicy.Head{Job: s.head.Job, Start: s.hold.Start(), Progressed: s.hold.Progressed()}
 }
 
 // isHeadDisplaced reports whether a pending job displaces the job at the head of the queue.
@@ -226,7 +193,7 @@ func (s *simulation) pop(queues [][]*job) *job {
 
 func (s *simulation) setHead(j *job) {
 	s.hold.Release()
-	s.head, s.hold, s.turn, s.renewed = nil, nil, queuepolicy.Turn{Began: s.clock()}, s.now
+	s.head, s.hold, s.renewed = nil, nil, s.now
 	if j == nil {
 		return
 	}

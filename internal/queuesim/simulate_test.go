@@ -5,8 +5,6 @@ import (
 	"errors"
 	"testing"
 	"time"
-
-	"github.com/berthd/berth/internal/suite"
 )
 
 // Under overload, holds start every gang sooner than the greedy order does in its worst case, and
@@ -46,18 +44,5 @@ func TestSummarize(t *testing.T) {
 	want := Waits{Instances: 1, GPUs: 1, Jobs: 2, Pending: 1, Started: 2, P50: 3540, P90: 3600, P99: 3600, Max: 3600}
 	if got.UtilisationPercent != 100*9.0/16 || len(got.Sizes) != 2 || got.Sizes[0] != want {
 		t.Errorf("got %+v", got)
-	}
-}
-
-// Without time limits nothing can backfill, and the largest gangs need half of this cluster. Holds
-// keep the utilisation only if gangs share collections.
-func TestSuccessorsKeepUtilisationOfASmallCluster(t *testing.T) {
-	suite.Full(t)
-	result, err := Run(t.Context(), Config{Nodes: 16, Jobs: 4000, Load: 1.1, Namespaces: 3, Seed: 5})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if fair, greedy := result.Policies[0].UtilisationPercent, result.Policies[2].UtilisationPercent; fair < 0.95*greedy {
-		t.Errorf("utilisation %.1f %%, greedy %.1f %%", fair, greedy)
 	}
 }

@@ -31,10 +31,7 @@ type head struct {
 	rank queuepolicy.Job
 	asks []*scheduler.Ask
 	// shape is the ID of the class that the hold was planned for.
-	shape string
-	// unit is the least that the job needs to start.
-	unit    scheduler.Use
-	turn    queuepolicy.Turn
+	shape   string
 	hold    *scheduler.Hold
 	nodes   map[string]bool
 	planned time.Time
@@ -47,7 +44,7 @@ type head struct {
 }
 
 func (h *head) state() queuepolicy.Head {
-	return queuepolicy.Head{Job: h.rank, Turn: h.turn, Start: h.hold.Start(), Progressed: h.hold.Progressed()}
+	return queuepolicy.Head{Job: h.rank, Start: h.hold.Start(), Progressed: h.hold.Progressed()}
 }
 
 // covers reports whether capacity is held on a node. h may be nil.
@@ -61,7 +58,7 @@ func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 	}
 	order := l.order()
 	w := l.blocked.First(order, queue.Search{Before: rank, Pick: func(c *queue.Class) *queue.Waiter {
-		if !l.mayHold(c, now) {
+		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || len(l.jobOf(c.Oldest().Job).claims) > 0 {
 			return nil
 		}
 		return c.Oldest()
@@ -70,11 +67,6 @@ func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 		return nil
 	}
 	return w
-}
-
-// mayHold reports whether the oldest waiter of a class may become the head.
-func (l *Loop) mayHold(c *queue.Class, now time.Time) bool {
-	return !c.OverQuota() && !c.Replaces && !now.Before(c.NoHoldUntil) && l.feasible(c) && len(l.jobOf(c.Oldest().Job).claims) == 0
 }
 
 // protectQueue holds capacity for the first eligible job that is ahead of a rank.
@@ -95,43 +87,9 @@ func (l *Loop) protectQueue(rank *queuepolicy.Job, now time.Time) {
 			continue
 		}
 		l.releaseHead()
-		l.setHead(w, hold, queuepolicy.Turn{Began: now}, now)
+		l.head = &head{job: l.jobOf(w.Job), rank: l.rank(l.jobOf(w.Job), w.Asks), asks: w.Asks, shape: w.Class.ID}
+		l.head.use(hold, now)
 		return
-	}
-}
-
-func (l *Loop) setHead(w *queue.Waiter, hold *scheduler.Hold, turn queuepolicy.Turn, now time.Time) {
-	j := l.jobOf(w.Job)
-	l.head = &head{job: j, rank: l.rank(j, w.Asks), asks: w.Asks, shape: w.Class.ID, unit: w.Class.Unit, turn: turn}
-	l.head.use(hold, now)
-}
-
-// findSuccessor passes the hold of a gang that has just started to the first waiting gang of the
-// same size, if the policy allows it. Gangs have the same size if their dominant shares are equal.
-func (l *Loop) findSuccessor(started *head, now time.Time) {
-	turn, ok := started.turn.Pass(now)
-	if !ok || !started.asks[0].Group.Gang || started.unit.Allocs < 2 {
-		return
-	}
-	order, capacity := l.order(), l.fleet.Capacity()
-	size := func(unit scheduler.Use) float64 {
-		share, _ := queuepolicy.DominantShare(unit, capacity, 1)
-		return share
-	}
-	w := l.blocked.First(order, queue.Search{Pick: func(c *queue.Class) *queue.Waiter {
-		w := c.Oldest()
-		if c.Unit.Allocs != started.unit.Allocs || !queue.Covers(&started.unit, &c.Unit) || size(c.Unit) != size(started.unit) ||
-			!l.mayHold(c, now) || !order.MaySucceed(l.rank(l.jobOf(w.Job), w.Asks), started.rank) {
-			return nil
-		}
-		return w
-	}})
-	if w == nil {
-		return
-	}
-	l.stats.holds.Add(1)
-	if hold := l.fleet.HoldAfter(started.asks[0].Group.Key, w.Asks, l.expectedExits(now), now); hold != nil {
-		l.setHead(w, hold, turn, now)
 	}
 }
 
@@ -204,13 +162,7 @@ func (l *Loop) renewHead(now time.Time) {
 // maintainHead updates the head job's hold after changes to the fleet, and wakes the job when the
 // hold is complete or broken.
 func (l *Loop) maintainHead(now time.Time) {
-	switch h := l.head; {
-	case h == nil:
-	case h.turn.Inherited(): // a new plan would collect other capacity out of order
-		if h.stale || h.turn.Expired(now) {
-			l.releaseHead()
-		}
-	case (h.stale || !now.Before(h.planned.Add(holdRenewal))) && h.hold.Valid():
+	if h := l.head; h != nil && (h.stale || !now.Before(h.planned.Add(holdRenewal))) && h.hold.Valid() {
 		l.renewHead(now)
 	}
 	switch h := l.head; {
@@ -238,16 +190,10 @@ func (l *Loop) updateHead(j *job, w *work) {
 		}
 	}
 	if h.woken = false; class == nil || class.OverQuota() || w.placed > 0 || len(j.claims) > 0 {
-		if l.releaseHead(); class == nil && w.placed > 0 {
-			l.findSuccessor(h, w.now)
-		}
+		l.releaseHead()
 		return
 	}
 	if h.hold.Valid() {
-		return
-	}
-	if h.turn.Inherited() {
-		l.releaseHead()
 		return
 	}
 	// The hold is complete or broken, and the job still does not fit.

@@ -226,9 +226,6 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer
 	if r := l.reserveAt; !r.IsZero() && (!ok || r.Before(at)) {
 		at, ok = r, true
 	}
-	if h := l.head; h != nil && h.turn.Inherited() && (!ok || h.turn.Ends.Before(at)) {
-		at, ok = h.turn.Ends, true
-	}
 	if ok {
 		t := time.NewTimer(time.Until(at))
 		defer t.Stop()

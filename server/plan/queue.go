@@ -142,11 +142,7 @@ func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.Qu
 		if r.listNodes(out, h.hold); !h.hold.Start().IsZero() {
 			out.StartBy = timestamppb.New(h.hold.Start())
 		}
-		awaited := reconcile.Plural(h.hold.Waiting(), "allocation")
-		if h.turn.Inherited() {
-			awaited += " of the previous gang"
-		}
-		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", awaited)
+		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", reconcile.Plural(h.hold.Waiting(), "allocation"))
 	case !l.feasible(c):
 		return berthv1.QueuedJob_unschedulable, "cannot fit even if the available nodes were empty: " + mainObstacle(j.blockedEval) + r.unavailable
 	}
