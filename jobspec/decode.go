@@ -81,9 +81,9 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 
 // unknown reports a name that is not in the schema.
 func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where string) {
-	what := "attribute"
+	kind := "attribute"
 	if member.Block {
-		what = "block"
+		kind = "block"
 	}
 	hint := ""
 	if f := m.Lookup(member.Name); f != nil && f.Kind != schema.Internal {
@@ -95,7 +95,7 @@ func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where st
 		d.failed[join(path, string(m.Lookup(s).Desc.Name()))] = true
 		hint = fmt.Sprintf("did you mean %q?", s)
 	}
-	d.found.add(member.Pos, path, hint, "unknown %s %q in %s", what, member.Name, where)
+	d.found.add(member.Pos, path, hint, "unknown %s %q in %s", kind, member.Name, where)
 }
 
 func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string, inBody bool) {

@@ -207,12 +207,12 @@ func (r *rewriter) checkName(t hcl.Traversal, bound []string) {
 		if !ok || declared[attr.Name] {
 			return
 		}
-		what := map[string]string{"var": "variable", "local": "local"}[root]
+		kind := map[string]string{"var": "variable", "local": "local"}[root]
 		hint := didYouMean(attr.Name, sortedKeys(declared))
 		if hint == "" && root == "var" {
 			hint = fmt.Sprintf("declare it: variable %q {}", attr.Name)
 		}
-		fail(attr.SrcRange, hint, "unknown %s %q", what, attr.Name)
+		fail(attr.SrcRange, hint, "unknown %s %q", kind, attr.Name)
 	}
 }
 

@@ -37,9 +37,9 @@ func runsOnEveryNode(t berthv1.Job_Type) bool {
 	return t == berthv1.Job_system || t == berthv1.Job_sysbatch
 }
 
-func (c *checker) name(s, what, path string) {
+func (c *checker) name(s, kind, path string) {
 	if s != "" && !namePattern.MatchString(s) {
-		c.add(path, "use "+nameRule, "invalid %s name %q", what, clip(s))
+		c.add(path, "use "+nameRule, "invalid %s name %q", kind, clip(s))
 	}
 }
 
@@ -163,16 +163,16 @@ func (c *checker) restart(p *berthv1.RestartPolicy, path string) {
 	c.delays(p.GetDelay(), p.GetMaxDelay(), "restart", path)
 }
 
-func (c *checker) interval(d *durationpb.Duration, what, path string) {
+func (c *checker) interval(d *durationpb.Duration, block, path string) {
 	if d != nil && d.AsDuration() == 0 {
-		c.add(path+".interval", "", "the interval of %s cannot be 0", what)
+		c.add(path+".interval", "", "the interval of %s cannot be 0", block)
 	}
 }
 
 // delays checks that the initial delay does not exceed the maximum.
-func (c *checker) delays(delay, maxDelay *durationpb.Duration, what, path string) {
+func (c *checker) delays(delay, maxDelay *durationpb.Duration, block, path string) {
 	if maxDelay != nil && delay.AsDuration() > maxDelay.AsDuration() {
-		c.add(path+".max_delay", "", "the max_delay of %s is shorter than its delay", what)
+		c.add(path+".max_delay", "", "the max_delay of %s is shorter than its delay", block)
 	}
 }
 

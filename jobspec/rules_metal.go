@@ -77,8 +77,8 @@ func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *be
 	const useCloudInit = "configure this in the installed operating system with cloud_init"
 	canary := func(u *berthv1.UpdateStrategy) bool { return strings.Trim(u.GetCanary(), "0%") != "" }
 	for _, s := range []struct {
-		set          bool
-		what, remedy string
+		set             bool
+		feature, remedy string
 	}{
 		{job.GetType() != berthv1.Job_service, "job type " + job.GetType().String(), `use type = "service"`},
 		{len(g.GetTasks()) > 1, "other tasks in the group", "add a join block and run the other tasks as a separate job"},
@@ -92,7 +92,7 @@ func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *be
 		{len(t.GetEnv()) > 0 || t.GetUser() != "", "env and user", useCloudInit},
 	} {
 		if s.set {
-			m.add(m.path+".driver", s.remedy, "driver metal does not support %s", s.what)
+			m.add(m.path+".driver", s.remedy, "driver metal does not support %s", s.feature)
 		}
 	}
 }

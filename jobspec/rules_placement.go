@@ -24,10 +24,10 @@ func archOf(arch string) string {
 }
 
 // arch reports whether arch is a known architecture, and adds a problem if not.
-func (c *checker) arch(arch, what, path string) bool {
+func (c *checker) arch(arch, field, path string) bool {
 	valid := arch == "" || slices.Contains(architectures, archOf(arch))
 	if !valid {
-		c.add(path, didYouMean(arch, architectures), "unknown architecture %q in %s", clip(arch), what)
+		c.add(path, didYouMean(arch, architectures), "unknown architecture %q in %s", clip(arch), field)
 	}
 	return valid
 }
@@ -126,9 +126,9 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 	if len(align) == 0 {
 		align = []string{"cpu", "memory"}
 	}
-	checkDivisible := func(resource, what string, count uint64) {
+	checkDivisible := func(resource, unit string, count uint64) {
 		if slices.Contains(align, resource) && count%n != 0 {
-			c.add(at, fmt.Sprintf("request a multiple of %d, or change cells", n), "%d %s cannot be divided evenly over %d cells", count, what, n)
+			c.add(at, fmt.Sprintf("request a multiple of %d, or change cells", n), "%d %s cannot be divided evenly over %d cells", count, unit, n)
 		}
 	}
 	cores, pages, devices := uint64(0), map[string]uint64{}, map[string]uint64{}

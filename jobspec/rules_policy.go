@@ -20,17 +20,17 @@ func (c *checker) launch(job *berthv1.Job) {
 	if s == nil && p == nil {
 		return
 	}
-	what := "schedule"
+	block := "schedule"
 	if s == nil {
-		what = "parameters"
+		block = "parameters"
 	}
 	switch {
 	case s != nil && p != nil:
 		c.add("parameters", "dispatch this job from a separate scheduled job", "a job cannot have both a schedule and parameters")
 	case job.GetType() != berthv1.Job_batch && job.GetType() != berthv1.Job_sysbatch:
-		c.add(what, `set type = "batch"`, "a %s job cannot have a %s block", job.GetType(), what)
+		c.add(block, `set type = "batch"`, "a %s job cannot have a %s block", job.GetType(), block)
 	case len(job.GetName()) > maxParentName:
-		c.add("name", "", "the name of a job with a %s block is limited to %d characters, because its runs are named after it", what, maxParentName)
+		c.add("name", "", "the name of a job with a %s block is limited to %d characters, because its runs are named after it", block, maxParentName)
 	}
 	for i, expression := range s.GetCrons() {
 		if err := cron.Check(expression); err != nil {
@@ -125,7 +125,7 @@ func (c *checker) canaries(job *berthv1.Job, g *berthv1.Group, path string) {
 }
 
 // share checks a number of instances or a percentage of the count.
-func (c *checker) share(s, what, path string) {
+func (c *checker) share(s, field, path string) {
 	if s == "" {
 		return
 	}
@@ -133,7 +133,7 @@ func (c *checker) share(s, what, path string) {
 	n, err := strconv.ParseUint(number, 10, 32)
 	if err != nil || percent && n > 100 {
 		c.add(path, `use a number of instances, such as "1", or a percentage from "0%" to "100%"`,
-			"%s %q is neither a number nor a percentage", what, clip(s))
+			"%s %q is neither a number nor a percentage", field, clip(s))
 	}
 }
 
@@ -190,10 +190,10 @@ func (c *checker) files(job *berthv1.Job, t *berthv1.Task, path string) {
 }
 
 // insideTaskDir checks that a path stays inside the task directory.
-func (c *checker) insideTaskDir(p, what, path string) {
+func (c *checker) insideTaskDir(p, field, path string) {
 	segments := strings.Split(p, "/")
 	if strings.HasPrefix(p, "/") || slices.Contains(segments, "..") || strings.Contains(p, "\x00") {
-		c.add(path, `use a relative path, such as "conf/app.conf"`, "%s %q is outside the task directory", what, clip(p))
+		c.add(path, `use a relative path, such as "conf/app.conf"`, "%s %q is outside the task directory", field, clip(p))
 	}
 }
 

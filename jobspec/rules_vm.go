@@ -166,9 +166,9 @@ func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
 	}
 }
 
-func (m *vmChecker) deviceName(name, what, at string) {
+func (m *vmChecker) deviceName(name, kind, at string) {
 	if name != "" && !vmDeviceName.MatchString(name) {
-		m.reject(at+".name", "use "+vmDeviceNameRule, "invalid %s name %q", what, clip(name))
+		m.reject(at+".name", "use "+vmDeviceNameRule, "invalid %s name %q", kind, clip(name))
 	}
 }
 

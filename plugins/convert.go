@@ -137,7 +137,7 @@ func checkExit(e *berthv1.DriverExit) error {
 }
 
 // contractViolation returns the error for a response that violates the driver contract.
-func contractViolation(what string) error {
-	return problem.New(problem.Internal, "", "the plugin's response violates the driver contract: %s", what).
+func contractViolation(detail string) error {
+	return problem.New(problem.Internal, "", "the plugin's response violates the driver contract: %s", detail).
 		WithRemedy("report this to the plugin's author")
 }

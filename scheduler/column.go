@@ -5,11 +5,12 @@ import (
 	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
-// column holds every node's value of one attribute. Values are interned as small integers.
+// column holds every node's value of one attribute. Each distinct value is interned as a small
+// integer, its value ID.
 type column struct {
 	attribute string
 	seen      uint64
-	values    []string // by value number; number 0 means that the attribute is unset
+	values    []string // by value ID; ID 0 means that the attribute is unset
 	number    map[string]int32
 	ofSlot    []int32
 	// nodes counts the nodes with each value. inUse counts the values that at least one node has.
@@ -22,7 +23,7 @@ func (f *Fleet) column(attribute string) *column {
 	if c == nil {
 		if len(f.columns) >= maxViews {
 			clear(f.columns)
-			clear(f.domains) // domains refer to the columns' value numbers
+			clear(f.domains) // domains refer to the columns' value IDs
 		}
 		c = &column{attribute: attribute, values: []string{""}, nodes: []int32{0}, number: map[string]int32{}}
 		f.columns[attribute] = c
@@ -79,7 +80,7 @@ func (c *column) distinct(f *Fleet) bool { return c.inUse == f.Len() }
 type checkResults struct {
 	check   *constraint.Check
 	column  *column
-	byValue []checkResult // by value number
+	byValue []checkResult // by value ID
 }
 
 type checkResult struct{ evaluated, met bool }

@@ -25,7 +25,7 @@ type domains struct {
 
 	ofSlot      []int32   // noDomain if the node is not in the view
 	staticScore []int64   // by domain: the score from affinities and avoidance
-	values      [][]int32 // by domain, then column: the value number
+	values      [][]int32 // by domain, then column: the value ID
 	size        []int32   // by domain: the number of nodes
 	nodes       int       // number of nodes in the view
 	// withValue lists the domains that have a value, and valueNodes counts the nodes that have it.
@@ -142,7 +142,7 @@ func (d *domains) assign(slot int32, v *staticView) {
 	d.resize(n, 1)
 }
 
-// valueOf returns a node's value number in a column, or 0 if the column is counted by node.
+// valueOf returns a node's value ID in a column, or 0 if the column is counted by node.
 func (d *domains) valueOf(column int, slot int32) int32 {
 	if d.byNode[column] {
 		return 0

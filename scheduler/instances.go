@@ -30,7 +30,7 @@ var noGroup = GroupKey{Namespace: "\x00"}
 // denseThreshold is the number of skipped nodes in one search that makes a group dense.
 const denseThreshold = 128
 
-// tally counts instances by the value of a node attribute, indexed by value number. Any static
+// tally counts instances by the value of a node attribute, indexed by value ID. Any static
 // change to a node invalidates the tally.
 type tally struct {
 	attribute string

@@ -6,10 +6,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A placement group consists of the groups, from any jobs of a namespace, that name it in the
-// among field of a constraint or affinity. A placement group has its own counters in Fleet.groups,
-// which include its members' instances. Checking a limit on a placement group therefore costs the
-// same as checking a limit on a single group.
+// A placement group is a named set of job groups, from any jobs in one namespace. A job group
+// joins by setting the among field of a constraint or affinity to that name. A placement group has
+// its own counters in Fleet.groups, which include its members' instances. Checking a limit on a
+// placement group therefore costs the same as checking a limit on a single group.
 
 // placementGroupKey returns a placement group's key in Fleet.groups. The key has an empty job
 // name, so it cannot collide with the key of a job's group.
@@ -125,8 +125,8 @@ func (g *Group) compileInstanceAffinity(a *berthv1.Affinity, among scope) error 
 	return err
 }
 
-// scoreInstanceAffinity stores the affinity's score for each value number. Nodes without the
-// attribute rank last.
+// scoreInstanceAffinity writes the affinity's score for each attribute value to out, which is
+// indexed like col.values. Nodes without the attribute rank last.
 func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity, col *column) {
 	clear(out)
 	maxCount := int32(0)

@@ -122,10 +122,10 @@ func NewMachine(m Machine) (*Machine, error) {
 	var seen CPUSet
 	for i := range m.Cells {
 		if i > 0 && m.Cells[i].ID <= m.Cells[i-1].ID {
-			return nil, fmt.Errorf("cell %d follows cell %d: cell IDs must be ascending", m.Cells[i].ID, m.Cells[i-1].ID)
+			return nil, fmt.Errorf("NUMA cell %d follows NUMA cell %d: cell IDs must be ascending", m.Cells[i].ID, m.Cells[i-1].ID)
 		}
 		if err := m.Cells[i].derive(&seen, len(m.Cells)); err != nil {
-			return nil, fmt.Errorf("cell %d: %w", m.Cells[i].ID, err)
+			return nil, fmt.Errorf("NUMA cell %d: %w", m.Cells[i].ID, err)
 		}
 	}
 	m.Mixed = mixed(m.Cells)

@@ -250,10 +250,10 @@ func TestNewMachineRejects(t *testing.T) {
 		m    Machine
 		want string
 	}{
-		{"cells out of order", Machine{Cells: []Cell{{ID: 1}, {ID: 0}}}, "cell 0 follows cell 1"},
-		{"cpu twice", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("0,1")}}, {ID: 1, Cores: []Core{core("1,2")}}}}, "cell 1: duplicate CPU 1"},
-		{"empty core", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("")}}}}, "cell 0: core 0 has no thread"},
-		{"distances", Machine{Cells: []Cell{{ID: 0, Distances: []uint32{10, 20}}}}, "cell 0: 2 distances for 1 cells"},
+		{"cells out of order", Machine{Cells: []Cell{{ID: 1}, {ID: 0}}}, "NUMA cell 0 follows NUMA cell 1"},
+		{"cpu twice", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("0,1")}}, {ID: 1, Cores: []Core{core("1,2")}}}}, "NUMA cell 1: duplicate CPU 1"},
+		{"empty core", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("")}}}}, "NUMA cell 0: core 0 has no thread"},
+		{"distances", Machine{Cells: []Cell{{ID: 0, Distances: []uint32{10, 20}}}}, "NUMA cell 0: 2 distances for 1 cells"},
 		{"device twice", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: -1}, {ID: "a", Kind: "gpu", Cell: -1}}}, `duplicate device "a"`},
 		{"device cell", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: 0}}}, `device "a" is in an unknown cell`},
 		{"ports", Machine{MinPort: 2, MaxPort: 1}, "dynamic port range 2-1 is reversed"},

@@ -60,8 +60,8 @@ func (s *sender) send(f *berthv1.StreamFrame) error {
 	return s.stream.Send(f)
 }
 
-// Serve serves one order and sends its result in the last frame. It returns when the order is
-// complete, ctx is cancelled or the stream closes.
+// Serve handles one request from a server and sends the result in the last frame. It returns when
+// the request is complete, ctx is cancelled or the stream closes.
 func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame]) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -77,7 +77,7 @@ func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream g
 			}
 			select {
 			case incoming <- f:
-			case <-served: // discard frames that arrive after the order is complete
+			case <-served: // discard frames that arrive after the request is complete
 			case <-ctx.Done():
 				return
 			}

@@ -24,7 +24,7 @@ type Copies struct {
 	Driver func(name string) drivers.Driver
 }
 
-// serveCopy serves the orders for disk copies. It returns false for any other order.
+// serveCopy handles disk copy requests. It returns false for any other request.
 func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Export:

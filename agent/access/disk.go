@@ -19,7 +19,7 @@ type diskManager interface {
 
 var _ diskManager = (*runner.Manager)(nil)
 
-// serveDisks serves the orders about persistent disks.
+// serveDisks handles requests for persistent disks.
 func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out *sender) error {
 	manager, ok := s.allocs.(diskManager)
 	if !ok {

@@ -15,7 +15,7 @@ import (
 // This file serves VM operations, which need the optional capabilities of package drivers.
 
 // capableDriver returns a running task and its driver as the optional interface P, if the driver
-// declares the capability that the order needs.
+// declares the capability that the request needs.
 func capableDriver[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
 	var none P
 	d, t, err := s.allocs.Running(allocID, task)
@@ -34,7 +34,7 @@ func capableDriver[P any](s *Server, allocID, task string, order *berthv1.Stream
 	return p, t, nil
 }
 
-// serveVMOrder serves the orders that have at most one response, which may be nil.
+// serveVMOrder handles the requests that have at most one response, which may be nil.
 func (s *Server) serveVMOrder(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Control:
@@ -105,7 +105,7 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: resp}}, nil
 }
 
-// taskOrder is an order that names a task.
+// taskOrder is a request that names a task.
 type taskOrder interface {
 	GetAllocId() string
 	GetTask() string

@@ -166,7 +166,7 @@ func (a *alloc) update(p assignedAlloc) {
 	}
 	if changed {
 		for _, t := range a.tasks {
-			t.order(func() { t.outdated, t.updateAt = true, time.Time{} })
+			t.updateAndWake(func() { t.outdated, t.updateAt = true, time.Time{} })
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (a *alloc) stopOrderedAt(now time.Time) time.Time {
 		t.mu.Unlock()
 	}
 	for _, t := range a.tasks {
-		t.order(func() { t.stopTimes.group = earliest })
+		t.updateAndWake(func() { t.stopTimes.group = earliest })
 	}
 	return earliest
 }
@@ -255,7 +255,7 @@ func (a *alloc) fail(reason string) {
 	defer a.mu.Unlock()
 	for i, m := range a.members() {
 		if t := a.tasks[i]; !m.role.sidecar() && m.role != rolePoststop {
-			t.order(func() { t.giveUp = reason })
+			t.updateAndWake(func() { t.giveUp = reason })
 		}
 	}
 }

@@ -65,8 +65,8 @@ func (s *spec) devices() []*berthv1.Device {
 	return devices
 }
 
-// build returns the driver task. With an error, the task lacks the unresolved values: it can be
-// recovered, stopped and removed, but not started.
+// build returns the driver task. If interpolation fails, build returns a partial task with the
+// error. A partial task can be recovered, stopped and removed, but not started.
 func (s *spec) build() (*drivers.Task, error) {
 	t := &drivers.Task{
 		ID:          taskID(s.alloc.GetId(), s.task.GetName()),

@@ -49,8 +49,8 @@ const (
 	cpuWaitTimeout = 5 * time.Second
 )
 
-// takeCPUs acquires a task's exclusive CPUs. It returns false if they are not free yet.
-func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
+// acquireCPUs acquires a task's exclusive CPUs. It returns false if they are not free yet.
+func (t *task) acquireCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	waited := time.Since(t.cpuWaitStart)
 	switch {
 	case cpus.Empty(), t.m.cpuOwners.acquire(t, cpus), !t.cpuWaitStart.IsZero() && t.rec.Phase == store.Running && waited > cpuWaitTimeout:

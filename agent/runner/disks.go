@@ -99,7 +99,7 @@ func (m *Manager) Recycle(ctx context.Context, order *berthv1.RecycleOrder) erro
 	}
 	if a, err := m.find(order.GetAllocId()); err == nil {
 		for _, t := range a.tasks {
-			t.order(func() {}) // wake the task from its backoff
+			t.updateAndWake(func() {}) // wake the task from its backoff
 		}
 	}
 	return nil

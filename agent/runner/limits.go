@@ -29,7 +29,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	dt, _ := t.build()
 	limits := formatLimits(dt)
-	if !t.takeCPUs(ctx, exclusiveCPUs(limits)) {
+	if !t.acquireCPUs(ctx, exclusiveCPUs(limits)) {
 		t.mu.Lock()
 		t.outdated = true
 		t.mu.Unlock()

@@ -222,7 +222,7 @@ func (m *Manager) updateSharedCPUs() {
 			changed := t.sharedCPUs != shared
 			t.mu.Unlock()
 			if changed {
-				t.order(func() { t.outdated, t.updateAt, t.sharedCPUs = true, time.Time{}, shared })
+				t.updateAndWake(func() { t.outdated, t.updateAt, t.sharedCPUs = true, time.Time{}, shared })
 			}
 		}
 	}

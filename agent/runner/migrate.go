@@ -123,7 +123,7 @@ func (t *task) handOver(ctx context.Context, successor string, control Talk) err
 			Phase: p.Phase, TotalBytes: p.TotalBytes, SentBytes: p.SentBytes,
 		}}}) // a broken stream cancels ctx
 	}, &pausedAt)
-	t.order(func() { t.outgoing = migration })
+	t.updateAndWake(func() { t.outgoing = migration })
 	select {
 	case err = <-migration.done:
 	case <-t.done:

@@ -58,7 +58,7 @@ func (t *task) watchCondition(ctx context.Context, d drivers.Driver) {
 	case <-timer.C:
 		t.rec.State.Condition = notReady // until the driver reports otherwise
 	}
-	t.takeConditions()
+	t.applyPendingConditions()
 }
 
 // unwatchCondition stops the watch that watchCondition started.
@@ -83,7 +83,7 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 			now := time.Now()
 			limitedUntil = later(limitedUntil, now).Add(conditionInterval)
 			sleep(ctx, limitedUntil.Sub(now)-conditionBurst*conditionInterval)
-			t.order(func() { t.conditions = append(t.conditions, c) })
+			t.updateAndWake(func() { t.conditions = append(t.conditions, c) })
 			onReport()
 		})
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
@@ -103,8 +103,8 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// takeConditions applies the driver's pending conditions to the record.
-func (t *task) takeConditions() {
+// applyPendingConditions applies the driver's pending conditions to the record.
+func (t *task) applyPendingConditions() {
 	t.mu.Lock()
 	pending := t.conditions
 	t.conditions = nil

@@ -101,7 +101,7 @@ func (t *task) startReconfigure(ctx context.Context, s *spec) {
 	ctx, cancel := context.WithCancel(ctx)
 	r := &reconfiguration{version: s.alloc.GetJobVersion(), cancel: cancel, done: make(chan struct{})}
 	t.reconfiguring = r
-	report := func(status reconfigureStatus) { t.order(func() { r.status = status }) }
+	report := func(status reconfigureStatus) { t.updateAndWake(func() { r.status = status }) }
 	dt, err := t.build()
 	go func() {
 		defer close(r.done)

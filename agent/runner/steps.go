@@ -141,7 +141,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	if t.rec.Config != configDigest(s.task) {
 		return t.prepareAgain()
 	}
-	if !t.takeCPUs(ctx, exclusiveCPUs(formatLimits(dt))) {
+	if !t.acquireCPUs(ctx, exclusiveCPUs(formatLimits(dt))) {
 		return nil
 	}
 	handle, err := d.Start(ctx, dt)

@@ -74,7 +74,7 @@ func (t *task) run(ctx context.Context) {
 	defer cancel()
 	t.hooks.t, t.hooks.ctx = t, hookCtx
 	for ctx.Err() == nil {
-		wakes := t.takeOrders()
+		wakes := t.applyPendingRequests()
 		t.reconfigure(ctx)
 		if t.unsaved {
 			t.unsaved = t.save("retry") != nil
@@ -88,9 +88,10 @@ func (t *task) run(ctx context.Context) {
 	}
 }
 
-// takeOrders moves pending orders into the record and returns the wake-up count. A later order,
-// even one that arrives while the record is stored, interrupts the next operation.
-func (t *task) takeOrders() uint64 {
+// applyPendingRequests moves the mailbox's pending requests into the record and returns the
+// wake-up count. A later request, even one that arrives while the record is stored, interrupts the
+// next operation.
+func (t *task) applyPendingRequests() uint64 {
 	t.mu.Lock()
 	restart, giveUp, stop, liveness, stopTimes, wakes := t.restart, t.giveUp, t.stop, t.liveness, t.stopTimes, t.wakes
 	t.restart, t.giveUp, t.liveness = "", "", livenessFailure{}
@@ -115,7 +116,7 @@ func (t *task) takeOrders() uint64 {
 	case restart != "" && t.rec.Phase == store.Waiting:
 		t.rec.NotBefore = time.Time{}
 	}
-	t.takeConditions()
+	t.applyPendingConditions()
 	return wakes
 }
 
@@ -129,8 +130,8 @@ func (t *task) stepInput() stepInput {
 	}
 }
 
-// step performs the next operation. wakes is the result of takeOrders. Only a failpoint causes an
-// error.
+// step performs the next operation. wakes is the result of applyPendingRequests. Only a failpoint
+// causes an error.
 func (t *task) step(ctx context.Context, wakes uint64) error {
 	s := t.stepInput()
 	o := nextOp(s)

@@ -38,7 +38,7 @@ func (s *taskHooks) input(i int, d drivers.Driver) *hook.Task {
 			t.publish(false)
 		},
 		Go:   func(f func(context.Context)) { t.m.wg.Go(func() { f(s.ctx) }) },
-		Wake: func() { t.order(func() { s.woken = true }) },
+		Wake: func() { t.updateAndWake(func() { s.woken = true }) },
 	}
 	in.StateDir = t.m.cfg.Layout.hookDir(in.ID, t.m.hooks[i])
 	return in

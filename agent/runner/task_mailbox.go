@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// mailbox holds a task's desired state and the orders that its goroutine has not handled yet. mu
+// mailbox holds a task's desired state and the requests that its goroutine has not handled yet. mu
 // guards all fields except wake.
 type mailbox struct {
 	mu sync.Mutex
@@ -22,7 +22,7 @@ type mailbox struct {
 	stopAt     time.Time // end of the shutdown_delay
 	stopTimes  stopTimes
 
-	// Pending orders. The task's goroutine clears them when it takes them.
+	// Pending requests. The task's goroutine clears them when it handles them.
 	giveUp     string // reason to fail the task permanently
 	restart    string // reason to restart the task
 	liveness   livenessFailure
@@ -40,8 +40,8 @@ type mailbox struct {
 	stopOnly bool               // only a stop cancels the current operation
 }
 
-// order changes the task's desired state under mu, and wakes its goroutine.
-func (b *mailbox) order(change func()) {
+// updateAndWake changes the task's desired state under mu, and wakes its goroutine.
+func (b *mailbox) updateAndWake(change func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change()
@@ -63,7 +63,7 @@ func (b *mailbox) applyDirective(d directive, delay time.Duration) {
 	if same {
 		return
 	}
-	b.order(func() {
+	b.updateAndWake(func() {
 		b.hold = d.hold
 		if d.stop != "" && !b.stop {
 			b.stop, b.stopReason, b.stopAt = true, d.stop, time.Now()
@@ -77,11 +77,11 @@ func (b *mailbox) applyDirective(d directive, delay time.Duration) {
 
 // failLiveness stops the task and applies its restart policy as for a failure.
 func (b *mailbox) failLiveness(reason string, runStart time.Time) {
-	b.order(func() { b.liveness = livenessFailure{reason, runStart} })
+	b.updateAndWake(func() { b.liveness = livenessFailure{reason, runStart} })
 }
 
-// interruptible returns a context that is cancelled by any new order or, if stopOnly is set, only
-// by a stop order. wakes is the wake-up count at the time when the operation was chosen.
+// interruptible returns a context that is cancelled by any new request or, if stopOnly is set,
+// only by a stop request. wakes is the wake-up count at the time when the operation was chosen.
 func (b *mailbox) interruptible(ctx context.Context, wakes uint64, stopOnly bool) (context.Context, func()) {
 	opCtx, cancel := context.WithCancel(ctx)
 	b.mu.Lock()
@@ -126,7 +126,8 @@ type livenessFailure struct {
 	runStart time.Time // start time of the run that failed the check
 }
 
-// wasCancelled reports whether an operation was cancelled by an order or by the agent's shutdown.
+// wasCancelled reports whether an operation was cancelled by a mailbox request or by the agent's
+// shutdown.
 func wasCancelled(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && (errors.Is(err, ctx.Err()) || problem.Is(err, problem.Canceled) || problem.Is(err, problem.Timeout))
 }

@@ -40,13 +40,13 @@ func (h *harness) attach(ctx context.Context, id string, channel drivers.Capabil
 	return w, done
 }
 
-func (h *harness) awaitReturn(what string, done <-chan error) error {
+func (h *harness) awaitReturn(call string, done <-chan error) error {
 	h.t.Helper()
 	select {
 	case err := <-done:
 		return err
 	case <-time.After(h.timeout()):
-		h.t.Fatalf("%s did not return", what)
+		h.t.Fatalf("%s did not return", call)
 		return nil
 	}
 }

@@ -283,11 +283,11 @@ func (h *harness) checkRunning(task *drivers.Task) {
 }
 
 // eventually polls until cond is true.
-func (h *harness) eventually(what string, cond func() bool) {
+func (h *harness) eventually(description string, cond func() bool) {
 	h.t.Helper()
 	for deadline := time.Now().Add(h.timeout()); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			h.t.Fatalf("timed out waiting for %s", what)
+			h.t.Fatalf("timed out waiting for %s", description)
 		}
 	}
 }

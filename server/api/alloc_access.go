@@ -132,7 +132,7 @@ func forwardToAgent[F any](a *API, recv func() (F, error), agent Stream, wrap fu
 	})
 }
 
-// request sends an order to the allocation's agent and returns the single response.
+// request sends a request to the allocation's agent and returns the single response.
 func (s allocService) request(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	var response *berthv1.StreamFrame
 	err := s.follow(ctx, allocID, task, tasks, order, func(f *berthv1.StreamFrame) error {
@@ -142,18 +142,19 @@ func (s allocService) request(ctx context.Context, allocID, task *string, tasks 
 	return response, err
 }
 
-// follow sends an order to the allocation's agent and passes each response to take.
-func (s allocService) follow(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
+// follow sends a request to the allocation's agent and calls onFrame for each response.
+func (s allocService) follow(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
 	agent, err := s.open(ctx, allocID, task, tasks, order)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
-	return drain(ctx, agent, take)
+	return drain(ctx, agent, onFrame)
 }
 
-// drain passes an agent's frames to take until the final one.
-func drain(ctx context.Context, agent Stream, take func(*berthv1.StreamFrame) error) error {
+// drain calls onFrame for each frame from the agent, until the agent reports completion or an
+// error.
+func drain(ctx context.Context, agent Stream, onFrame func(*berthv1.StreamFrame) error) error {
 	stop := context.AfterFunc(ctx, func() { _ = agent.Close() })
 	defer stop()
 	for {
@@ -170,7 +171,7 @@ func drain(ctx context.Context, agent Stream, take func(*berthv1.StreamFrame) er
 		case frame.GetDone():
 			return nil
 		}
-		if err := take(frame); err != nil {
+		if err := onFrame(frame); err != nil {
 			return err
 		}
 	}
@@ -184,7 +185,7 @@ const (
 	oneTask   taskRule = true // the group must have exactly one task
 )
 
-// open resolves the allocation and task, writes them into the order, and has the agent open the
+// open resolves the allocation and task, writes them into the request, and has the agent open the
 // stream.
 func (s allocService) open(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (Stream, error) {
 	alloc, job, node, err := s.locate(ctx, *allocID)
@@ -211,13 +212,13 @@ func (s allocService) open(ctx context.Context, allocID, task *string, tasks tas
 
 // locate returns an allocation with its job version and its node, which may be nil. It asks the
 // leader if this server does not know the allocation yet.
-func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
+func (s allocService) locate(ctx context.Context, idPrefix string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
 	view := s.a.store.View()
-	alloc, err := allocs.find(view, given)
+	alloc, err := allocs.find(view, idPrefix)
 	if problem.Is(err, problem.NotFound) && !s.a.leadership.IsLeader() {
 		if address, _ := s.a.leadership.Leader(); address != "" && !isForwarded(ctx) {
 			err = s.a.onRemote(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				alloc, err = berthv1.NewAllocServiceClient(conn).GetAlloc(outgoing(ctx), &berthv1.GetAllocRequest{AllocId: given})
+				alloc, err = berthv1.NewAllocServiceClient(conn).GetAlloc(outgoing(ctx), &berthv1.GetAllocRequest{AllocId: idPrefix})
 				return err
 			})
 		}
@@ -229,8 +230,8 @@ func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc,
 }
 
 // locateTask is like locate, and also validates *task or sets it to the group's only task.
-func (s allocService) locateTask(ctx context.Context, given string, task *string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
-	alloc, job, node, err := s.locate(ctx, given)
+func (s allocService) locateTask(ctx context.Context, idPrefix string, task *string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
+	alloc, job, node, err := s.locate(ctx, idPrefix)
 	if err == nil {
 		*task, err = chooseTask(alloc, job, *task, oneTask)
 	}

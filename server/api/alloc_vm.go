@@ -130,7 +130,8 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 	})
 }
 
-// checkCapability refuses an order if the node reports that the task's driver lacks the needed capability.
+// checkCapability rejects a request if the node reports that the task's driver lacks the needed
+// capability.
 func checkCapability(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task string, order *berthv1.StreamOrder) error {
 	needed := berthv1.CapabilitiesFor(order)
 	driver := driverOf(job, alloc, task)

@@ -108,13 +108,13 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*b
 	return q, node, err
 }
 
-func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
+func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
 	agent, err := s.a.streams.Open(ctx, node.GetId(), order)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
-	return drain(ctx, agent, take)
+	return drain(ctx, agent, onFrame)
 }
 
 func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {

@@ -74,8 +74,7 @@ type Planner interface {
 
 // Streams opens streams to agents, whichever server holds their session.
 type Streams interface {
-	// Open returns when the agent has responded or ctx is cancelled. It sets the order's
-	// stream_id.
+	// Open returns when the agent has responded or ctx is cancelled. It sets order.StreamId.
 	Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error)
 }
 

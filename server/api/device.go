@@ -60,7 +60,7 @@ func (s deviceService) checkUngranted(q *berthv1.PartitionDeviceRequest) error {
 	return nil
 }
 
-// call sends an order to a node's agent and returns the single response.
+// call sends a request to a node's agent and returns the single response.
 func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	node, err := findNode(s.a.store.View(), nodeID)
 	if err != nil {

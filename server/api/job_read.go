@@ -37,13 +37,14 @@ func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*
 	}
 	topics := []state.Topic{{Table: state.TableJobs}, {Table: state.TableAllocs}, {Table: state.TableEvaluations}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListJobsResponse, error) {
-		jobs, next, err := p.page(ctx, summaries(view, pageOfJobs(view, namespaceOf(q), p)), summaryKey)
+		jobs, next, err := p.page(ctx, summaries(view, jobsFromPageStart(view, namespaceOf(q), p)), summaryKey)
 		return &berthv1.ListJobsResponse{Jobs: jobs, NextPageToken: next}, err
 	})
 }
 
-// pageOfJobs returns a page's candidates.
-func pageOfJobs(view *state.View, namespace string, p *pager[*berthv1.JobSummary]) iter.Seq[*berthv1.Job] {
+// jobsFromPageStart returns the jobs that match the pager's prefix, starting at its page token.
+// The pager applies the filter and the page size.
+func jobsFromPageStart(view *state.View, namespace string, p *pager[*berthv1.JobSummary]) iter.Seq[*berthv1.Job] {
 	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
 	if namespace == anyNamespace {
 		return withPrefix(view.JobsFrom(fromNamespace, fromName), p.prefix, (*berthv1.Job).GetName, false)

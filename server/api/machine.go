@@ -25,14 +25,14 @@ var machines = resolver[*berthv1.Machine]{
 }
 
 // findMachine returns the machine with a name, an ID or a unique ID prefix.
-func findMachine(view *state.View, given string) (*berthv1.Machine, error) {
-	if m := view.MachineNamed(given); m != nil {
+func findMachine(view *state.View, nameOrID string) (*berthv1.Machine, error) {
+	if m := view.MachineNamed(nameOrID); m != nil {
 		return m, nil
 	}
-	if given != "" && len(given) < minPrefix {
-		return nil, problem.New(problem.NotFound, "machine", "machine %q does not exist", given).WithRemedy("list the machines with %s", machines.list)
+	if nameOrID != "" && len(nameOrID) < minPrefix {
+		return nil, problem.New(problem.NotFound, "machine", "machine %q does not exist", nameOrID).WithRemedy("list the machines with %s", machines.list)
 	}
-	return machines.find(view, given)
+	return machines.find(view, nameOrID)
 }
 
 func publicMachine(m *berthv1.Machine, err error) (*berthv1.Machine, error) {

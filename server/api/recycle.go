@@ -46,20 +46,20 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 	return resp, nil
 }
 
-func errNoRetainedDisk(given string) error {
-	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("list the disks with berth recycle list")
+func errNoRetainedDisk(idPrefix string) error {
+	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", idPrefix).WithRemedy("list the disks with berth recycle list")
 }
 
 // findRetained returns the disk with the given id or unique prefix.
-func findRetained(view *state.View, given string) (*berthv1.RetainedDisk, error) {
+func findRetained(view *state.View, idPrefix string) (*berthv1.RetainedDisk, error) {
 	found := slices.DeleteFunc(lineage.Retained(view), func(d *berthv1.RetainedDisk) bool {
-		return len(given) < minPrefix || !strings.HasPrefix(d.GetId(), given)
+		return len(idPrefix) < minPrefix || !strings.HasPrefix(d.GetId(), idPrefix)
 	})
 	switch {
 	case len(found) == 0:
-		return nil, errNoRetainedDisk(given)
-	case len(found) > 1 && found[0].GetId() != given:
-		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", given, len(found)).WithRemedy("use a longer prefix")
+		return nil, errNoRetainedDisk(idPrefix)
+	case len(found) > 1 && found[0].GetId() != idPrefix:
+		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", idPrefix, len(found)).WithRemedy("use a longer prefix")
 	}
 	return found[0], nil
 }

@@ -87,7 +87,7 @@ func checkReservation(r *berthv1.Reservation) error {
 	case len(r.GetJobs())+len(r.GetNamespaces()) == 0:
 		return problem.New(problem.Invalid, field+".jobs", "the reservation has no namespaces or jobs").WithRemedy(`specify namespaces, or jobs as "namespace/job"`)
 	case r.GetStartTime() != nil && r.GetEndTime() != nil && !r.GetStartTime().AsTime().Before(r.GetEndTime().AsTime()):
-		return problem.New(problem.Invalid, field+".end_time", "the reservation ends before it begins")
+		return problem.New(problem.Invalid, field+".end_time", "end_time must be after start_time")
 	}
 	for _, job := range r.GetJobs() {
 		if namespace, name, ok := strings.Cut(job, "/"); !ok || namespace == "" || name == "" {
@@ -98,9 +98,9 @@ func checkReservation(r *berthv1.Reservation) error {
 }
 
 // nodeIDs resolves node references to distinct IDs.
-func nodeIDs(view *state.View, given []string) ([]string, error) {
+func nodeIDs(view *state.View, namesOrIDs []string) ([]string, error) {
 	var ids []string
-	for _, name := range given {
+	for _, name := range namesOrIDs {
 		node, err := findNode(view, name)
 		if err != nil {
 			return nil, err

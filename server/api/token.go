@@ -103,12 +103,12 @@ func (s authService) RevokeToken(ctx context.Context, q *berthv1.RevokeTokenRequ
 
 // findToken resolves an ID, an ID prefix or the name of an active token. Its errors do not quote
 // the argument, which may be a secret passed by mistake.
-func findToken(view *state.View, given string) (*berthv1.Token, error) {
-	if token := view.Token(given); token != nil {
+func findToken(view *state.View, nameOrID string) (*berthv1.Token, error) {
+	if token := view.Token(nameOrID); token != nil {
 		return token, nil
 	}
 	found := slices.Collect(filterSeq(view.Tokens(""), func(t *berthv1.Token) bool {
-		return t.GetName() == given && t.ActiveAt(time.Now()) || len(given) >= minPrefix && strings.HasPrefix(t.GetId(), given)
+		return t.GetName() == nameOrID && t.ActiveAt(time.Now()) || len(nameOrID) >= minPrefix && strings.HasPrefix(t.GetId(), nameOrID)
 	}))
 	switch len(found) {
 	case 0:

@@ -37,17 +37,17 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 }
 
 // nodeForVolume returns the given node, or the cluster's only node.
-func nodeForVolume(view *state.View, given string) (*berthv1.Node, error) {
-	if given == "" {
+func nodeForVolume(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	if nameOrID == "" {
 		if view.NodeCount() != 1 {
 			return nil, problem.New(problem.Invalid, "node", "a node must be specified, because the cluster has %d nodes", view.NodeCount()).
 				WithRemedy("select a node with -node; run berth node status to list them")
 		}
 		for node := range view.Nodes("") {
-			given = node.GetId()
+			nameOrID = node.GetId()
 		}
 	}
-	node, err := findNode(view, given)
+	node, err := findNode(view, nameOrID)
 	switch {
 	case err != nil:
 		return nil, err

@@ -25,7 +25,7 @@ type Stream interface {
 	Close() error
 }
 
-// streams holds the orders whose streams agents have not opened yet.
+// streams holds the requests whose streams agents have not opened yet.
 type streams struct {
 	mu      sync.Mutex
 	waiting map[string]chan<- *agentStream
@@ -46,7 +46,7 @@ func (s *agentStream) Close() error {
 	return nil
 }
 
-// Open has a node's agent open a stream for an order, through the server that holds its session.
+// Open has a node's agent open a stream for a request, through the server that holds its session.
 // It returns Unavailable if there is no session.
 func (d *Dispatcher) Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	if s := d.session(nodeID); s != nil {
@@ -86,7 +86,7 @@ func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.S
 	}
 }
 
-// Stream implements berthv1.AgentServiceServer. An agent calls it in response to an order.
+// Stream implements berthv1.AgentServiceServer. An agent calls it in response to a StreamOrder.
 func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -111,7 +111,7 @@ func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame,
 	}
 }
 
-// openRemote relays the order to the server that holds the node's session.
+// openRemote relays the request to the server that holds the node's session.
 func (d *Dispatcher) openRemote(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	located, err := onLeader(ctx, d, &berthv1.LocateNodeRequest{NodeId: nodeID}, d.LocateNode, berthv1.InternalServiceClient.LocateNode)
 	if err != nil {
@@ -123,7 +123,7 @@ func (d *Dispatcher) openRemote(ctx context.Context, nodeID string, order *berth
 	return d.openVia(ctx, located.GetServerId(), nodeID, order)
 }
 
-// openVia relays the order to the given server.
+// openVia relays the request to the given server.
 func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	conn, err := d.cfg.Cluster.ServerConn(serverID)
 	if err != nil {

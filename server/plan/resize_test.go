@@ -75,7 +75,7 @@ func TestResizeFallsBackToReplacement(t *testing.T) {
 		c.register(sized("other", 1, 100, 400))
 		c.settle(time.Second)
 		web := sized("web", 1, 100, 900)
-		if got := Rollout(c.store.View(), web, time.Now()); strings.Join(got, "") != "g: 1 replaced (n1 lacks 300 MiB of memory in cell 0), a quarter at a time" {
+		if got := Rollout(c.store.View(), web, time.Now()); strings.Join(got, "") != "g: 1 replaced (n1 lacks 300 MiB of memory in NUMA cell 0), a quarter at a time" {
 			t.Errorf("planned: %q", got)
 		}
 		for memory, want := range map[uint64]string{900: "0 placed, 0 stopped, 0 updated of 1", 500: "0 placed, 0 stopped, 1 updated of 0"} {

@@ -48,7 +48,8 @@ type Host interface {
 	Lock(functions ...string) (unlock func(), err error)
 }
 
-// Releaser is a Provider that changes more than driver bindings.
+// Releaser is a Provider that must undo its own changes to a device when a task releases it. The
+// Manager restores only driver bindings.
 type Releaser interface {
 	// Release reverts the change described by the JSON value passed to Grant.SaveUndo.
 	Release(undo []byte) error
@@ -71,9 +72,9 @@ type Device struct {
 	*berthv1.Device
 	// Function is the address of the PCI function that provides the device.
 	Function string `json:"function,omitempty"`
-	// Covers is a PCI vendor ID, set if the device's PCI function may be unknown. The device could
-	// be any GPU or accelerator of that vendor, so other providers must not offer that vendor's
-	// devices.
+	// Covers is the PCI vendor ID of a device whose PCI function may be unknown. The device is
+	// assumed to overlap every GPU, MIG instance and accelerator of that vendor that other
+	// providers report, so that no hardware is offered twice.
 	Covers string `json:"covers,omitempty"`
 	// Optional devices are offered only if the operator includes them.
 	Optional bool `json:"-"`

@@ -73,8 +73,13 @@ func Read(dir, name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > limit {
-		return nil, errors.Join(err, fmt.Errorf("%.80s is not a regular file, or is too large", name))
+	switch info, err := f.Stat(); {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%.80s is not a regular file", name)
+	case info.Size() > limit:
+		return nil, fmt.Errorf("%.80s exceeds the limit of %d bytes", name, limit)
 	}
 	return io.ReadAll(io.LimitReader(f, limit))
 }

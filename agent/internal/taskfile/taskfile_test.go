@@ -59,3 +59,21 @@ func TestWriteStaysInside(t *testing.T) {
 		t.Errorf("written outside: %v", entries)
 	}
 }
+
+func TestRead(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "file"), []byte("hello"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mkfifo(filepath.Join(dir, "fifo"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if b, err := Read(dir, "file", 5); err != nil || string(b) != "hello" {
+		t.Errorf("Read at the limit = %q, %v", b, err)
+	}
+	for name, want := range map[string]string{"file": "file exceeds the limit of 4 bytes", "fifo": "fifo is not a regular file"} {
+		if _, err := Read(dir, name, 4); err == nil || err.Error() != want {
+			t.Errorf("Read(%q) = %v, want %s", name, err, want)
+		}
+	}
+}

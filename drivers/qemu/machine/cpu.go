@@ -84,7 +84,7 @@ func (c *cpus) pinExclusive(in *Input) (bool, error) {
 	for _, g := range in.Grant.GetCells() {
 		set, err := topology.ParseCPUSet(g.GetCpus())
 		if err != nil {
-			return false, problem.New(problem.Internal, "", "the grant of cell %d: %v", g.GetCell(), err)
+			return false, problem.New(problem.Internal, "", "invalid grant for NUMA cell %d: %v", g.GetCell(), err)
 		}
 		if set.Empty() {
 			continue

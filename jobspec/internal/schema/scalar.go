@@ -83,14 +83,14 @@ var errType = errors.New("wrong type")
 func (f *Field) FromNode(n *tree.Node, protoName bool) (protoreflect.Value, error) {
 	v, err := f.fromNode(n, protoName)
 	if errors.Is(err, errType) {
-		what := n.Kind.String()
+		got := n.Kind.String()
 		if text := n.Text; text != "" && len(text) <= 40 {
-			what = text
+			got = text
 			if n.Kind == tree.String {
-				what = strconv.Quote(text)
+				got = strconv.Quote(text)
 			}
 		}
-		return v, fmt.Errorf("must be %s, not %s", f.Expected(), what)
+		return v, fmt.Errorf("must be %s, not %s", f.Expected(), got)
 	}
 	return v, err
 }

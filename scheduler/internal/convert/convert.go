@@ -38,7 +38,7 @@ func GrantInto(g *topology.Grant, a *berthv1.Assignment) error {
 	for _, task := range a.GetTasks() {
 		for _, c := range task.GetCells() {
 			if err := cellInto(g, c); err != nil {
-				return fmt.Errorf("task %q: cell %d: %w", task.GetTask(), c.GetCell(), err)
+				return fmt.Errorf("task %q: NUMA cell %d: %w", task.GetTask(), c.GetCell(), err)
 			}
 		}
 		for _, d := range task.GetDevices() {
@@ -95,7 +95,7 @@ func Machine(n *berthv1.Node) (*topology.Machine, error) {
 	for _, c := range cells {
 		cell, err := cellOf(c)
 		if err != nil {
-			return nil, invalid("node "+n.GetName(), "cell %d: %w", c.GetId(), err)
+			return nil, invalid("node "+n.GetName(), "NUMA cell %d: %w", c.GetId(), err)
 		}
 		m.Cells = append(m.Cells, cell)
 	}

@@ -164,8 +164,8 @@ func (req *Request) compileSplit(cells int) error {
 	}
 	req.cells = cells
 	n := uint64(cells)
-	uneven := func(what string, count uint64) error {
-		return invalid("topology.cells", "%d %s cannot be divided evenly over %d cells", count, what, cells)
+	uneven := func(unit string, count uint64) error {
+		return invalid("topology.cells", "%d %s cannot be divided evenly over %d cells", count, unit, cells)
 	}
 	if req.Align&alignCPU != 0 {
 		if (req.Total.Cores+req.Total.Threads)%cells != 0 || req.Total.Cores%cells != 0 {

@@ -104,7 +104,7 @@ func (r *resizer) parts(t *taskNeed, cells []*berthv1.CellGrant) ([]taskCell, er
 	for k, c := range cells {
 		i := r.u.Machine().CellIndex(c.GetCell())
 		if i < 0 {
-			return nil, invalid("assignment.cells", "%s no longer has cell %d", r.node, c.GetCell())
+			return nil, invalid("assignment.cells", "%s no longer has NUMA cell %d", r.node, c.GetCell())
 		}
 		cpus, err := topology.ParseCPUSet(c.GetCpus())
 		if err != nil {
@@ -159,7 +159,7 @@ func (r *resizer) pick(t *taskNeed, p *taskCell) error {
 		p.have += cores
 	}
 	if missing := p.wanted - p.have; missing > 0 {
-		return conflict("%s needs %s in cell %d", r.node, units.Count(uint64(missing), "more exclusive core"), p.grant.GetCell())
+		return conflict("%s needs %s in NUMA cell %d", r.node, units.Count(uint64(missing), "more exclusive core"), p.grant.GetCell())
 	}
 	p.grant.Cpus = p.kept.String()
 	return nil
@@ -219,10 +219,10 @@ func (r *resizer) shortage(grant *topology.Grant, err error) error {
 			}
 		}
 		if free := r.u.FreeMemory(i); memory > free {
-			return conflict("%s lacks %s of memory in cell %d", r.node, units.Memory(memory-free), cell)
+			return conflict("%s lacks %s of memory in NUMA cell %d", r.node, units.Memory(memory-free), cell)
 		}
 		if free := r.u.FreeMilli(i); milli > free {
-			return conflict("%s lacks %s of CPU in cell %d", r.node, units.CPU(milli-free), cell)
+			return conflict("%s lacks %s of CPU in NUMA cell %d", r.node, units.CPU(milli-free), cell)
 		}
 	}
 	return conflict("%s: %w", r.node, err)

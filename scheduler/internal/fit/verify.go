@@ -14,27 +14,27 @@ import (
 
 // Verify checks that an assignment grants exactly the request and obeys its topology policy. It
 // does not check free capacity. It returns a copy with the derived fields set.
-func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, given *berthv1.Assignment) (*berthv1.Assignment, error) {
-	ports, err := req.verifyPorts(m, n, given.GetPorts())
+func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, proposed *berthv1.Assignment) (*berthv1.Assignment, error) {
+	ports, err := req.verifyPorts(m, n, proposed.GetPorts())
 	switch {
 	case err != nil:
 		return nil, err
-	case given.GetDiskMib() != req.DiskMiB:
-		return nil, invalid("assignment.disk_mib", "%d MiB granted, %d requested", given.GetDiskMib(), req.DiskMiB)
-	case given.GetWholeNode() != req.WholeNode:
-		return nil, invalid("assignment.whole_node", "%v granted, %v requested", given.GetWholeNode(), req.WholeNode)
-	case len(given.GetTasks()) != len(req.Tasks):
-		return nil, invalid("assignment.tasks", "%d tasks have a grant, but the group has %d", len(given.GetTasks()), len(req.Tasks))
+	case proposed.GetDiskMib() != req.DiskMiB:
+		return nil, invalid("assignment.disk_mib", "%d MiB granted, %d requested", proposed.GetDiskMib(), req.DiskMiB)
+	case proposed.GetWholeNode() != req.WholeNode:
+		return nil, invalid("assignment.whole_node", "%v granted, %v requested", proposed.GetWholeNode(), req.WholeNode)
+	case len(proposed.GetTasks()) != len(req.Tasks):
+		return nil, invalid("assignment.tasks", "%d tasks have a grant, but the group has %d", len(proposed.GetTasks()), len(req.Tasks))
 	}
-	out := &berthv1.Assignment{Ports: ports, DiskMib: given.GetDiskMib(), WholeNode: given.GetWholeNode(), Volumes: req.Volumes}
+	out := &berthv1.Assignment{Ports: ports, DiskMib: proposed.GetDiskMib(), WholeNode: proposed.GetWholeNode(), Volumes: req.Volumes}
 	c := verifier{req: req, m: m, cells: map[int]*Need{}, taken: map[string]bool{}}
 	for i := range req.Tasks {
 		t := &req.Tasks[i]
-		at := slices.IndexFunc(given.GetTasks(), func(grant *berthv1.TaskGrant) bool { return grant.GetTask() == t.name })
+		at := slices.IndexFunc(proposed.GetTasks(), func(grant *berthv1.TaskGrant) bool { return grant.GetTask() == t.name })
 		if at < 0 {
 			return nil, invalid("assignment.tasks", "task %q has no grant", t.name)
 		}
-		grant := given.GetTasks()[at]
+		grant := proposed.GetTasks()[at]
 		if err := c.checkTask(t, grant); err != nil {
 			return nil, invalid(fmt.Sprintf("assignment.tasks[%d]", at), "task %q: %w", t.name, err)
 		}
@@ -72,13 +72,13 @@ func (v *verifier) checkTask(t *taskNeed, grant *berthv1.TaskGrant) error {
 		i := v.m.CellIndex(part.GetCell())
 		switch {
 		case i < 0:
-			return fmt.Errorf("the node has no cell %d", part.GetCell())
+			return fmt.Errorf("the node has no NUMA cell %d", part.GetCell())
 		case seen[part.GetCell()]:
-			return fmt.Errorf("cell %d is listed twice", part.GetCell())
+			return fmt.Errorf("duplicate NUMA cell %d in the grant", part.GetCell())
 		}
 		seen[part.GetCell()] = true
 		if err := v.addPart(t, i, part, &sum); err != nil {
-			return fmt.Errorf("cell %d: %w", part.GetCell(), err)
+			return fmt.Errorf("NUMA cell %d: %w", part.GetCell(), err)
 		}
 	}
 	switch {
@@ -294,7 +294,7 @@ func (v *verifier) checkEvenSplit() error {
 	}
 	for i, n := range v.cells {
 		if !v.isPart(n) {
-			return fmt.Errorf("cell %d does not hold an equal part of a split over %d cells", v.m.Cells[i].ID, v.req.cells)
+			return fmt.Errorf("NUMA cell %d does not hold an equal part of a split over %d cells", v.m.Cells[i].ID, v.req.cells)
 		}
 	}
 	return nil
@@ -323,12 +323,12 @@ func (v *verifier) isPart(n *Need) bool {
 }
 
 // verifyPorts checks the granted ports, and returns them with their targets and address set.
-func (req *Request) verifyPorts(m *topology.Machine, n *berthv1.Node, given []*berthv1.PortGrant) ([]*berthv1.PortGrant, error) {
-	if len(given) != len(req.Ports) {
-		return nil, invalid("assignment.ports", "%d granted, %d requested", len(given), len(req.Ports))
+func (req *Request) verifyPorts(m *topology.Machine, n *berthv1.Node, proposed []*berthv1.PortGrant) ([]*berthv1.PortGrant, error) {
+	if len(proposed) != len(req.Ports) {
+		return nil, invalid("assignment.ports", "%d granted, %d requested", len(proposed), len(req.Ports))
 	}
 	byName := map[string]*berthv1.PortGrant{}
-	for _, p := range given {
+	for _, p := range proposed {
 		byName[p.GetName()] = p
 	}
 	out := make([]*berthv1.PortGrant, len(req.Ports))

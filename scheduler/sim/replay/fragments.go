@@ -7,21 +7,21 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// typical is the distribution of a trace's common GPU and CPU requests, against which
+// requestMix is the distribution of a trace's common GPU and CPU requests, against which
 // fragmentation is measured. It ignores memory.
-type typical struct {
+type requestMix struct {
 	shapes  []shape
 	weights []float64 // sum to 1
 	level   []int     // index in levels of each shape's milli-GPUs
 	levels  []int     // distinct milli-GPU requests
 }
 
-// coverage is the fraction of all pods that the typical shapes cover.
+// coverage is the fraction of all pods that the shapes of a requestMix cover.
 const coverage = 0.95
 
-// newTypical computes the distribution. It counts each pod of the trace once, regardless of the
+// newRequestMix computes the distribution. It counts each pod of the trace once, regardless of the
 // arrival order.
-func newTypical(pods []trace.Pod) *typical {
+func newRequestMix(pods []trace.Pod) *requestMix {
 	bare := slices.Clone(pods)
 	for i := range bare {
 		bare[i].MemoryMiB = 0
@@ -38,7 +38,7 @@ func newTypical(pods []trace.Pod) *typical {
 	slices.SortFunc(order, func(a, b int) int {
 		return cmp.Or(cmp.Compare(count[b], count[a]), shapes[b].compare(&shapes[a]))
 	})
-	t := &typical{}
+	t := &requestMix{}
 	covered := 0
 	for _, i := range order {
 		if float64(covered) >= coverage*float64(len(pods)) {
@@ -77,7 +77,7 @@ const (
 
 // fragment returns the node's free milli-GPUs that the next pod is not expected to be able to use:
 // F in the paper. free is the free capacity of each GPU.
-func (t *typical) fragment(n *node, cpu int64, free []int16, scratch *fragmentScratch) float64 {
+func (t *requestMix) fragment(n *node, cpu int64, free []int16, scratch *fragmentScratch) float64 {
 	scratch.count(t.levels, free)
 	total := float64(scratch.total)
 	var sums [buckets]float64
@@ -108,7 +108,7 @@ func (t *typical) fragment(n *node, cpu int64, free []int16, scratch *fragmentSc
 	return sum
 }
 
-// fragmentScratch holds per-node counts for each element of typical.levels. with is the number of
+// fragmentScratch holds per-node counts for each element of requestMix.levels. with is the number of
 // GPUs with at least that much free, and below is the total free capacity of the other GPUs.
 type fragmentScratch struct {
 	with, below []int

@@ -90,18 +90,18 @@ func (gpuClustering) score(n *node, s *shape) (int, int) {
 
 // fgd prefers the node on which fragmentation grows least.
 type fgd struct {
-	typical   *typical
+	mix       *requestMix
 	freeMilli []int16
 	scratch   fragmentScratch
 }
 
 func (f *fgd) score(n *node, s *shape) (int, int) {
 	if n.version != n.fragmentVersion {
-		n.fragments, n.fragmentVersion = f.typical.fragment(n, n.cpu, n.freeMilli, &f.scratch), n.version
+		n.fragments, n.fragmentVersion = f.mix.fragment(n, n.cpu, n.freeMilli, &f.scratch), n.version
 	}
 	before := n.fragments
 	after := func() int {
-		x := (before - f.typical.fragment(n, n.cpu-s.cpu, f.freeMilli, &f.scratch)) / 1000
+		x := (before - f.mix.fragment(n, n.cpu-s.cpu, f.freeMilli, &f.scratch)) / 1000
 		return int(100 * (1 / (1 + math.Exp(-x))))
 	}
 	f.freeMilli = append(f.freeMilli[:0], n.freeMilli...)

@@ -27,7 +27,8 @@ type Result struct {
 	Violations int `json:"violations"`
 }
 
-// placer places a pod of a shape, and reports whether it fitted.
+// placer is a placement policy. Its place method takes the index of a pod's shape, and reports
+// false if the pod fits on no node.
 type placer interface {
 	place(shape int) (grant, bool)
 }
@@ -46,8 +47,8 @@ func Policies() []string {
 // Run places the pods in the given order. Only policy Random calls intn.
 func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy string, intn func(int) int) (*Result, error) {
 	shapes, podShapes := shapesOf(pods)
-	typical := newTypical(pods)
-	p, err := newPlacer(nodes, shapes, typical, order, policy, intn)
+	mix := newRequestMix(pods)
+	p, err := newPlacer(nodes, shapes, mix, order, policy, intn)
 	if err != nil {
 		return nil, err
 	}
@@ -58,27 +59,27 @@ func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy stri
 	if r.CapacityMilli == 0 {
 		return nil, problem.New(problem.Invalid, "nodes", "no node has a GPU")
 	}
-	accounts := newLedger(nodes, typical)
-	part := func(milli float64) float64 { return 100 * milli / float64(r.CapacityMilli) }
+	ledger := newLedger(nodes, mix)
+	percentOfCapacity := func(milli float64) float64 { return 100 * milli / float64(r.CapacityMilli) }
 	var allocated, fragments curve
 	var arrived int64
 	for _, i := range order.Pods {
 		arrived += pods[i].Demand()
 		if g, placed := p.place(podShapes[i]); !placed {
 			r.Unplaced++
-		} else if accounts.record(&shapes[podShapes[i]], g) {
+		} else if ledger.record(&shapes[podShapes[i]], g) {
 			r.AllocatedMilli += pods[i].Demand()
 		}
-		allocated.add(arrived, r.CapacityMilli, hundredths(part(float64(r.AllocatedMilli))))
-		fragments.add(arrived, r.CapacityMilli, hundredths(part(accounts.fragments)))
+		allocated.add(arrived, r.CapacityMilli, hundredths(percentOfCapacity(float64(r.AllocatedMilli))))
+		fragments.add(arrived, r.CapacityMilli, hundredths(percentOfCapacity(ledger.fragments)))
 	}
-	r.AllocatedPercent, r.Fragmentation, r.Violations = allocated.points(), fragments.points(), accounts.violations
+	r.AllocatedPercent, r.Fragmentation, r.Violations = allocated.points(), fragments.points(), ledger.violations
 	return r, nil
 }
 
-func newPlacer(nodes []trace.Node, shapes []shape, typical *typical, order trace.Arrivals, policy string, intn func(int) int) (placer, error) {
+func newPlacer(nodes []trace.Node, shapes []shape, mix *requestMix, order trace.Arrivals, policy string, intn func(int) int) (placer, error) {
 	rules := map[string]rule{
-		"FGD": &fgd{typical: typical}, "BestFit": bestFit{}, "DotProd": dotProduct{},
+		"FGD": &fgd{mix: mix}, "BestFit": bestFit{}, "DotProd": dotProduct{},
 		"GpuPacking": gpuPacking{}, "GpuClustering": gpuClustering{},
 	}
 	switch rule := rules[policy]; {
@@ -96,21 +97,21 @@ func newPlacer(nodes []trace.Node, shapes []shape, typical *typical, order trace
 // ledger accounts for grants independently of the policies.
 type ledger struct {
 	nodes      []node
-	typical    *typical
+	mix        *requestMix
 	fragments  float64 // milli-GPUs on all nodes
 	scratch    fragmentScratch
 	violations int
 }
 
-func newLedger(nodes []trace.Node, typical *typical) *ledger {
+func newLedger(nodes []trace.Node, mix *requestMix) *ledger {
 	order := make([]int, len(nodes))
 	for i := range order {
 		order[i] = i
 	}
-	l := &ledger{nodes: newCluster(nodes, order).nodes, typical: typical}
+	l := &ledger{nodes: newCluster(nodes, order).nodes, mix: mix}
 	for i := range l.nodes {
 		n := &l.nodes[i]
-		n.fragments = typical.fragment(n, n.cpu, n.freeMilli, &l.scratch)
+		n.fragments = mix.fragment(n, n.cpu, n.freeMilli, &l.scratch)
 		l.fragments += n.fragments
 	}
 	return l
@@ -126,7 +127,7 @@ func (l *ledger) record(s *shape, g grant) bool {
 	}
 	n.place(s, g.gpus)
 	l.fragments -= n.fragments
-	n.fragments = l.typical.fragment(n, n.cpu, n.freeMilli, &l.scratch)
+	n.fragments = l.mix.fragment(n, n.cpu, n.freeMilli, &l.scratch)
 	l.fragments += n.fragments
 	return true
 }

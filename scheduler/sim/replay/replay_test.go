@@ -74,7 +74,7 @@ func TestPolicies(t *testing.T) {
 func TestLedger(t *testing.T) {
 	nodes := []trace.Node{{Name: "n", CPUMilli: 4000, MemoryMiB: 4000, GPUs: 3, Model: "T4"}}
 	pair, share := shape{cpu: 1000, memory: 1000, gpus: 2, milli: 1000}, shape{cpu: 1000, memory: 1000, gpus: 1, milli: 600}
-	l := newLedger(nodes, newTypical([]trace.Pod{{Name: "p", GPUs: 1, GPUMilli: 1000}}))
+	l := newLedger(nodes, newRequestMix([]trace.Pod{{Name: "p", GPUs: 1, GPUMilli: 1000}}))
 	for i, step := range []struct {
 		s    shape
 		gpus []int

@@ -45,12 +45,12 @@ func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
 func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
 	o := m.cfg.Owner(t.ID)
 	o.Job = t.Job // the allocation may be updated concurrently
-	remote, err := m.takeLocal(o, t)
+	remote, err := m.prepareLocal(o, t)
 	if err != nil {
 		return err
 	}
 	if remote != nil {
-		if err := m.takeRemote(ctx, t, remote); err != nil {
+		if err := m.fetchRemote(ctx, t, remote); err != nil {
 			return err
 		}
 	}
@@ -86,9 +86,9 @@ type remoteDisks struct {
 	disk string
 }
 
-// takeLocal creates the allocation's persistent directory, unless its disks must be fetched from
+// prepareLocal creates the allocation's persistent directory, unless its disks must be fetched from
 // another node.
-func (m *Manager) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
+func (m *Manager) prepareLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.load(o)
@@ -155,8 +155,8 @@ func (m *Manager) take(src *source, t *hook.Task) error {
 	return nil
 }
 
-// takeRemote copies the disks from the node that has them.
-func (m *Manager) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
+// fetchRemote copies the disks from the node that has them.
+func (m *Manager) fetchRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
 	stream, err := m.cfg.Fetch(ctx, t.ID, remote.disk)
 	switch {
 	case problem.Is(err, problem.NotFound) && remote.required:

@@ -14,7 +14,7 @@ import (
 
 const (
 	reasonRolloutFailed = "rollout of version %d failed"
-	reasonNoCanary      = "not a canary of version %d"
+	reasonNotCanary     = "not a canary of version %d"
 )
 
 // canariesFor returns the number of canaries that a version starts with. It is 0 for a revert, if
@@ -63,7 +63,7 @@ func (r *reconciler) reconcileCanaries(g *group) {
 		case !g.rollout.promoted(r.deployment) && r.draining(a):
 			r.stop(g, a, reasonDrained)
 		case g.rollout.promoted(r.deployment) && a.GetJobVersion() == r.Job.GetVersion():
-			r.takeOver(g, a)
+			r.promoteCanary(g, a)
 		case r.updatesWithoutDisruption(g, a) && positions.take(a.GetIndex()):
 			r.live++
 			if a.GetJobVersion() != r.Job.GetVersion() {
@@ -75,7 +75,7 @@ func (r *reconciler) reconcileCanaries(g *group) {
 		}
 	}
 	for _, a := range unreachable {
-		r.lose(g, a)
+		r.markLost(g, a)
 	}
 	if !r.rolling() {
 		return
@@ -107,7 +107,7 @@ func (r *reconciler) rolling() bool {
 	return r.deployment != nil && r.deployment.GetStatus() == berthv1.Deployment_running
 }
 
-// promoted reports whether the canaries are to become ordinary instances.
+// promoted reports whether the group was promoted in a deployment that is active or successful.
 func (r *rollout) promoted(d *berthv1.Deployment) bool {
 	return r != nil && r.state.GetPromoted() && (d.Active() || d.GetStatus() == berthv1.Deployment_successful)
 }
@@ -117,13 +117,13 @@ func (r *reconciler) canaryStopReason() string {
 	if r.deployment.GetStatus() == berthv1.Deployment_failed {
 		return fmt.Sprintf(reasonRolloutFailed, r.Job.GetVersion())
 	}
-	return fmt.Sprintf(reasonNoCanary, r.Job.GetVersion())
+	return fmt.Sprintf(reasonNotCanary, r.Job.GetVersion())
 }
 
-// takeOver promotes a canary to be the ordinary instance at its index. The old instance is stopped
+// promoteCanary makes a canary the ordinary instance at its index. The old instance is stopped
 // first, so that an index never has two instances. An unhealthy canary keeps running next to the
 // old instance until it is healthy.
-func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
+func (r *reconciler) promoteCanary(g *group, canary *berthv1.Alloc) {
 	if !isHealthy(canary) || r.deployment.GetStatus() == berthv1.Deployment_paused {
 		r.live++
 		if g.rollout.canaryWaiting == nil {

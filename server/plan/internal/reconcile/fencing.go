@@ -42,7 +42,7 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 		deadline = latest(deadline, node.GetStatusTime().AsTime().Add(g.spec.GetOnDisconnect().GetLostAfter().AsDuration()))
 	}
 	if node == nil {
-		r.lose(g, a)
+		r.markLost(g, a)
 		return false
 	}
 	if !r.waitUntil(deadline, ok) {

@@ -169,7 +169,7 @@ func (r *reconciler) handleDisconnected(g *group, indexes *indexSet) {
 	for _, a := range g.unreachable {
 		until := r.Node(a.GetNodeId()).GetStatusTime().AsTime().Add(policy.GetLostAfter().AsDuration())
 		if int64(a.GetIndex()) >= int64(len(indexes.taken)) || r.Node(a.GetNodeId()) == nil || policy.GetLostAfter().AsDuration() <= 0 || !r.Now.Before(until) {
-			r.lose(g, a)
+			r.markLost(g, a)
 			if indexes.take(a.GetIndex()) {
 				r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Reschedules: a.GetReschedules()})
 			}

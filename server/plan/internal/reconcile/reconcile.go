@@ -335,7 +335,7 @@ func (r *reconciler) stopAll() {
 			}
 		}
 		for _, a := range g.unreachable {
-			r.lose(g, a)
+			r.markLost(g, a)
 		}
 	}
 }
@@ -362,7 +362,7 @@ func (r *reconciler) finish() Result {
 				r.stop(g, a, reasonGroupGone)
 			}
 			for _, a := range g.unreachable {
-				r.lose(g, a)
+				r.markLost(g, a)
 			}
 		}
 	}

@@ -29,8 +29,8 @@ func (r *reconciler) stop(g *group, a *berthv1.Alloc, reason string) {
 	r.live++ // until its agent reports the exit
 }
 
-// lose marks an allocation lost.
-func (r *reconciler) lose(g *group, a *berthv1.Alloc) {
+// markLost marks an allocation as lost.
+func (r *reconciler) markLost(g *group, a *berthv1.Alloc) {
 	r.change(a, lost(r.lostReason(a)))
 	g.outcome.Stopped++
 }

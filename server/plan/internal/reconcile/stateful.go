@@ -56,7 +56,7 @@ func (r *reconciler) ordinals(g *group, count int) []ordinal {
 	r.stopLast(g, excess, reasonCount)
 	for _, a := range g.unreachable {
 		if int64(a.GetIndex()) >= int64(count) {
-			r.lose(g, a)
+			r.markLost(g, a)
 		} else if r.waitsForNode(g, a) {
 			list[a.GetIndex()].holder = a
 		}

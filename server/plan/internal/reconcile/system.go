@@ -20,7 +20,7 @@ func (r *reconciler) reconcileSystem(g *group) {
 		kept = append(kept, a)
 	}
 	for _, a := range g.unreachable {
-		r.lose(g, a) // an unreachable node needs no instance
+		r.markLost(g, a) // an unreachable node needs no instance
 	}
 	for i := len(g.exited) - 1; i >= 0; i-- {
 		a := g.exited[i]
