@@ -132,7 +132,7 @@ func (a *app) allocStatus() *cobra.Command {
 				return a.printAllocs(allocs, long, true)
 			})
 		})
-	registerFilter(cmd, &filter)
+	registerFilter(cmd, &filter, `status == "running"`)
 	registerLong(cmd, &long)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
@@ -150,7 +150,7 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 		a.printf("canary, waiting for promotion\n")
 	}
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
-		a.printf("%s since %s\n", a.status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
+		a.printf("became %s %s\n", a.status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}
 	if alloc.GetDesired() != berthv1.Alloc_run {
 		label := "desired status " + alloc.GetDesired().String()

@@ -59,7 +59,7 @@ func (a *app) deploymentList() *cobra.Command {
 		})
 	})
 	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
-	registerFilter(cmd, &filter)
+	registerFilter(cmd, &filter, `status == "running"`)
 	o.register(cmd)
 	return cmd
 }

@@ -27,7 +27,7 @@ func writeCommands(b *strings.Builder, parent *cobra.Command) {
 			continue
 		}
 		fmt.Fprintf(b, "\n%s %s\n\n%s.\n", strings.Repeat("#", min(1+strings.Count(cmd.CommandPath(), " "), 4)), cmd.CommandPath(), escape(cmd.Short))
-		if job := child(parent, "job"); job != nil && child(job, cmd.Name()) != nil {
+		if job := child(parent, "job"); job != nil && !cmd.HasSubCommands() && child(job, cmd.Name()) != nil {
 			fmt.Fprintf(b, "\nShortcut for [berth job %s](#berth-job-%[1]s).\n", cmd.Name())
 			continue
 		}
@@ -55,7 +55,8 @@ func writeFlagTable(b *strings.Builder, flags []pair) {
 	}
 }
 
-// escape converts help text to Markdown, escaping <name> so that it is not read as a tag.
+// escape converts help text to Markdown, escaping <name> so that it is not read as a tag. Code
+// blocks and code spans are left as they are, because Markdown would show the backslash.
 func escape(text string) string {
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {
@@ -66,9 +67,14 @@ func escape(text string) string {
 			}
 			continue
 		}
+		parts := strings.Split(l, "`")
+		for j := 0; j < len(parts); j += 2 { // odd parts are code spans
+			parts[j] = strings.ReplaceAll(parts[j], "<", "\\<")
+		}
+		lines[i] = strings.Join(parts, "`")
 		if i+1 < len(lines) && !strings.HasPrefix(lines[i+1], "  ") {
 			lines[i] += "\n"
 		}
 	}
-	return strings.ReplaceAll(strings.Join(lines, "\n"), "<", "\\<")
+	return strings.Join(lines, "\n")
 }

@@ -35,6 +35,34 @@ func TestReference(t *testing.T) {
 	}
 }
 
+func TestReferenceListsEveryCommand(t *testing.T) {
+	a, _, _ := testApp()
+	root := a.root()
+	text := reference(root)
+	walk(root, func(cmd *cobra.Command) {
+		visible := cmd.IsAvailableCommand()
+		cmd.VisitParents(func(parent *cobra.Command) { visible = visible && !parent.Hidden })
+		if visible && cmd != root && !strings.Contains(text, "# "+cmd.CommandPath()+"\n") {
+			t.Errorf("the reference omits %s", cmd.CommandPath())
+		}
+	})
+	if !strings.Contains(text, "Shortcut for [berth job run]") || strings.Contains(text, "Shortcut for [berth job eval]") {
+		t.Error("want run, but not eval, described as a shortcut")
+	}
+}
+
+func TestEscape(t *testing.T) {
+	for text, want := range map[string]string{
+		"Writes <name>.":                  `Writes \<name>.`,
+		"Run `cat <a` for <b>.":           "Run `cat <a` for \\<b>.",
+		"For <shell>:\n  source <(berth)": "For \\<shell>:\n\n    source <(berth)",
+	} {
+		if got := escape(text); got != want {
+			t.Errorf("escape(%q) = %q, want %q", text, got, want)
+		}
+	}
+}
+
 // TestTree checks the conventions that apply to every command.
 func TestTree(t *testing.T) {
 	a, _, _ := testApp()

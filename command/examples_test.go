@@ -7,6 +7,10 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 var shellWords = regexp.MustCompile(`'[^']*'|\S+`)
@@ -33,6 +37,30 @@ func TestExamples(t *testing.T) {
 			t.Errorf("there are examples for %q, which is not a command", path)
 		}
 	}
+}
+
+// TestFilterExamples checks that the example in the help of each -filter flag uses a field and a
+// value of the listed type.
+func TestFilterExamples(t *testing.T) {
+	items := map[string]proto.Message{
+		"alloc": &berthv1.Alloc{}, "deployment": &berthv1.Deployment{}, "node": &berthv1.Node{}, "service": &berthv1.ServiceSummary{},
+	}
+	example := regexp.MustCompile(`'(\w+) == "(\w+)"'`)
+	a, _, _ := testApp()
+	walk(a.root(), func(cmd *cobra.Command) {
+		flag := cmd.Flags().Lookup("filter")
+		if flag == nil || !strings.Contains(flag.Usage, "such as") {
+			return
+		}
+		m, item := example.FindStringSubmatch(flag.Usage), items[cmd.Parent().Name()]
+		if m == nil || item == nil {
+			t.Fatalf("%s: cannot check the example in %q", cmd.CommandPath(), flag.Usage)
+		}
+		field := item.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(m[1]))
+		if field == nil || field.Enum() != nil && field.Enum().Values().ByName(protoreflect.Name(m[2])) == nil {
+			t.Errorf("%s: the example %s can never match", cmd.CommandPath(), m[0])
+		}
+	})
 }
 
 // parseOnly checks the command, flags and arguments of a command line.

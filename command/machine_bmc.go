@@ -105,7 +105,7 @@ func (a *app) machineFencing() *cobra.Command {
 	var o output
 	var edits []func(*berthv1.FencingPolicy)
 	cmd := a.machineLeaf("fencing", "Show or change the fencing policy for lost hosts",
-		"Fencing powers off a lost host through its BMC, so that its allocations can safely restart on other nodes. It applies to machines that were enrolled with -host-node or installed with a join block. It is off by default.",
+		"Fencing powers off a lost host through its BMC, so that its allocations can safely restart on other nodes. A host is lost when its node is down or disconnected. Fencing applies to machines that were enrolled with -host-node, and to machines installed by a metal job whose task config has a join block. It is off by default.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			p, err := c.Machines.GetFencingPolicy(ctx, &berthv1.GetFencingPolicyRequest{})
 			if err == nil && len(edits) > 0 {
@@ -127,7 +127,7 @@ func (a *app) machineFencing() *cobra.Command {
 	cmd.Example = "  berth machine fencing\n  berth machine fencing -enable -delay 5m -budget 2"
 	flags := cmd.Flags()
 	flags.BoolFunc("enable", "fence lost hosts; -enable=false turns it off", policyEdit(&edits, strconv.ParseBool, func(p *berthv1.FencingPolicy, on bool) { p.Enabled = on }))
-	flags.Func("delay", "`duration` for which a host must be down before it is fenced", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Delay = durationpb.New(d) }))
+	flags.Func("delay", "`duration` for which a host must be lost before it is fenced", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Delay = durationpb.New(d) }))
 	flags.Func("window", "`duration` of the window for -budget", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Window = durationpb.New(d) }))
 	flags.Func("budget", "maximum `number` of hosts fenced per window", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.Budget = n }))
 	flags.Func("max-lost", "suspend fencing while more than this `percentage` of hosts is lost", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.MaxLostPercent = n }))

@@ -74,7 +74,7 @@ func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 	spec, bmc, inventory := m.GetSpec(), m.GetBmcInfo(), m.GetInventory()
 	fields := [][2]string{
 		{"ID", m.GetId()},
-		{"Phase", m.GetPhase().String() + ", since " + ui.Ago(m.GetPhaseTime(), now)},
+		{"Phase", m.GetPhase().String() + ", entered " + ui.Ago(m.GetPhaseTime(), now)},
 		{"Maintenance", m.GetMaintenance()},
 		{"BMC", strings.Join([]string{spec.GetBmc(), bmc.GetVendor(), bmc.GetModel(), bmc.GetFirmwareVersion()}, " ")},
 		{"Conductor", cmp.Or(m.GetConductor().GetNodeName(), "none") + " (zone " + spec.GetZone() + ")"},

@@ -162,7 +162,7 @@ func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) ui.Cell {
 // printHolders prints each task's grants by cell.
 func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 	if len(u.GetAllocs()) == 0 {
-		a.printf("\nNo allocations that you can read are on this node.\n")
+		a.printf("\nNo allocations on this node are visible to you.\n")
 		return nil
 	}
 	type part struct {

@@ -31,16 +31,17 @@ func (a *app) nodeStatus() *cobra.Command {
 			}
 			return a.showNode(ctx, &o, args[0], long)
 		})
-	registerFilter(cmd, &filter)
+	registerFilter(cmd, &filter, `status == "ready"`)
 	registerLong(cmd, &long)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeNodes
 	return cmd
 }
 
-// registerFilter adds the -filter flag to a list command.
-func registerFilter(cmd *cobra.Command, filter *string) {
-	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as 'status == \"ready\"'; use -json to see the available fields")
+// registerFilter adds the -filter flag to a list command. The help shows example, which must be
+// valid for the listed type.
+func registerFilter(cmd *cobra.Command, filter *string, example string) {
+	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as '"+example+"'; use -json to see the available fields")
 }
 
 func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool) error {
@@ -138,7 +139,7 @@ func (a *app) showNode(ctx context.Context, o *output, name string, long bool) e
 			return err
 		}
 		if len(allocs) == 0 {
-			a.printf("\nNo allocations that you can read are on this node.\n")
+			a.printf("\nNo allocations on this node are visible to you.\n")
 			return nil
 		}
 		a.printf("\n")
@@ -161,7 +162,7 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 
 func (a *app) printNode(n *berthv1.Node) {
 	a.printNodeLine(n)
-	a.printf("id %s  pool %s  address %s  since %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
+	a.printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
 	a.printDrain(n)
 	if n.GetEligibility() == berthv1.Node_ineligible {
 		a.printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.paint(ui.Warn, "ineligible"), nodeLabel(n.GetName(), n.GetId()))

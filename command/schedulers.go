@@ -46,7 +46,7 @@ func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 		a.printf("No external schedulers.\n")
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "SCHEDULER"}, ui.Column{Title: "REGISTERED", Right: true}, ui.Column{Title: "OPEN", Right: true},
+	t := ui.NewTable(ui.Column{Title: "SCHEDULER"}, ui.Column{Title: "REGISTERED", Right: true}, ui.Column{Title: "QUEUED", Right: true},
 		ui.Column{Title: "CLAIMED", Right: true}, ui.Column{Title: "BACKOFF", Right: true, Drop: 1}, ui.Column{Title: "LAST CLAIM"})
 	now := time.Now()
 	for _, q := range r.GetQueues() {

@@ -48,7 +48,7 @@ func (a *app) serviceList() *cobra.Command {
 				return a.table(t)
 			})
 		})
-	registerFilter(cmd, &filter)
+	registerFilter(cmd, &filter, `name == "web"`)
 	o.register(cmd)
 	return cmd
 }

@@ -53,16 +53,16 @@ type Agent struct {
 	Enabled   bool              `cfg:"enabled" doc:"Run an agent in this process; implied by berth agent."`
 	Servers   []string          `cfg:"servers" check:"hostport" doc:"gRPC addresses of servers, host or host:port. The remaining servers are discovered automatically." reload:"no"`
 	KeysFile  string            `cfg:"keys_file" check:"path" doc:"Key file written by berth cluster join. Turns on mTLS. Its directory must be writable."`
-	Pool      string            `cfg:"pool" check:"word" doc:"Node pool. Default \"default\"."`
+	Pool      string            `cfg:"pool" check:"name" doc:"Node pool. Default \"default\"."`
 	Meta      map[string]string `cfg:"meta" doc:"Node metadata, available to constraints as meta.<key>." reload:"yes"`
 	Taints    []string          `cfg:"taints" check:"taint" doc:"Node taints. With key=value:keep_off, only jobs that tolerate the taint are placed on the node. With key=value:avoid, other jobs are placed there only if they fit nowhere else." reload:"yes"`
 	Address   string            `cfg:"address" check:"ip" doc:"IP address at which the node's workloads are reachable. Default: the address of the default route's interface."`
 	MinPort   int               `cfg:"min_port" check:"between 1 and 65535" doc:"Start of the dynamic port range. Default 20000."`
 	MaxPort   int               `cfg:"max_port" check:"between 1 and 65535" doc:"End of the dynamic port range. Default 32000."`
 	PluginDir string            `cfg:"plugin_dir" check:"path" doc:"Directory of driver plugins, which are executables named berth-driver-<name>."`
-	Drivers   []string          `cfg:"drivers" check:"word" doc:"Built-in drivers to enable. Default: container, exec and qemu."`
+	Drivers   []string          `cfg:"drivers" check:"name" doc:"Built-in drivers to enable. Default: container, exec and qemu."`
 	MaxDead   int               `cfg:"max_dead_allocs" check:"between 0 and 100000" doc:"Number of terminal allocations whose directories are kept. Default 50."`
-	Backups   []string          `cfg:"backups" check:"place" doc:"Destinations for VM backups: host directories, and URLs that accept PUT. Backups use the first destination unless -place selects another. Default: none, or a directory in data_dir with -dev."`
+	Backups   []string          `cfg:"backups" check:"path or url" doc:"Destinations for VM backups: host directories, and URLs that accept PUT. Backups use the first destination unless -place selects another. Default: none, or a directory in data_dir with -dev."`
 	Storage   map[string]string `cfg:"storage" doc:"Shared storage that other hosts also mount, by name: { fast = \"/mnt/fast\" }. VMs with disks on it restart on another host if this one fails."`
 	Disk      Disk              `cfg:"disk" doc:"Disk size enforcement and disk pressure on the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"Resources reserved for the operating system."`
@@ -80,7 +80,7 @@ type Agent struct {
 
 // Qemu configures the qemu driver.
 type Qemu struct {
-	User       string   `cfg:"user" check:"word" doc:"User that QEMU switches to after opening its files. Default: the agent's user."`
+	User       string   `cfg:"user" check:"name" doc:"User that QEMU switches to after opening its files. Default: the agent's user."`
 	ImageDirs  []string `cfg:"image_dirs" check:"path" doc:"Directories from which jobs may load images by absolute path. Default: none; with -dev: all."`
 	ImageKeys  []string `cfg:"image_keys" doc:"Minisign public keys. If set, every image from outside the cluster's store must be signed by one of them."`
 	ImageCache Size     `cfg:"image_cache" doc:"Disk space for cached images that no VM uses. Default 32GiB."`

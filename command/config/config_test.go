@@ -110,6 +110,16 @@ func TestErrors(t *testing.T) {
 	}
 }
 
+func TestNameHint(t *testing.T) {
+	if verr := checkString("name", "a-1_b.c"); verr != nil {
+		t.Errorf("a valid name was rejected: %v", verr)
+	}
+	const want = "use letters, digits, hyphens, underscores and dots"
+	if verr := checkString("name", "a/b"); verr == nil || verr.hint != want {
+		t.Errorf("got %v, want the hint %q", verr, want)
+	}
+}
+
 func TestSourcePrecedence(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {

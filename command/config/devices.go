@@ -21,7 +21,7 @@ type Devices struct {
 type SRIOV struct {
 	Name              string
 	VFs               int    `cfg:"vfs" check:"between 1 and 4096" doc:"Number of VFs to enable. The number is not changed while a VF is in use. Default: the current number."`
-	Network           string `cfg:"network" check:"word" doc:"Name by which jobs request these VFs."`
+	Network           string `cfg:"network" check:"name" doc:"Name by which jobs request these VFs."`
 	VLAN              int    `cfg:"vlan" check:"between 0 and 4094" doc:"VLAN that the PF enforces. Default: untagged."`
 	RateMbit          int    `cfg:"rate_mbit" check:"between 0 and 10000000" doc:"Transmit limit per VF in Mbit/s. Default: unlimited."`
 	MTU               int    `cfg:"mtu" check:"between 68 and 65535" doc:"MTU of each VF's interface. Default: set by the network driver."`

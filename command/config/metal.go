@@ -11,7 +11,7 @@ import (
 
 // Metal configures the conductor of bare-metal machines.
 type Metal struct {
-	Zone         string         `cfg:"zone" check:"word" doc:"Zone whose machines this conductor manages. Default \"default\"."`
+	Zone         string         `cfg:"zone" check:"name" doc:"Zone whose machines this conductor manages. Default \"default\"."`
 	BootDir      string         `cfg:"boot_dir" check:"path" doc:"Output directory of berth machine ramdisk build. Default /var/lib/berth-boot."`
 	HTTPPort     int            `cfg:"http_port" check:"between 1 and 65535" doc:"HTTP port that serves boot files and receives phone-home calls from installed machines. Default 7465."`
 	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"HTTPS port from which ramdisks fetch their operations and images. Default 7466."`

@@ -168,7 +168,7 @@ func checkString(check, text string) *valueError {
 		if !filepath.IsAbs(text) {
 			return &valueError{fmt.Sprintf("%q is not an absolute path", text), "use a path that starts with /"}
 		}
-	case "place":
+	case "path or url":
 		if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" {
 			return nil
 		}
@@ -187,9 +187,9 @@ func checkString(check, text string) *valueError {
 		}
 	case "hostport":
 		return checkHostPort(text)
-	case "word":
+	case "name":
 		if text == "" || strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.") != "" {
-			return &valueError{fmt.Sprintf("invalid name %q", text), "use letters, digits, - and _"}
+			return &valueError{fmt.Sprintf("invalid name %q", text), "use letters, digits, hyphens, underscores and dots"}
 		}
 	case "taint":
 		if _, err := ParseTaint(text); err != nil {

@@ -52,34 +52,34 @@ var evaluations = resolver[*berthv1.Evaluation]{
 }
 
 // find returns the object with an ID or unique prefix.
-func (k resolver[T]) find(view *state.View, given string) (T, error) {
+func (k resolver[T]) find(view *state.View, idPrefix string) (T, error) {
 	var none T
-	if given == "" {
+	if idPrefix == "" {
 		return none, problem.New(problem.Invalid, k.field, "no %s specified", k.noun)
 	}
-	if item, ok := k.get(view, given); ok {
+	if item, ok := k.get(view, idPrefix); ok {
 		return item, nil
 	}
-	if len(given) < minPrefix {
-		return none, problem.New(problem.Invalid, k.field, "the ID prefix %q is too short", given).
+	if len(idPrefix) < minPrefix {
+		return none, problem.New(problem.Invalid, k.field, "the ID prefix %q is too short", idPrefix).
 			WithRemedy("use at least %d characters", minPrefix)
 	}
 	var found []T
-	for item := range withPrefix(k.from(view, given), given, k.id, true) {
+	for item := range withPrefix(k.from(view, idPrefix), idPrefix, k.id, true) {
 		if found = append(found, item); len(found) > maxCandidates {
 			break
 		}
 	}
 	switch len(found) {
 	case 0:
-		return none, problem.New(problem.NotFound, k.field, "%s %q not found", k.noun, given).WithRemedy("list them with %s", k.list)
+		return none, problem.New(problem.NotFound, k.field, "%s %q not found", k.noun, idPrefix).WithRemedy("list them with %s", k.list)
 	case 1:
 		return found[0], nil
 	}
-	return none, k.errAmbiguous(given, found)
+	return none, k.errAmbiguous(idPrefix, found)
 }
 
-func (k resolver[T]) errAmbiguous(given string, found []T) error {
+func (k resolver[T]) errAmbiguous(query string, found []T) error {
 	var names []string
 	for i, item := range found {
 		if i == maxCandidates {
@@ -88,17 +88,17 @@ func (k resolver[T]) errAmbiguous(given string, found []T) error {
 		}
 		names = append(names, k.id(item)+" ("+k.describeItem(item)+")")
 	}
-	return problem.New(problem.Invalid, k.field, "%q matches several %ss: %s", given, k.noun, strings.Join(names, ", ")).
+	return problem.New(problem.Invalid, k.field, "%q matches several %ss: %s", query, k.noun, strings.Join(names, ", ")).
 		WithRemedy("use a longer prefix")
 }
 
 // findNode returns the node with an ID, unique ID prefix or unique name.
-func findNode(view *state.View, given string) (*berthv1.Node, error) {
-	if n := view.Node(given); n != nil || given == "" {
-		return nodes.find(view, given)
+func findNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	if n := view.Node(nameOrID); n != nil || nameOrID == "" {
+		return nodes.find(view, nameOrID)
 	}
 	var named []*berthv1.Node
-	for n := range view.NodesByName(given) {
+	for n := range view.NodesByName(nameOrID) {
 		named = append(named, n)
 	}
 	if len(named) > 1 { // a machine that runs an agent has two nodes with one name; prefer the agent's node
@@ -106,13 +106,13 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	}
 	switch len(named) {
 	case 0:
-		if len(given) < minPrefix {
-			return nil, problem.New(problem.Invalid, nodes.field, "no node is named %q", given).
+		if len(nameOrID) < minPrefix {
+			return nil, problem.New(problem.Invalid, nodes.field, "no node is named %q", nameOrID).
 				WithRemedy("list them with %s; an ID prefix needs at least %d characters", nodes.list, minPrefix)
 		}
-		return nodes.find(view, given)
+		return nodes.find(view, nameOrID)
 	case 1:
 		return named[0], nil
 	}
-	return nil, nodes.errAmbiguous(given, named)
+	return nil, nodes.errAmbiguous(nameOrID, named)
 }

@@ -134,6 +134,28 @@ func TestTextSurvives(t *testing.T) {
 	})
 }
 
+func TestShortAllocIDIsNoted(t *testing.T) {
+	for _, arg := range []string{"${NOMAD_SHORT_ALLOC_ID}", "echo $NOMAD_SHORT_ALLOC_ID"} {
+		src := fmt.Sprintf(`
+job "j" {
+  task "t" {
+    driver = "docker"
+    config {
+      image = "busybox"
+      args  = [%q, %[1]q]
+    }
+  }
+}`, arg)
+		r, err := Convert(t.Context(), []byte(src), Options{MHzPerCore: 2500})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if notes := formatNotes(r); strings.Count(notes, "full allocation ID") != 1 || !strings.Contains(string(r.Spec), "${BERTH_ALLOC_ID}") {
+			t.Errorf("%s: want BERTH_ALLOC_ID and one note, got:\n%s\n%s", arg, notes, r.Spec)
+		}
+	}
+}
+
 func TestVariables(t *testing.T) {
 	const src = `
 variable "zones" { type = list(string) }

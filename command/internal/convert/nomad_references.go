@@ -64,6 +64,8 @@ func (s *nomadScope) resolve(b *block, n *node, name string) (string, bool) {
 		name = "node.datacenter"
 	case "attr.unique.network.ip-address":
 		return "${node.address}", true
+	case "NOMAD_SHORT_ALLOC_ID":
+		s.noteOnce(b, n, "NOMAD_SHORT_ALLOC_ID is now the full allocation ID, not its first 8 characters")
 	}
 	if value, ok := nomadVariables[name]; ok {
 		return value, true
@@ -139,7 +141,7 @@ func (s *nomadScope) setsEnv(name string) bool {
 	return slices.ContainsFunc(s.task.entries("env"), func(entry *node) bool { return entry.name == name })
 }
 
-// interpolateList translates the runtime references in a list of n.
+// interpolateList returns the items of n's list attribute name, with runtime references translated.
 func (s *nomadScope) interpolateList(b *block, n *node, name string) (texts []string) {
 	for _, item := range n.all(scalarNode, name) {
 		texts = append(texts, s.interpolate(b, item))
@@ -147,7 +149,8 @@ func (s *nomadScope) interpolateList(b *block, n *node, name string) (texts []st
 	return texts
 }
 
-// entries converts a map of n, such as env or meta.
+// entries copies n's map attribute name, such as env or meta, to b and translates the runtime
+// references in its values.
 func (s *nomadScope) entries(b *block, n *node, name string) {
 	for _, entry := range n.entries(name) {
 		b.setEntry(name, entry.name, s.interpolate(b, entry))
