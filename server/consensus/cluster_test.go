@@ -317,7 +317,7 @@ func TestFollowerRefusesToPropose(t *testing.T) {
 		c.wait("known leader", func() bool { _, ok := f.Leader(); return ok })
 		_, err := f.Propose(t.Context(), []byte("x"))
 		p := problem.From(err)
-		if p.Kind != problem.Unavailable || !strings.Contains(p.Error(), l.id+" is (contact it at "+l.id+":7461") {
+		if p.Kind != problem.Unavailable || !strings.Contains(p.Error(), "the leader is "+l.id+" (contact it at "+l.id+":7461") {
 			t.Errorf("got %v", err)
 		}
 		if _, err := l.Propose(t.Context(), make([]byte, consensus.MaxLargeEntry+1)); !problem.Is(err, problem.Invalid) {
