@@ -207,9 +207,9 @@ func (c *Client) handleSessionEnd(ctx context.Context, addr string, err error) {
 	case ctx.Err() != nil:
 		c.log.Info("closed the session because the agent is stopping; workloads keep running", "server", addr)
 	case connected != "":
-		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "reason", err)
+		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
 	default:
-		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "reason", err)
+		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
 	}
 }
 

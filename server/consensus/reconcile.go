@@ -157,7 +157,7 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)
 		if next := decide(v); next.kind != noChange {
-			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "reason", next.reason)
+			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "why", next.reason)
 			err := c.apply(ctx, next)
 			if err == nil {
 				continue

@@ -183,15 +183,16 @@ func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 			silent = append(silent, id)
 		}
 	}
-	if err := d.markDown(ctx, now, silent, fmt.Sprintf("no heartbeat for %s", ttl)); err != nil {
+	if err := d.markDown(ctx, now, silent, "no heartbeat for", ttl); err != nil {
 		return err
 	}
-	return d.markDown(ctx, now, stopped, fmt.Sprintf("the agent stopped and did not restart within %s", max(ttl, d.cfg.Timing.Restart)))
+	return d.markDown(ctx, now, stopped, "the agent stopped and did not restart within", max(ttl, d.cfg.Timing.Restart))
 }
 
-func (d *Dispatcher) markDown(ctx context.Context, now time.Time, nodes []string, reason string) error {
+func (d *Dispatcher) markDown(ctx context.Context, now time.Time, nodes []string, cause string, limit time.Duration) error {
+	reason := fmt.Sprintf("%s %s", cause, limit)
 	for batch := range slices.Chunk(nodes, sweepBatch) {
-		d.log.Warn("marking nodes as down", "nodes", len(batch), "first", batch[0], "reason", reason)
+		d.log.Warn("marking nodes as down", "nodes", len(batch), "first", batch[0], "limit", limit, "reason", reason)
 		down := berthv1.Node_down
 		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
