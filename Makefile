@@ -189,18 +189,33 @@ qemu:
 		'qemu-system-aarch64 qemu-system-arm' '/usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64'; do \
 		hack/need $$need || echo 'tests of virtual machines that need it are skipped'; done
 
-# The real components that container, network and device tests run. The registry and Prometheus
-# are only unpacked, because installing their packages starts services on every interface.
-export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/unpacked/usr/bin
+# The real components that container, network and device tests run. Daemons are only unpacked,
+# because installing their packages starts system services.
+UNPACKED ?= $(abspath $(TOOLS))/unpacked
+export PATH := $(PATH):/usr/sbin:$(UNPACKED)/usr/bin:$(UNPACKED)/usr/sbin:$(UNPACKED)/usr/lib/openvswitch-switch
+.PHONY: ovn
+ovn:
+	@hack/unpack $(UNPACKED) ovn-northd openvswitch-common openvswitch-switch ovn-common ovn-central ovn-host
+
+.PHONY: storage
+storage:
+	@hack/need mkfs.xfs xfsprogs
+	@hack/need restic restic
+	@hack/need fusermount3 fuse3
+	@hack/need qemu-storage-daemon qemu-system-common
+	@hack/need /usr/lib/$$(uname -m)-linux-gnu/qemu/block-rbd.so qemu-block-extra
+	@hack/need rbd ceph-common
+	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
+
 .PHONY: components
 components:
+	@$(MAKE) ovn storage || echo 'tests of tenant networks or storage pools are skipped'
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
 		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
 		'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
-	@for program in docker-registry prometheus; do command -v $$program >/dev/null || (mkdir -p $(TOOLS)/unpacked && cd $(TOOLS)/unpacked && \
-		apt-get download $$program && dpkg -x $${program}_*.deb .) || echo "tests that need $$program are skipped"; done
+	@for program in docker-registry prometheus; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
 
 .PHONY: race
 race: testsum qemu components
@@ -262,7 +277,7 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 ##### Lint and generate
 
 SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/compat hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh)
+	hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the console and the scripts

@@ -86,6 +86,11 @@ require (
 )
 
 require (
+	github.com/container-storage-interface/spec v1.14.0 // indirect
+	github.com/ovn-kubernetes/libovsdb v0.8.1 // indirect
+)
+
+require (
 	github.com/Microsoft/go-winio v0.6.3-0.20251027160822-ad3df93bed29 // indirect
 	github.com/Microsoft/hcsshim v0.15.0-rc.4 // indirect
 	github.com/containerd/cgroups/v3 v3.1.3 // indirect

@@ -72,6 +72,7 @@ type Client struct {
 	Variables    berthv1.VariableServiceClient
 	Machines     berthv1.MachineServiceClient
 	Volumes      berthv1.VolumeServiceClient
+	Networks     berthv1.NetworkServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Backups      berthv1.BackupServiceClient
@@ -130,6 +131,7 @@ func New(cfg Config) (*Client, error) {
 		Variables:    berthv1.NewVariableServiceClient(conn),
 		Machines:     berthv1.NewMachineServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
+		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),

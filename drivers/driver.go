@@ -129,6 +129,8 @@ type Task struct {
 	GIDs []uint32
 	// OwnedFiles get their owners from the driver before the task starts.
 	OwnedFiles []OwnedFile
+	// Volumes are the disks in storage pools that a VM's config refers to.
+	Volumes []Volume
 	// ImageDigest is Handle.ImageDigest of the task's previous run, if its config has not changed
 	// since. The driver runs that image again.
 	ImageDigest string

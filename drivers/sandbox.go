@@ -47,6 +47,37 @@ type Network struct {
 	// Bridge replaces Namespace for a VM. The driver attaches a tap whose alias is Task.ID to
 	// this host bridge, and the agent gives the guest its address by DHCP.
 	Bridge string `json:"bridge,omitempty"`
+	// Taps are a VM's ports on tenant networks.
+	Taps []Tap `json:"taps,omitempty"`
+}
+
+// Tap is a tap device that the agent has connected to a tenant network.
+type Tap struct {
+	Network string `json:"network"`
+	// Name is the device's name on the host.
+	Name string `json:"name"`
+	MAC  string `json:"mac"`
+	MTU  uint32 `json:"mtu"`
+	// NoOffloads is set if the datapath cannot compute checksums or segment packets.
+	NoOffloads bool `json:"no_offloads,omitempty"`
+}
+
+// Volume is a disk in a storage pool that the agent has opened for a VM.
+type Volume struct {
+	// Name is the label of the group's volume block.
+	Name string `json:"name"`
+	// Blockdev is a JSON object with the QEMU block options, without node-name, that open the
+	// guest's view of the disk. It may nest a format on a protocol.
+	Blockdev string `json:"blockdev"`
+	// Secrets maps the IDs of the secret objects that Blockdev refers to, to files with their values.
+	Secrets map[string]string `json:"secrets,omitempty"`
+	SizeMiB uint64            `json:"size_mib"`
+	// Shared is set if other nodes reach the same data, so that a live migration need not copy it.
+	Shared   bool `json:"shared,omitempty"`
+	ReadOnly bool `json:"read_only,omitempty"`
+	// IOPS and BandwidthMiB are limits per second. 0: unlimited.
+	IOPS         uint64 `json:"iops,omitempty"`
+	BandwidthMiB uint64 `json:"bandwidth_mib,omitempty"`
 }
 
 // Mount is a recursive bind mount of a host file or directory into a task.

@@ -25,7 +25,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		Ports: t.Ports, Devices: t.Devices, Cells: t.Cells,
 		Network: networkToWire(t.Network), Mounts: convertAll(t.Mounts, mountToWire), Gids: t.GIDs,
 		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
-		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest,
+		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest, Volumes: convertAll(t.Volumes, volumeToWire),
 	}
 }
 
@@ -45,7 +45,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 		Ports: t.GetPorts(), Devices: t.GetDevices(), Cells: t.GetCells(),
 		Network: networkFromWire(t.GetNetwork()), Mounts: convertAll(t.GetMounts(), mountFromWire), GIDs: t.GetGids(),
 		DeviceNodes: convertAll(t.GetDeviceNodes(), deviceNodeFromWire), OCIHooks: convertAll(t.GetOciHooks(), ociHookFromWire),
-		OwnedFiles: convertAll(t.GetOwnedFiles(), ownedFileFromWire), ImageDigest: t.GetImageDigest(),
+		OwnedFiles: convertAll(t.GetOwnedFiles(), ownedFileFromWire), ImageDigest: t.GetImageDigest(), Volumes: convertAll(t.GetVolumes(), volumeFromWire),
 	}
 }
 

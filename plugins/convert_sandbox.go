@@ -19,18 +19,41 @@ func convertAll[From, To any](list []From, convert func(From) To) (out []To) {
 func networkToWire(n drivers.Network) *berthv1.DriverNetwork {
 	return &berthv1.DriverNetwork{
 		Namespace: n.Namespace, Hostname: n.Hostname, Bridge: n.Bridge, PortsMapped: n.PortsMapped,
-		Addresses: convertAll(n.Addresses, netip.Prefix.String),
+		Addresses: convertAll(n.Addresses, netip.Prefix.String), Taps: convertAll(n.Taps, tapToWire),
 	}
 }
 
 func networkFromWire(w *berthv1.DriverNetwork) drivers.Network {
 	n := drivers.Network{Namespace: w.GetNamespace(), Hostname: w.GetHostname(), Bridge: w.GetBridge(), PortsMapped: w.GetPortsMapped()}
+	n.Taps = convertAll(w.GetTaps(), tapFromWire)
 	for _, text := range w.GetAddresses() {
 		if address, err := netip.ParsePrefix(text); err == nil {
 			n.Addresses = append(n.Addresses, address)
 		}
 	}
 	return n
+}
+
+func tapToWire(t drivers.Tap) *berthv1.DriverTap {
+	return &berthv1.DriverTap{Network: t.Network, Name: t.Name, Mac: t.MAC, Mtu: t.MTU, NoOffloads: t.NoOffloads}
+}
+
+func tapFromWire(t *berthv1.DriverTap) drivers.Tap {
+	return drivers.Tap{Network: t.GetNetwork(), Name: t.GetName(), MAC: t.GetMac(), MTU: t.GetMtu(), NoOffloads: t.GetNoOffloads()}
+}
+
+func volumeToWire(v drivers.Volume) *berthv1.DriverVolume {
+	return &berthv1.DriverVolume{
+		Name: v.Name, Blockdev: v.Blockdev, Secrets: v.Secrets, SizeMib: v.SizeMiB,
+		Shared: v.Shared, ReadOnly: v.ReadOnly, Iops: v.IOPS, BandwidthMib: v.BandwidthMiB,
+	}
+}
+
+func volumeFromWire(v *berthv1.DriverVolume) drivers.Volume {
+	return drivers.Volume{
+		Name: v.GetName(), Blockdev: v.GetBlockdev(), Secrets: v.GetSecrets(), SizeMiB: v.GetSizeMib(),
+		Shared: v.GetShared(), ReadOnly: v.GetReadOnly(), IOPS: v.GetIops(), BandwidthMiB: v.GetBandwidthMib(),
+	}
 }
 
 func mountToWire(m drivers.Mount) *berthv1.DriverMount {

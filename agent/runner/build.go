@@ -93,6 +93,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		OCIHooks:    s.setup.OCIHooks,
 		GIDs:        s.setup.GIDs,
 		OwnedFiles:  s.setup.OwnedFiles,
+		Volumes:     s.setup.Volumes,
 		Variables:   s.variables,
 	}
 	s.unpinSimulated(t)

@@ -19,8 +19,18 @@ var registry []Definition
 func init() {
 	Register(
 		ApplySet,
+		BackupTarget,
 		DefaultLimits,
+		DNSZone,
+		ExternalNetwork,
+		FloatingIP,
 		Limits,
+		Network,
+		OVN,
+		Router,
+		SecurityGroup,
+		StoragePool,
+		TrafficMirror,
 	)
 }
 

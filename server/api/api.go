@@ -212,6 +212,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
+	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

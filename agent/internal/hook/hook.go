@@ -128,6 +128,7 @@ type Result struct {
 	// DefaultEnv is like Env, but the task's env block overrides it.
 	DefaultEnv map[string]string   `json:"default_env,omitempty"`
 	OwnedFiles []drivers.OwnedFile `json:"owned_files,omitempty"`
+	Volumes    []drivers.Volume    `json:"volumes,omitempty"`
 }
 
 // Merge adds the result of a later hook to r.
@@ -140,6 +141,7 @@ func (r *Result) Merge(later Result) {
 	r.OCIHooks = append(r.OCIHooks, later.OCIHooks...)
 	r.GIDs = append(r.GIDs, later.GIDs...)
 	r.OwnedFiles = append(r.OwnedFiles, later.OwnedFiles...)
+	r.Volumes = append(r.Volumes, later.Volumes...)
 	r.Env, r.DefaultEnv = mergeEnv(r.Env, later.Env), mergeEnv(r.DefaultEnv, later.DefaultEnv)
 }
 

@@ -71,7 +71,13 @@ type ContainerConfig struct {
 	// Supplementary groups, as numbers or as names from the image's /etc/group.
 	GroupAdd []string `protobuf:"bytes,21,rep,name=group_add,json=groupAdd,proto3" json:"group_add,omitempty"`
 	// Variable whose items "username" and "password" are the credentials for the image's registry.
-	AuthVariable  string `protobuf:"bytes,30,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
+	AuthVariable string `protobuf:"bytes,30,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
+	// Run the process on a pseudo-terminal. All its output goes to the stdout log.
+	Tty bool `protobuf:"varint,31,opt,name=tty,proto3" json:"tty,omitempty"`
+	// Keep standard input open instead of connecting it to /dev/null.
+	Interactive bool `protobuf:"varint,32,opt,name=interactive,proto3" json:"interactive,omitempty"`
+	// Host devices, as "HOST_PATH[:PATH[:PERMISSIONS]]". The agent must allow them.
+	Devices       []string `protobuf:"bytes,33,rep,name=devices,proto3" json:"devices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +266,27 @@ func (x *ContainerConfig) GetAuthVariable() string {
 	return ""
 }
 
+func (x *ContainerConfig) GetTty() bool {
+	if x != nil {
+		return x.Tty
+	}
+	return false
+}
+
+func (x *ContainerConfig) GetInteractive() bool {
+	if x != nil {
+		return x.Interactive
+	}
+	return false
+}
+
+func (x *ContainerConfig) GetDevices() []string {
+	if x != nil {
+		return x.Devices
+	}
+	return nil
+}
+
 // ContainerMount is a bind mount of a file or directory into a container.
 type ContainerMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -411,7 +438,7 @@ var File_berth_v1_container_proto protoreflect.FileDescriptor
 
 const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xe1\a\n" +
+	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xc1\b\n" +
 	"\x0fContainerConfig\x12\x1c\n" +
 	"\x05image\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05image\x12H\n" +
 	"\vpull_policy\x18\x02 \x01(\tB'\xea\xe0\x18#2\amissing2\x06always2\x05never:\t\"missing\"R\n" +
@@ -443,7 +470,10 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"privileged\x12$\n" +
 	"\x0ecpu_hard_limit\x18\x14 \x01(\bR\fcpuHardLimit\x12!\n" +
 	"\tgroup_add\x18\x15 \x03(\tB\x04\xf0\xe0\x18\x03R\bgroupAdd\x12#\n" +
-	"\rauth_variable\x18\x1e \x01(\tR\fauthVariable\x1a:\n" +
+	"\rauth_variable\x18\x1e \x01(\tR\fauthVariable\x12\x16\n" +
+	"\x03tty\x18\x1f \x01(\bB\x04\xf0\xe0\x18\x03R\x03tty\x12&\n" +
+	"\vinteractive\x18  \x01(\bB\x04\xf0\xe0\x18\x03R\vinteractive\x12\x1e\n" +
+	"\adevices\x18! \x03(\tB\x04\xf0\xe0\x18\x03R\adevices\x1a:\n" +
 	"\fUlimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

@@ -705,6 +705,7 @@ type DriverTask struct {
 	Gids            []uint32             `protobuf:"varint,25,rep,packed,name=gids,proto3" json:"gids,omitempty"`
 	OwnedFiles      []*DriverOwnedFile   `protobuf:"bytes,26,rep,name=owned_files,json=ownedFiles,proto3" json:"owned_files,omitempty"`
 	ImageDigest     string               `protobuf:"bytes,27,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
+	Volumes         []*DriverVolume      `protobuf:"bytes,28,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -928,6 +929,13 @@ func (x *DriverTask) GetImageDigest() string {
 	return ""
 }
 
+func (x *DriverTask) GetVolumes() []*DriverVolume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 // DriverOwnedFile is drivers.OwnedFile.
 type DriverOwnedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -995,9 +1003,10 @@ type DriverNetwork struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Hostname  string                 `protobuf:"bytes,2,opt,name=hostname,proto3" json:"hostname,omitempty"`
 	// In CIDR notation.
-	Addresses     []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	Bridge        string   `protobuf:"bytes,4,opt,name=bridge,proto3" json:"bridge,omitempty"`
-	PortsMapped   bool     `protobuf:"varint,5,opt,name=ports_mapped,json=portsMapped,proto3" json:"ports_mapped,omitempty"`
+	Addresses     []string     `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Bridge        string       `protobuf:"bytes,4,opt,name=bridge,proto3" json:"bridge,omitempty"`
+	PortsMapped   bool         `protobuf:"varint,5,opt,name=ports_mapped,json=portsMapped,proto3" json:"ports_mapped,omitempty"`
+	Taps          []*DriverTap `protobuf:"bytes,6,rep,name=taps,proto3" json:"taps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,6 +1076,191 @@ func (x *DriverNetwork) GetPortsMapped() bool {
 	return false
 }
 
+func (x *DriverNetwork) GetTaps() []*DriverTap {
+	if x != nil {
+		return x.Taps
+	}
+	return nil
+}
+
+// DriverTap is drivers.Tap.
+type DriverTap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Mac           string                 `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"`
+	Mtu           uint32                 `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	NoOffloads    bool                   `protobuf:"varint,5,opt,name=no_offloads,json=noOffloads,proto3" json:"no_offloads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverTap) Reset() {
+	*x = DriverTap{}
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverTap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverTap) ProtoMessage() {}
+
+func (x *DriverTap) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverTap.ProtoReflect.Descriptor instead.
+func (*DriverTap) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DriverTap) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *DriverTap) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DriverTap) GetMac() string {
+	if x != nil {
+		return x.Mac
+	}
+	return ""
+}
+
+func (x *DriverTap) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
+func (x *DriverTap) GetNoOffloads() bool {
+	if x != nil {
+		return x.NoOffloads
+	}
+	return false
+}
+
+// DriverVolume is drivers.Volume.
+type DriverVolume struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Blockdev      string                 `protobuf:"bytes,2,opt,name=blockdev,proto3" json:"blockdev,omitempty"`
+	Secrets       map[string]string      `protobuf:"bytes,3,rep,name=secrets,proto3" json:"secrets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	SizeMib       uint64                 `protobuf:"varint,4,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
+	Shared        bool                   `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
+	ReadOnly      bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Iops          uint64                 `protobuf:"varint,7,opt,name=iops,proto3" json:"iops,omitempty"`
+	BandwidthMib  uint64                 `protobuf:"varint,8,opt,name=bandwidth_mib,json=bandwidthMib,proto3" json:"bandwidth_mib,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverVolume) Reset() {
+	*x = DriverVolume{}
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverVolume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverVolume) ProtoMessage() {}
+
+func (x *DriverVolume) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverVolume.ProtoReflect.Descriptor instead.
+func (*DriverVolume) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DriverVolume) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DriverVolume) GetBlockdev() string {
+	if x != nil {
+		return x.Blockdev
+	}
+	return ""
+}
+
+func (x *DriverVolume) GetSecrets() map[string]string {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+func (x *DriverVolume) GetSizeMib() uint64 {
+	if x != nil {
+		return x.SizeMib
+	}
+	return 0
+}
+
+func (x *DriverVolume) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *DriverVolume) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *DriverVolume) GetIops() uint64 {
+	if x != nil {
+		return x.Iops
+	}
+	return 0
+}
+
+func (x *DriverVolume) GetBandwidthMib() uint64 {
+	if x != nil {
+		return x.BandwidthMib
+	}
+	return 0
+}
+
 // DriverMount is drivers.Mount.
 type DriverMount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1081,7 +1275,7 @@ type DriverMount struct {
 
 func (x *DriverMount) Reset() {
 	*x = DriverMount{}
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1287,7 @@ func (x *DriverMount) String() string {
 func (*DriverMount) ProtoMessage() {}
 
 func (x *DriverMount) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1300,7 @@ func (x *DriverMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverMount.ProtoReflect.Descriptor instead.
 func (*DriverMount) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriverMount) GetSource() string {
@@ -1159,7 +1353,7 @@ type DriverDeviceNode struct {
 
 func (x *DriverDeviceNode) Reset() {
 	*x = DriverDeviceNode{}
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1365,7 @@ func (x *DriverDeviceNode) String() string {
 func (*DriverDeviceNode) ProtoMessage() {}
 
 func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1378,7 @@ func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDeviceNode.ProtoReflect.Descriptor instead.
 func (*DriverDeviceNode) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DriverDeviceNode) GetHostPath() string {
@@ -1243,7 +1437,7 @@ type DriverOCIHook struct {
 
 func (x *DriverOCIHook) Reset() {
 	*x = DriverOCIHook{}
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1449,7 @@ func (x *DriverOCIHook) String() string {
 func (*DriverOCIHook) ProtoMessage() {}
 
 func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1462,7 @@ func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverOCIHook.ProtoReflect.Descriptor instead.
 func (*DriverOCIHook) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DriverOCIHook) GetStage() string {
@@ -1323,7 +1517,7 @@ type DriverDirs struct {
 
 func (x *DriverDirs) Reset() {
 	*x = DriverDirs{}
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1529,7 @@ func (x *DriverDirs) String() string {
 func (*DriverDirs) ProtoMessage() {}
 
 func (x *DriverDirs) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1542,7 @@ func (x *DriverDirs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDirs.ProtoReflect.Descriptor instead.
 func (*DriverDirs) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DriverDirs) GetAlloc() string {
@@ -1423,7 +1617,7 @@ type DriverHandle struct {
 
 func (x *DriverHandle) Reset() {
 	*x = DriverHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1435,7 +1629,7 @@ func (x *DriverHandle) String() string {
 func (*DriverHandle) ProtoMessage() {}
 
 func (x *DriverHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1448,7 +1642,7 @@ func (x *DriverHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverHandle.ProtoReflect.Descriptor instead.
 func (*DriverHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DriverHandle) GetDriver() string {
@@ -1514,7 +1708,7 @@ type DriverExit struct {
 
 func (x *DriverExit) Reset() {
 	*x = DriverExit{}
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1720,7 @@ func (x *DriverExit) String() string {
 func (*DriverExit) ProtoMessage() {}
 
 func (x *DriverExit) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1733,7 @@ func (x *DriverExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverExit.ProtoReflect.Descriptor instead.
 func (*DriverExit) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DriverExit) GetCode() int32 {
@@ -1590,7 +1784,7 @@ type DriverStats struct {
 
 func (x *DriverStats) Reset() {
 	*x = DriverStats{}
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1796,7 @@ func (x *DriverStats) String() string {
 func (*DriverStats) ProtoMessage() {}
 
 func (x *DriverStats) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1809,7 @@ func (x *DriverStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStats.ProtoReflect.Descriptor instead.
 func (*DriverStats) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DriverStats) GetTime() *timestamppb.Timestamp {
@@ -1655,7 +1849,7 @@ type PrepareProgress struct {
 
 func (x *PrepareProgress) Reset() {
 	*x = PrepareProgress{}
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1861,7 @@ func (x *PrepareProgress) String() string {
 func (*PrepareProgress) ProtoMessage() {}
 
 func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1874,7 @@ func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareProgress.ProtoReflect.Descriptor instead.
 func (*PrepareProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PrepareProgress) GetMessage() string {
@@ -1699,7 +1893,7 @@ type TaskRef struct {
 
 func (x *TaskRef) Reset() {
 	*x = TaskRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1905,7 @@ func (x *TaskRef) String() string {
 func (*TaskRef) ProtoMessage() {}
 
 func (x *TaskRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1724,7 +1918,7 @@ func (x *TaskRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskRef.ProtoReflect.Descriptor instead.
 func (*TaskRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TaskRef) GetId() string {
@@ -1745,7 +1939,7 @@ type TaskAndHandle struct {
 
 func (x *TaskAndHandle) Reset() {
 	*x = TaskAndHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1951,7 @@ func (x *TaskAndHandle) String() string {
 func (*TaskAndHandle) ProtoMessage() {}
 
 func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1964,7 @@ func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskAndHandle.ProtoReflect.Descriptor instead.
 func (*TaskAndHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TaskAndHandle) GetTask() *DriverTask {
@@ -1795,7 +1989,7 @@ type DriverTaskDone struct {
 
 func (x *DriverTaskDone) Reset() {
 	*x = DriverTaskDone{}
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1807,7 +2001,7 @@ func (x *DriverTaskDone) String() string {
 func (*DriverTaskDone) ProtoMessage() {}
 
 func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +2014,7 @@ func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTaskDone.ProtoReflect.Descriptor instead.
 func (*DriverTaskDone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
 }
 
 type StopTaskRequest struct {
@@ -1834,7 +2028,7 @@ type StopTaskRequest struct {
 
 func (x *StopTaskRequest) Reset() {
 	*x = StopTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +2040,7 @@ func (x *StopTaskRequest) String() string {
 func (*StopTaskRequest) ProtoMessage() {}
 
 func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +2053,7 @@ func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTaskRequest.ProtoReflect.Descriptor instead.
 func (*StopTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StopTaskRequest) GetId() string {
@@ -1893,7 +2087,7 @@ type SignalTaskRequest struct {
 
 func (x *SignalTaskRequest) Reset() {
 	*x = SignalTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1905,7 +2099,7 @@ func (x *SignalTaskRequest) String() string {
 func (*SignalTaskRequest) ProtoMessage() {}
 
 func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1918,7 +2112,7 @@ func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalTaskRequest.ProtoReflect.Descriptor instead.
 func (*SignalTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SignalTaskRequest) GetId() string {
@@ -1955,7 +2149,7 @@ type ExecTaskFrame struct {
 
 func (x *ExecTaskFrame) Reset() {
 	*x = ExecTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2161,7 @@ func (x *ExecTaskFrame) String() string {
 func (*ExecTaskFrame) ProtoMessage() {}
 
 func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2174,7 @@ func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskFrame.ProtoReflect.Descriptor instead.
 func (*ExecTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExecTaskFrame) GetFrame() isExecTaskFrame_Frame {
@@ -2115,7 +2309,7 @@ type ExecTaskStart struct {
 
 func (x *ExecTaskStart) Reset() {
 	*x = ExecTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2321,7 @@ func (x *ExecTaskStart) String() string {
 func (*ExecTaskStart) ProtoMessage() {}
 
 func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2334,7 @@ func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskStart.ProtoReflect.Descriptor instead.
 func (*ExecTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ExecTaskStart) GetId() string {
@@ -2205,7 +2399,7 @@ type AttachTaskFrame struct {
 
 func (x *AttachTaskFrame) Reset() {
 	*x = AttachTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2217,7 +2411,7 @@ func (x *AttachTaskFrame) String() string {
 func (*AttachTaskFrame) ProtoMessage() {}
 
 func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2230,7 +2424,7 @@ func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskFrame.ProtoReflect.Descriptor instead.
 func (*AttachTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AttachTaskFrame) GetFrame() isAttachTaskFrame_Frame {
@@ -2284,7 +2478,7 @@ type AttachTaskStart struct {
 
 func (x *AttachTaskStart) Reset() {
 	*x = AttachTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2490,7 @@ func (x *AttachTaskStart) String() string {
 func (*AttachTaskStart) ProtoMessage() {}
 
 func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2503,7 @@ func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskStart.ProtoReflect.Descriptor instead.
 func (*AttachTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AttachTaskStart) GetId() string {
@@ -2336,7 +2530,7 @@ type ControlTaskRequest struct {
 
 func (x *ControlTaskRequest) Reset() {
 	*x = ControlTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2542,7 @@ func (x *ControlTaskRequest) String() string {
 func (*ControlTaskRequest) ProtoMessage() {}
 
 func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2555,7 @@ func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlTaskRequest.ProtoReflect.Descriptor instead.
 func (*ControlTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ControlTaskRequest) GetId() string {
@@ -2387,7 +2581,7 @@ type DriverScreenshot struct {
 
 func (x *DriverScreenshot) Reset() {
 	*x = DriverScreenshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2593,7 @@ func (x *DriverScreenshot) String() string {
 func (*DriverScreenshot) ProtoMessage() {}
 
 func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2606,7 @@ func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverScreenshot.ProtoReflect.Descriptor instead.
 func (*DriverScreenshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DriverScreenshot) GetPng() []byte {
@@ -2432,7 +2626,7 @@ type TaskDescription struct {
 
 func (x *TaskDescription) Reset() {
 	*x = TaskDescription{}
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2638,7 @@ func (x *TaskDescription) String() string {
 func (*TaskDescription) ProtoMessage() {}
 
 func (x *TaskDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2651,7 @@ func (x *TaskDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskDescription.ProtoReflect.Descriptor instead.
 func (*TaskDescription) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TaskDescription) GetDescription() []byte {
@@ -2479,7 +2673,7 @@ type ReceiveTaskRequest struct {
 
 func (x *ReceiveTaskRequest) Reset() {
 	*x = ReceiveTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2491,7 +2685,7 @@ func (x *ReceiveTaskRequest) String() string {
 func (*ReceiveTaskRequest) ProtoMessage() {}
 
 func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2504,7 +2698,7 @@ func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReceiveTaskRequest) GetTask() *DriverTask {
@@ -2538,7 +2732,7 @@ type TaskOffer struct {
 
 func (x *TaskOffer) Reset() {
 	*x = TaskOffer{}
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2744,7 @@ func (x *TaskOffer) String() string {
 func (*TaskOffer) ProtoMessage() {}
 
 func (x *TaskOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2757,7 @@ func (x *TaskOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskOffer.ProtoReflect.Descriptor instead.
 func (*TaskOffer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TaskOffer) GetOffer() []byte {
@@ -2583,7 +2777,7 @@ type SendTaskRequest struct {
 
 func (x *SendTaskRequest) Reset() {
 	*x = SendTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2595,7 +2789,7 @@ func (x *SendTaskRequest) String() string {
 func (*SendTaskRequest) ProtoMessage() {}
 
 func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2608,7 +2802,7 @@ func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendTaskRequest.ProtoReflect.Descriptor instead.
 func (*SendTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SendTaskRequest) GetId() string {
@@ -2639,7 +2833,7 @@ type SnapshotTaskRequest struct {
 
 func (x *SnapshotTaskRequest) Reset() {
 	*x = SnapshotTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2845,7 @@ func (x *SnapshotTaskRequest) String() string {
 func (*SnapshotTaskRequest) ProtoMessage() {}
 
 func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2858,7 @@ func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTaskRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SnapshotTaskRequest) GetId() string {
@@ -2712,7 +2906,7 @@ type TaskSnapshotRef struct {
 
 func (x *TaskSnapshotRef) Reset() {
 	*x = TaskSnapshotRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2918,7 @@ func (x *TaskSnapshotRef) String() string {
 func (*TaskSnapshotRef) ProtoMessage() {}
 
 func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +2931,7 @@ func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSnapshotRef.ProtoReflect.Descriptor instead.
 func (*TaskSnapshotRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TaskSnapshotRef) GetId() string {
@@ -2769,7 +2963,7 @@ type DriverSnapshot struct {
 
 func (x *DriverSnapshot) Reset() {
 	*x = DriverSnapshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +2975,7 @@ func (x *DriverSnapshot) String() string {
 func (*DriverSnapshot) ProtoMessage() {}
 
 func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +2988,7 @@ func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshot.ProtoReflect.Descriptor instead.
 func (*DriverSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DriverSnapshot) GetName() string {
@@ -2848,7 +3042,7 @@ type DriverSnapshots struct {
 
 func (x *DriverSnapshots) Reset() {
 	*x = DriverSnapshots{}
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +3054,7 @@ func (x *DriverSnapshots) String() string {
 func (*DriverSnapshots) ProtoMessage() {}
 
 func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2873,7 +3067,7 @@ func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshots.ProtoReflect.Descriptor instead.
 func (*DriverSnapshots) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DriverSnapshots) GetSnapshots() []*DriverSnapshot {
@@ -2899,7 +3093,7 @@ type DriverCondition struct {
 
 func (x *DriverCondition) Reset() {
 	*x = DriverCondition{}
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2911,7 +3105,7 @@ func (x *DriverCondition) String() string {
 func (*DriverCondition) ProtoMessage() {}
 
 func (x *DriverCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2924,7 +3118,7 @@ func (x *DriverCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCondition.ProtoReflect.Descriptor instead.
 func (*DriverCondition) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DriverCondition) GetState() string {
@@ -2998,7 +3192,7 @@ type CopyTaskDisksRequest struct {
 
 func (x *CopyTaskDisksRequest) Reset() {
 	*x = CopyTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +3204,7 @@ func (x *CopyTaskDisksRequest) String() string {
 func (*CopyTaskDisksRequest) ProtoMessage() {}
 
 func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +3217,7 @@ func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CopyTaskDisksRequest) GetId() string {
@@ -3123,7 +3317,7 @@ type CopyTaskDisksFrame struct {
 
 func (x *CopyTaskDisksFrame) Reset() {
 	*x = CopyTaskDisksFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3135,7 +3329,7 @@ func (x *CopyTaskDisksFrame) String() string {
 func (*CopyTaskDisksFrame) ProtoMessage() {}
 
 func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3342,7 @@ func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksFrame.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CopyTaskDisksFrame) GetFrame() isCopyTaskDisksFrame_Frame {
@@ -3205,7 +3399,7 @@ type DriverCopy struct {
 
 func (x *DriverCopy) Reset() {
 	*x = DriverCopy{}
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3217,7 +3411,7 @@ func (x *DriverCopy) String() string {
 func (*DriverCopy) ProtoMessage() {}
 
 func (x *DriverCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3230,7 +3424,7 @@ func (x *DriverCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCopy.ProtoReflect.Descriptor instead.
 func (*DriverCopy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DriverCopy) GetAt() *timestamppb.Timestamp {
@@ -3274,7 +3468,7 @@ type DriverDiskFile struct {
 
 func (x *DriverDiskFile) Reset() {
 	*x = DriverDiskFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3480,7 @@ func (x *DriverDiskFile) String() string {
 func (*DriverDiskFile) ProtoMessage() {}
 
 func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3493,7 @@ func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskFile.ProtoReflect.Descriptor instead.
 func (*DriverDiskFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DriverDiskFile) GetDisk() string {
@@ -3340,7 +3534,7 @@ type RestoreTaskDisksRequest struct {
 
 func (x *RestoreTaskDisksRequest) Reset() {
 	*x = RestoreTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3352,7 +3546,7 @@ func (x *RestoreTaskDisksRequest) String() string {
 func (*RestoreTaskDisksRequest) ProtoMessage() {}
 
 func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3365,7 +3559,7 @@ func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RestoreTaskDisksRequest) GetId() string {
@@ -3394,7 +3588,7 @@ type DriverDiskLayers struct {
 
 func (x *DriverDiskLayers) Reset() {
 	*x = DriverDiskLayers{}
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3406,7 +3600,7 @@ func (x *DriverDiskLayers) String() string {
 func (*DriverDiskLayers) ProtoMessage() {}
 
 func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3419,7 +3613,7 @@ func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskLayers.ProtoReflect.Descriptor instead.
 func (*DriverDiskLayers) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DriverDiskLayers) GetDisk() string {
@@ -3453,7 +3647,7 @@ type JoinDiskRequest struct {
 
 func (x *JoinDiskRequest) Reset() {
 	*x = JoinDiskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +3659,7 @@ func (x *JoinDiskRequest) String() string {
 func (*JoinDiskRequest) ProtoMessage() {}
 
 func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +3672,7 @@ func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinDiskRequest.ProtoReflect.Descriptor instead.
 func (*JoinDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinDiskRequest) GetFiles() []string {
@@ -3574,7 +3768,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\xdf\b\n" +
+	"\x12ProbeDriverRequest\"\x91\t\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -3607,20 +3801,41 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04gids\x18\x19 \x03(\rR\x04gids\x12:\n" +
 	"\vowned_files\x18\x1a \x03(\v2\x19.berth.v1.DriverOwnedFileR\n" +
 	"ownedFiles\x12!\n" +
-	"\fimage_digest\x18\x1b \x01(\tR\vimageDigest\x1a6\n" +
+	"\fimage_digest\x18\x1b \x01(\tR\vimageDigest\x120\n" +
+	"\avolumes\x18\x1c \x03(\v2\x16.berth.v1.DriverVolumeR\avolumes\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"M\n" +
 	"\x0fDriverOwnedFile\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
-	"\x05owner\x18\x03 \x01(\tR\x05owner\"\xa2\x01\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\"\xcb\x01\n" +
 	"\rDriverNetwork\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
 	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x1c\n" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x16\n" +
 	"\x06bridge\x18\x04 \x01(\tR\x06bridge\x12!\n" +
-	"\fports_mapped\x18\x05 \x01(\bR\vportsMapped\"\xa2\x01\n" +
+	"\fports_mapped\x18\x05 \x01(\bR\vportsMapped\x12'\n" +
+	"\x04taps\x18\x06 \x03(\v2\x13.berth.v1.DriverTapR\x04taps\"~\n" +
+	"\tDriverTap\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
+	"\x03mac\x18\x03 \x01(\tR\x03mac\x12\x10\n" +
+	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12\x1f\n" +
+	"\vno_offloads\x18\x05 \x01(\bR\n" +
+	"noOffloads\"\xc2\x02\n" +
+	"\fDriverVolume\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bblockdev\x18\x02 \x01(\tR\bblockdev\x12=\n" +
+	"\asecrets\x18\x03 \x03(\v2#.berth.v1.DriverVolume.SecretsEntryR\asecrets\x12\x19\n" +
+	"\bsize_mib\x18\x04 \x01(\x04R\asizeMib\x12\x16\n" +
+	"\x06shared\x18\x05 \x01(\bR\x06shared\x12\x1b\n" +
+	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x12\n" +
+	"\x04iops\x18\a \x01(\x04R\x04iops\x12#\n" +
+	"\rbandwidth_mib\x18\b \x01(\x04R\fbandwidthMib\x1a:\n" +
+	"\fSecretsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
 	"\vDriverMount\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1b\n" +
@@ -3851,7 +4066,7 @@ func file_berth_v1_driver_proto_rawDescGZIP() []byte {
 	return file_berth_v1_driver_proto_rawDescData
 }
 
-var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_berth_v1_driver_proto_goTypes = []any{
 	(*ExecConfig)(nil),              // 0: berth.v1.ExecConfig
 	(*ExecMount)(nil),               // 1: berth.v1.ExecMount
@@ -3863,164 +4078,170 @@ var file_berth_v1_driver_proto_goTypes = []any{
 	(*DriverTask)(nil),              // 7: berth.v1.DriverTask
 	(*DriverOwnedFile)(nil),         // 8: berth.v1.DriverOwnedFile
 	(*DriverNetwork)(nil),           // 9: berth.v1.DriverNetwork
-	(*DriverMount)(nil),             // 10: berth.v1.DriverMount
-	(*DriverDeviceNode)(nil),        // 11: berth.v1.DriverDeviceNode
-	(*DriverOCIHook)(nil),           // 12: berth.v1.DriverOCIHook
-	(*DriverDirs)(nil),              // 13: berth.v1.DriverDirs
-	(*DriverHandle)(nil),            // 14: berth.v1.DriverHandle
-	(*DriverExit)(nil),              // 15: berth.v1.DriverExit
-	(*DriverStats)(nil),             // 16: berth.v1.DriverStats
-	(*PrepareProgress)(nil),         // 17: berth.v1.PrepareProgress
-	(*TaskRef)(nil),                 // 18: berth.v1.TaskRef
-	(*TaskAndHandle)(nil),           // 19: berth.v1.TaskAndHandle
-	(*DriverTaskDone)(nil),          // 20: berth.v1.DriverTaskDone
-	(*StopTaskRequest)(nil),         // 21: berth.v1.StopTaskRequest
-	(*SignalTaskRequest)(nil),       // 22: berth.v1.SignalTaskRequest
-	(*ExecTaskFrame)(nil),           // 23: berth.v1.ExecTaskFrame
-	(*ExecTaskStart)(nil),           // 24: berth.v1.ExecTaskStart
-	(*AttachTaskFrame)(nil),         // 25: berth.v1.AttachTaskFrame
-	(*AttachTaskStart)(nil),         // 26: berth.v1.AttachTaskStart
-	(*ControlTaskRequest)(nil),      // 27: berth.v1.ControlTaskRequest
-	(*DriverScreenshot)(nil),        // 28: berth.v1.DriverScreenshot
-	(*TaskDescription)(nil),         // 29: berth.v1.TaskDescription
-	(*ReceiveTaskRequest)(nil),      // 30: berth.v1.ReceiveTaskRequest
-	(*TaskOffer)(nil),               // 31: berth.v1.TaskOffer
-	(*SendTaskRequest)(nil),         // 32: berth.v1.SendTaskRequest
-	(*SnapshotTaskRequest)(nil),     // 33: berth.v1.SnapshotTaskRequest
-	(*TaskSnapshotRef)(nil),         // 34: berth.v1.TaskSnapshotRef
-	(*DriverSnapshot)(nil),          // 35: berth.v1.DriverSnapshot
-	(*DriverSnapshots)(nil),         // 36: berth.v1.DriverSnapshots
-	(*DriverCondition)(nil),         // 37: berth.v1.DriverCondition
-	(*CopyTaskDisksRequest)(nil),    // 38: berth.v1.CopyTaskDisksRequest
-	(*CopyTaskDisksFrame)(nil),      // 39: berth.v1.CopyTaskDisksFrame
-	(*DriverCopy)(nil),              // 40: berth.v1.DriverCopy
-	(*DriverDiskFile)(nil),          // 41: berth.v1.DriverDiskFile
-	(*RestoreTaskDisksRequest)(nil), // 42: berth.v1.RestoreTaskDisksRequest
-	(*DriverDiskLayers)(nil),        // 43: berth.v1.DriverDiskLayers
-	(*JoinDiskRequest)(nil),         // 44: berth.v1.JoinDiskRequest
-	nil,                             // 45: berth.v1.DriverTask.EnvEntry
-	nil,                             // 46: berth.v1.DriverDirs.StorageEntry
-	nil,                             // 47: berth.v1.ExecTaskStart.EnvEntry
-	(*durationpb.Duration)(nil),     // 48: google.protobuf.Duration
-	(*structpb.Struct)(nil),         // 49: google.protobuf.Struct
-	(*Resources)(nil),               // 50: berth.v1.Resources
-	(*TaskGrant)(nil),               // 51: berth.v1.TaskGrant
-	(*PortGrant)(nil),               // 52: berth.v1.PortGrant
-	(*Device)(nil),                  // 53: berth.v1.Device
-	(*Cell)(nil),                    // 54: berth.v1.Cell
-	(*timestamppb.Timestamp)(nil),   // 55: google.protobuf.Timestamp
-	(*Check)(nil),                   // 56: berth.v1.Check
-	(*TerminalSize)(nil),            // 57: berth.v1.TerminalSize
-	(*Problem)(nil),                 // 58: berth.v1.Problem
-	(*CopyProgress)(nil),            // 59: berth.v1.CopyProgress
-	(*DriverInfo)(nil),              // 60: berth.v1.DriverInfo
-	(*Migration)(nil),               // 61: berth.v1.Migration
+	(*DriverTap)(nil),               // 10: berth.v1.DriverTap
+	(*DriverVolume)(nil),            // 11: berth.v1.DriverVolume
+	(*DriverMount)(nil),             // 12: berth.v1.DriverMount
+	(*DriverDeviceNode)(nil),        // 13: berth.v1.DriverDeviceNode
+	(*DriverOCIHook)(nil),           // 14: berth.v1.DriverOCIHook
+	(*DriverDirs)(nil),              // 15: berth.v1.DriverDirs
+	(*DriverHandle)(nil),            // 16: berth.v1.DriverHandle
+	(*DriverExit)(nil),              // 17: berth.v1.DriverExit
+	(*DriverStats)(nil),             // 18: berth.v1.DriverStats
+	(*PrepareProgress)(nil),         // 19: berth.v1.PrepareProgress
+	(*TaskRef)(nil),                 // 20: berth.v1.TaskRef
+	(*TaskAndHandle)(nil),           // 21: berth.v1.TaskAndHandle
+	(*DriverTaskDone)(nil),          // 22: berth.v1.DriverTaskDone
+	(*StopTaskRequest)(nil),         // 23: berth.v1.StopTaskRequest
+	(*SignalTaskRequest)(nil),       // 24: berth.v1.SignalTaskRequest
+	(*ExecTaskFrame)(nil),           // 25: berth.v1.ExecTaskFrame
+	(*ExecTaskStart)(nil),           // 26: berth.v1.ExecTaskStart
+	(*AttachTaskFrame)(nil),         // 27: berth.v1.AttachTaskFrame
+	(*AttachTaskStart)(nil),         // 28: berth.v1.AttachTaskStart
+	(*ControlTaskRequest)(nil),      // 29: berth.v1.ControlTaskRequest
+	(*DriverScreenshot)(nil),        // 30: berth.v1.DriverScreenshot
+	(*TaskDescription)(nil),         // 31: berth.v1.TaskDescription
+	(*ReceiveTaskRequest)(nil),      // 32: berth.v1.ReceiveTaskRequest
+	(*TaskOffer)(nil),               // 33: berth.v1.TaskOffer
+	(*SendTaskRequest)(nil),         // 34: berth.v1.SendTaskRequest
+	(*SnapshotTaskRequest)(nil),     // 35: berth.v1.SnapshotTaskRequest
+	(*TaskSnapshotRef)(nil),         // 36: berth.v1.TaskSnapshotRef
+	(*DriverSnapshot)(nil),          // 37: berth.v1.DriverSnapshot
+	(*DriverSnapshots)(nil),         // 38: berth.v1.DriverSnapshots
+	(*DriverCondition)(nil),         // 39: berth.v1.DriverCondition
+	(*CopyTaskDisksRequest)(nil),    // 40: berth.v1.CopyTaskDisksRequest
+	(*CopyTaskDisksFrame)(nil),      // 41: berth.v1.CopyTaskDisksFrame
+	(*DriverCopy)(nil),              // 42: berth.v1.DriverCopy
+	(*DriverDiskFile)(nil),          // 43: berth.v1.DriverDiskFile
+	(*RestoreTaskDisksRequest)(nil), // 44: berth.v1.RestoreTaskDisksRequest
+	(*DriverDiskLayers)(nil),        // 45: berth.v1.DriverDiskLayers
+	(*JoinDiskRequest)(nil),         // 46: berth.v1.JoinDiskRequest
+	nil,                             // 47: berth.v1.DriverTask.EnvEntry
+	nil,                             // 48: berth.v1.DriverVolume.SecretsEntry
+	nil,                             // 49: berth.v1.DriverDirs.StorageEntry
+	nil,                             // 50: berth.v1.ExecTaskStart.EnvEntry
+	(*durationpb.Duration)(nil),     // 51: google.protobuf.Duration
+	(*structpb.Struct)(nil),         // 52: google.protobuf.Struct
+	(*Resources)(nil),               // 53: berth.v1.Resources
+	(*TaskGrant)(nil),               // 54: berth.v1.TaskGrant
+	(*PortGrant)(nil),               // 55: berth.v1.PortGrant
+	(*Device)(nil),                  // 56: berth.v1.Device
+	(*Cell)(nil),                    // 57: berth.v1.Cell
+	(*timestamppb.Timestamp)(nil),   // 58: google.protobuf.Timestamp
+	(*Check)(nil),                   // 59: berth.v1.Check
+	(*TerminalSize)(nil),            // 60: berth.v1.TerminalSize
+	(*Problem)(nil),                 // 61: berth.v1.Problem
+	(*CopyProgress)(nil),            // 62: berth.v1.CopyProgress
+	(*DriverInfo)(nil),              // 63: berth.v1.DriverInfo
+	(*Migration)(nil),               // 64: berth.v1.Migration
 }
 var file_berth_v1_driver_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.ExecConfig.mounts:type_name -> berth.v1.ExecMount
 	2,  // 1: berth.v1.ExecConfig.rlimits:type_name -> berth.v1.ExecRlimits
-	48, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
-	48, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
-	48, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
-	48, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
-	49, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
-	45, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
-	50, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
-	51, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
-	13, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
-	48, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
-	52, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
-	53, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
-	54, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
+	51, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
+	51, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
+	51, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
+	51, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
+	52, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
+	47, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
+	53, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
+	54, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
+	15, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
+	51, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
+	55, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
+	56, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
+	57, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
 	9,  // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
-	10, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
-	11, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
-	12, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
+	12, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
+	13, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
+	14, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
 	8,  // 19: berth.v1.DriverTask.owned_files:type_name -> berth.v1.DriverOwnedFile
-	48, // 20: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
-	46, // 21: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
-	55, // 22: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
-	56, // 23: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
-	55, // 24: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
-	55, // 25: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
-	48, // 26: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
-	7,  // 27: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
-	14, // 28: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
-	48, // 29: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
-	24, // 30: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
-	57, // 31: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
-	15, // 32: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
-	47, // 33: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
-	57, // 34: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
-	26, // 35: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
-	7,  // 36: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
-	55, // 37: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
-	35, // 38: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
-	58, // 39: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
-	59, // 40: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
-	40, // 41: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
-	55, // 42: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
-	41, // 43: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
-	43, // 44: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
-	4,  // 45: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
-	6,  // 46: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
-	7,  // 47: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
-	7,  // 48: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
-	7,  // 49: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
-	19, // 50: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
-	18, // 51: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
-	21, // 52: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
-	19, // 53: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
-	22, // 54: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
-	23, // 55: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
-	18, // 56: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
-	7,  // 57: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
-	25, // 58: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
-	27, // 59: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
-	18, // 60: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
-	33, // 61: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
-	18, // 62: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
-	34, // 63: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
-	34, // 64: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
-	18, // 65: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
-	18, // 66: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
-	30, // 67: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
-	32, // 68: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
-	38, // 69: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
-	42, // 70: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
-	44, // 71: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
-	5,  // 72: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
-	60, // 73: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
-	17, // 74: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
-	17, // 75: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
-	14, // 76: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
-	20, // 77: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
-	15, // 78: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
-	20, // 79: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
-	20, // 80: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
-	20, // 81: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
-	23, // 82: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
-	16, // 83: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
-	20, // 84: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
-	25, // 85: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
-	20, // 86: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
-	28, // 87: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
-	35, // 88: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
-	36, // 89: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
-	20, // 90: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
-	20, // 91: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
-	37, // 92: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
-	29, // 93: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
-	31, // 94: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
-	61, // 95: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
-	39, // 96: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
-	20, // 97: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
-	20, // 98: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
-	72, // [72:99] is the sub-list for method output_type
-	45, // [45:72] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	11, // 20: berth.v1.DriverTask.volumes:type_name -> berth.v1.DriverVolume
+	10, // 21: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
+	48, // 22: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
+	51, // 23: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
+	49, // 24: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
+	58, // 25: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
+	59, // 26: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
+	58, // 27: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
+	58, // 28: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
+	51, // 29: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
+	7,  // 30: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
+	16, // 31: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
+	51, // 32: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
+	26, // 33: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
+	60, // 34: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
+	17, // 35: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
+	50, // 36: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
+	60, // 37: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
+	28, // 38: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
+	7,  // 39: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
+	58, // 40: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
+	37, // 41: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
+	61, // 42: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
+	62, // 43: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
+	42, // 44: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
+	58, // 45: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
+	43, // 46: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
+	45, // 47: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
+	4,  // 48: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
+	6,  // 49: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
+	7,  // 50: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
+	7,  // 51: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
+	7,  // 52: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
+	21, // 53: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
+	20, // 54: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
+	23, // 55: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
+	21, // 56: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
+	24, // 57: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
+	25, // 58: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
+	20, // 59: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
+	7,  // 60: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
+	27, // 61: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
+	29, // 62: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
+	20, // 63: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
+	35, // 64: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
+	20, // 65: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
+	36, // 66: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
+	36, // 67: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
+	20, // 68: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
+	20, // 69: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
+	32, // 70: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
+	34, // 71: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
+	40, // 72: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
+	44, // 73: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
+	46, // 74: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
+	5,  // 75: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
+	63, // 76: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
+	19, // 77: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
+	19, // 78: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
+	16, // 79: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
+	22, // 80: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
+	17, // 81: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
+	22, // 82: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
+	22, // 83: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
+	22, // 84: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
+	25, // 85: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
+	18, // 86: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
+	22, // 87: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
+	27, // 88: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
+	22, // 89: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
+	30, // 90: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
+	37, // 91: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
+	38, // 92: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
+	22, // 93: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
+	22, // 94: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
+	39, // 95: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
+	31, // 96: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
+	33, // 97: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
+	64, // 98: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
+	41, // 99: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
+	22, // 100: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
+	22, // 101: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
+	75, // [75:102] is the sub-list for method output_type
+	48, // [48:75] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_driver_proto_init() }
@@ -4037,7 +4258,7 @@ func file_berth_v1_driver_proto_init() {
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_driver_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[2].OneofWrappers = []any{}
-	file_berth_v1_driver_proto_msgTypes[23].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[25].OneofWrappers = []any{
 		(*ExecTaskFrame_Start)(nil),
 		(*ExecTaskFrame_Stdin)(nil),
 		(*ExecTaskFrame_StdinEof)(nil),
@@ -4046,11 +4267,11 @@ func file_berth_v1_driver_proto_init() {
 		(*ExecTaskFrame_Stderr)(nil),
 		(*ExecTaskFrame_Exit)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[25].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[27].OneofWrappers = []any{
 		(*AttachTaskFrame_Start)(nil),
 		(*AttachTaskFrame_Data)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[39].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[41].OneofWrappers = []any{
 		(*CopyTaskDisksFrame_Progress)(nil),
 		(*CopyTaskDisksFrame_Copy)(nil),
 	}
@@ -4060,7 +4281,7 @@ func file_berth_v1_driver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_driver_proto_rawDesc), len(file_berth_v1_driver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   48,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1844,7 +1844,9 @@ type VolumeRequest struct {
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
 	// "single-writer" excludes every other writer, "shared" allows other shared writers, and
 	// "read-only" never conflicts.
-	Access        string `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`
+	Access string `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`
+	// Create a volume with these settings for each instance, named SOURCE-INDEX. It outlives the job.
+	PerInstance   *VolumeSpec `protobuf:"bytes,5,opt,name=per_instance,json=perInstance,proto3" json:"per_instance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1907,13 @@ func (x *VolumeRequest) GetAccess() string {
 		return x.Access
 	}
 	return ""
+}
+
+func (x *VolumeRequest) GetPerInstance() *VolumeSpec {
+	if x != nil {
+		return x.PerInstance
+	}
+	return nil
 }
 
 // VolumeMount mounts one of the group's volumes in a task.
@@ -2931,7 +2940,9 @@ type Network struct {
 	// Limit on traffic to the allocation in Mbit/s, in modes "bridge" and "cni/NAME". 0: no limit.
 	IngressMbit uint32 `protobuf:"varint,6,opt,name=ingress_mbit,json=ingressMbit,proto3" json:"ingress_mbit,omitempty"`
 	// Limit on traffic from the allocation in Mbit/s. 0: no limit.
-	EgressMbit    uint32 `protobuf:"varint,7,opt,name=egress_mbit,json=egressMbit,proto3" json:"egress_mbit,omitempty"`
+	EgressMbit uint32 `protobuf:"varint,7,opt,name=egress_mbit,json=egressMbit,proto3" json:"egress_mbit,omitempty"`
+	// Tenant networks to join. The first provides the default route. They select the mode "tenant".
+	Attachments   []*NetworkAttach `protobuf:"bytes,8,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3015,6 +3026,131 @@ func (x *Network) GetEgressMbit() uint32 {
 	return 0
 }
 
+func (x *Network) GetAttachments() []*NetworkAttach {
+	if x != nil {
+		return x.Attachments
+	}
+	return nil
+}
+
+// NetworkAttach connects each instance of a group to a tenant network.
+type NetworkAttach struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of a network in the job's namespace.
+	Network string `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	// Fixed address, for a group with one instance.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// Fixed addresses. Instance N gets the Nth address of each family.
+	Addresses []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// Fixed MAC address, for a group with one instance.
+	Mac string `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`
+	// Security groups. Without any, all traffic from the same network is allowed, and no other
+	// incoming connections. Changes apply in place.
+	SecurityGroups []string `protobuf:"bytes,5,rep,name=security_groups,json=securityGroups,proto3" json:"security_groups,omitempty"`
+	// Further addresses and CIDRs that the instances may use, such as a virtual IP.
+	AllowedAddresses []string `protobuf:"bytes,6,rep,name=allowed_addresses,json=allowedAddresses,proto3" json:"allowed_addresses,omitempty"`
+	// Limits on traffic to and from an instance in Mbit/s. 0: no limit.
+	IngressMbit uint32 `protobuf:"varint,7,opt,name=ingress_mbit,json=ingressMbit,proto3" json:"ingress_mbit,omitempty"`
+	EgressMbit  uint32 `protobuf:"varint,8,opt,name=egress_mbit,json=egressMbit,proto3" json:"egress_mbit,omitempty"`
+	// DSCP value to set on outgoing packets.
+	Dscp          *uint32 `protobuf:"varint,9,opt,name=dscp,proto3,oneof" json:"dscp,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NetworkAttach) Reset() {
+	*x = NetworkAttach{}
+	mi := &file_berth_v1_job_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NetworkAttach) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NetworkAttach) ProtoMessage() {}
+
+func (x *NetworkAttach) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NetworkAttach.ProtoReflect.Descriptor instead.
+func (*NetworkAttach) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *NetworkAttach) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *NetworkAttach) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *NetworkAttach) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *NetworkAttach) GetMac() string {
+	if x != nil {
+		return x.Mac
+	}
+	return ""
+}
+
+func (x *NetworkAttach) GetSecurityGroups() []string {
+	if x != nil {
+		return x.SecurityGroups
+	}
+	return nil
+}
+
+func (x *NetworkAttach) GetAllowedAddresses() []string {
+	if x != nil {
+		return x.AllowedAddresses
+	}
+	return nil
+}
+
+func (x *NetworkAttach) GetIngressMbit() uint32 {
+	if x != nil {
+		return x.IngressMbit
+	}
+	return 0
+}
+
+func (x *NetworkAttach) GetEgressMbit() uint32 {
+	if x != nil {
+		return x.EgressMbit
+	}
+	return 0
+}
+
+func (x *NetworkAttach) GetDscp() uint32 {
+	if x != nil && x.Dscp != nil {
+		return *x.Dscp
+	}
+	return 0
+}
+
 // NetworkDNS overrides the node's resolver settings. Names in berth. always resolve.
 type NetworkDNS struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3030,7 +3166,7 @@ type NetworkDNS struct {
 
 func (x *NetworkDNS) Reset() {
 	*x = NetworkDNS{}
-	mi := &file_berth_v1_job_proto_msgTypes[27]
+	mi := &file_berth_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3178,7 @@ func (x *NetworkDNS) String() string {
 func (*NetworkDNS) ProtoMessage() {}
 
 func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[27]
+	mi := &file_berth_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3191,7 @@ func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkDNS.ProtoReflect.Descriptor instead.
 func (*NetworkDNS) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NetworkDNS) GetServers() []string {
@@ -3107,7 +3243,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_berth_v1_job_proto_msgTypes[28]
+	mi := &file_berth_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3255,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[28]
+	mi := &file_berth_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3268,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Port) GetName() string {
@@ -3190,7 +3326,7 @@ type LogPolicy struct {
 
 func (x *LogPolicy) Reset() {
 	*x = LogPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[29]
+	mi := &file_berth_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3338,7 @@ func (x *LogPolicy) String() string {
 func (*LogPolicy) ProtoMessage() {}
 
 func (x *LogPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[29]
+	mi := &file_berth_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3351,7 @@ func (x *LogPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPolicy.ProtoReflect.Descriptor instead.
 func (*LogPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LogPolicy) GetMaxFiles() uint32 {
@@ -3236,7 +3372,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x12\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x12\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3463,12 +3599,13 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x06_count\"g\n" +
 	"\x0fGroupDependency\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x126\n" +
-	"\tcondition\x18\x02 \x01(\tB\x18\xea\xe0\x18\x142\astarted2\tcompletedR\tcondition\"\xc6\x01\n" +
+	"\tcondition\x18\x02 \x01(\tB\x18\xea\xe0\x18\x142\astarted2\tcompletedR\tcondition\"\x85\x02\n" +
 	"\rVolumeRequest\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12.\n" +
 	"\x04type\x18\x02 \x01(\tB\x1a\xea\xe0\x18\x162\x05named2\x04host:\a\"named\"R\x04type\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12O\n" +
-	"\x06access\x18\x04 \x01(\tB7\xea\xe0\x1832\rsingle-writer2\x06shared2\tread-only:\x0f\"single-writer\"R\x06access\"\xb6\x01\n" +
+	"\x06access\x18\x04 \x01(\tB7\xea\xe0\x1832\rsingle-writer2\x06shared2\tread-only:\x0f\"single-writer\"R\x06access\x12=\n" +
+	"\fper_instance\x18\x05 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\vperInstance\"\xb6\x01\n" +
 	"\vVolumeMount\x12\x1e\n" +
 	"\x06volume\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06volume\x12(\n" +
 	"\vdestination\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vdestination\x12\x1b\n" +
@@ -3592,7 +3729,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\treconcile\x18\x04 \x01(\tB*\xea\xe0\x18&2\bkeep_new2\bkeep_old2\x04best:\n" +
 	"\"keep_new\"R\treconcileB\n" +
 	"\n" +
-	"\b_replace\"\x96\x03\n" +
+	"\b_replace\"\xe3\x03\n" +
 	"\aNetwork\x12 \n" +
 	"\x04mode\x18\x01 \x01(\tB\f\xf0\xe0\x18\x02\xfa\xe0\x18\x04hostR\x04mode\x120\n" +
 	"\x05ports\x18\x02 \x03(\v2\x0e.berth.v1.PortB\n" +
@@ -3604,10 +3741,24 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"extraHosts\x12/\n" +
 	"\fingress_mbit\x18\x06 \x01(\rB\f\xea\xe0\x18\x04H\x80\xb5\x18\xf0\xe0\x18\x02R\vingressMbit\x12-\n" +
 	"\vegress_mbit\x18\a \x01(\rB\f\xea\xe0\x18\x04H\x80\xb5\x18\xf0\xe0\x18\x02R\n" +
-	"egressMbit\x1a=\n" +
+	"egressMbit\x12K\n" +
+	"\vattachments\x18\b \x03(\v2\x17.berth.v1.NetworkAttachB\x10\xea\xe0\x18\b\n" +
+	"\x06attach\xf0\xe0\x18\x03R\vattachments\x1a=\n" +
 	"\x0fExtraHostsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x02\n" +
+	"\rNetworkAttach\x12\"\n" +
+	"\anetwork\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\anetwork\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1c\n" +
+	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x10\n" +
+	"\x03mac\x18\x04 \x01(\tR\x03mac\x12'\n" +
+	"\x0fsecurity_groups\x18\x05 \x03(\tR\x0esecurityGroups\x12+\n" +
+	"\x11allowed_addresses\x18\x06 \x03(\tR\x10allowedAddresses\x12+\n" +
+	"\fingress_mbit\x18\a \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\vingressMbit\x12)\n" +
+	"\vegress_mbit\x18\b \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\n" +
+	"egressMbit\x12\x1f\n" +
+	"\x04dscp\x18\t \x01(\rB\x06\xea\xe0\x18\x02H?H\x00R\x04dscp\x88\x01\x01B\a\n" +
+	"\x05_dscp\"\\\n" +
 	"\n" +
 	"NetworkDNS\x12\x18\n" +
 	"\aservers\x18\x01 \x03(\tR\aservers\x12\x1a\n" +
@@ -3640,7 +3791,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -3671,114 +3822,118 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*ReschedulePolicy)(nil),      // 26: berth.v1.ReschedulePolicy
 	(*DisconnectPolicy)(nil),      // 27: berth.v1.DisconnectPolicy
 	(*Network)(nil),               // 28: berth.v1.Network
-	(*NetworkDNS)(nil),            // 29: berth.v1.NetworkDNS
-	(*Port)(nil),                  // 30: berth.v1.Port
-	(*LogPolicy)(nil),             // 31: berth.v1.LogPolicy
-	nil,                           // 32: berth.v1.Job.MetaEntry
-	nil,                           // 33: berth.v1.JobSource.VariablesEntry
-	nil,                           // 34: berth.v1.Group.MetaEntry
-	nil,                           // 35: berth.v1.Task.EnvEntry
-	nil,                           // 36: berth.v1.Task.MetaEntry
-	nil,                           // 37: berth.v1.Artifact.HeadersEntry
-	nil,                           // 38: berth.v1.Artifact.OptionsEntry
-	nil,                           // 39: berth.v1.Network.ExtraHostsEntry
-	(*Constraint)(nil),            // 40: berth.v1.Constraint
-	(*Affinity)(nil),              // 41: berth.v1.Affinity
-	(*Spread)(nil),                // 42: berth.v1.Spread
-	(*Toleration)(nil),            // 43: berth.v1.Toleration
-	(*durationpb.Duration)(nil),   // 44: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
-	(*TopologyPolicy)(nil),        // 46: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 47: berth.v1.Service
-	(*structpb.Struct)(nil),       // 48: google.protobuf.Struct
-	(*Resources)(nil),             // 49: berth.v1.Resources
+	(*NetworkAttach)(nil),         // 29: berth.v1.NetworkAttach
+	(*NetworkDNS)(nil),            // 30: berth.v1.NetworkDNS
+	(*Port)(nil),                  // 31: berth.v1.Port
+	(*LogPolicy)(nil),             // 32: berth.v1.LogPolicy
+	nil,                           // 33: berth.v1.Job.MetaEntry
+	nil,                           // 34: berth.v1.JobSource.VariablesEntry
+	nil,                           // 35: berth.v1.Group.MetaEntry
+	nil,                           // 36: berth.v1.Task.EnvEntry
+	nil,                           // 37: berth.v1.Task.MetaEntry
+	nil,                           // 38: berth.v1.Artifact.HeadersEntry
+	nil,                           // 39: berth.v1.Artifact.OptionsEntry
+	nil,                           // 40: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 41: berth.v1.Constraint
+	(*Affinity)(nil),              // 42: berth.v1.Affinity
+	(*Spread)(nil),                // 43: berth.v1.Spread
+	(*Toleration)(nil),            // 44: berth.v1.Toleration
+	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
+	(*TopologyPolicy)(nil),        // 47: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 48: berth.v1.Service
+	(*VolumeSpec)(nil),            // 49: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 50: google.protobuf.Struct
+	(*Resources)(nil),             // 51: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	40, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	41, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	42, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	41, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	42, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	43, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	15, // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
-	32, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
+	33, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	13, // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	43, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	44, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	9,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	7,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	8,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
-	44, // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
+	45, // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
 	4,  // 12: berth.v1.Job.depends_on:type_name -> berth.v1.Dependency
 	1,  // 13: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	45, // 14: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	46, // 14: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	14, // 15: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	45, // 16: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	45, // 17: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	46, // 16: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	46, // 17: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	6,  // 18: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
 	3,  // 19: berth.v1.Job.restore:type_name -> berth.v1.DiskRestore
-	44, // 20: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	45, // 21: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	44, // 22: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	44, // 23: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	44, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	44, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	44, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	45, // 27: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	44, // 28: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	33, // 29: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	46, // 30: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	40, // 31: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	41, // 32: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	42, // 33: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	45, // 20: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	46, // 21: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	45, // 22: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	45, // 23: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	45, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	45, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	45, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	46, // 27: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	45, // 28: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	34, // 29: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	47, // 30: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	41, // 31: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	42, // 32: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	43, // 33: berth.v1.Group.spreads:type_name -> berth.v1.Spread
 	25, // 34: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
 	26, // 35: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
 	27, // 36: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
 	28, // 37: berth.v1.Group.network:type_name -> berth.v1.Network
 	20, // 38: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	34, // 39: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	43, // 40: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	35, // 39: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	44, // 40: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
 	19, // 41: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
 	9,  // 42: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	47, // 43: berth.v1.Group.services:type_name -> berth.v1.Service
+	48, // 43: berth.v1.Group.services:type_name -> berth.v1.Service
 	12, // 44: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
 	10, // 45: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	44, // 46: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	45, // 46: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
 	17, // 47: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
 	16, // 48: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
 	5,  // 49: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	48, // 50: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	35, // 51: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	49, // 52: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	40, // 53: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	44, // 54: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	25, // 55: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	31, // 56: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	36, // 57: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	22, // 58: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	44, // 59: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	23, // 60: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	24, // 61: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 62: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	21, // 63: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	44, // 64: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	37, // 65: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	38, // 66: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	44, // 67: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	44, // 68: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	44, // 69: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	44, // 70: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	44, // 71: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	44, // 72: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	44, // 73: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	44, // 74: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	44, // 75: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	44, // 76: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	30, // 77: berth.v1.Network.ports:type_name -> berth.v1.Port
-	29, // 78: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	39, // 79: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	80, // [80:80] is the sub-list for method output_type
-	80, // [80:80] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	49, // 50: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	50, // 51: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	36, // 52: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	51, // 53: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	41, // 54: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	45, // 55: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	25, // 56: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	32, // 57: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	37, // 58: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	22, // 59: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	45, // 60: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	23, // 61: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	24, // 62: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 63: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	21, // 64: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	45, // 65: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	38, // 66: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	39, // 67: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	45, // 68: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	45, // 69: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	45, // 70: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	45, // 71: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	45, // 72: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 73: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	45, // 74: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	45, // 75: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 76: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	45, // 77: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	31, // 78: berth.v1.Network.ports:type_name -> berth.v1.Port
+	30, // 79: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	40, // 80: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	29, // 81: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	82, // [82:82] is the sub-list for method output_type
+	82, // [82:82] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -3790,6 +3945,7 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_storage_proto_init()
 	file_berth_v1_job_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[6].OneofWrappers = []any{}
@@ -3797,13 +3953,14 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_job_proto_msgTypes[23].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[24].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[25].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -45,7 +45,14 @@ type Limits struct {
 	MinOomScoreAdj *int32 `protobuf:"varint,8,opt,name=min_oom_score_adj,json=minOomScoreAdj,proto3,oneof" json:"min_oom_score_adj,omitempty"`
 	// Largest number of objects, by kind: "job", "variable", "volume" or a kind of resource. "*"
 	// applies to each kind that is not listed.
-	MaxCount      map[string]string `protobuf:"bytes,9,rep,name=max_count,json=maxCount,proto3" json:"max_count,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	MaxCount map[string]string `protobuf:"bytes,9,rep,name=max_count,json=maxCount,proto3" json:"max_count,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// For a namespace without a quota: the percentage of the cluster's CPU, memory, disk and devices
+	// that it may use.
+	MaxSharePercent *uint32 `protobuf:"varint,10,opt,name=max_share_percent,json=maxSharePercent,proto3,oneof" json:"max_share_percent,omitempty"`
+	// Whether groups may reserve whole nodes.
+	WholeNode *bool `protobuf:"varint,11,opt,name=whole_node,json=wholeNode,proto3,oneof" json:"whole_node,omitempty"`
+	// Keys of the taints that jobs may tolerate, or "none".
+	Tolerations   []string `protobuf:"bytes,12,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -143,11 +150,32 @@ func (x *Limits) GetMaxCount() map[string]string {
 	return nil
 }
 
+func (x *Limits) GetMaxSharePercent() uint32 {
+	if x != nil && x.MaxSharePercent != nil {
+		return *x.MaxSharePercent
+	}
+	return 0
+}
+
+func (x *Limits) GetWholeNode() bool {
+	if x != nil && x.WholeNode != nil {
+		return *x.WholeNode
+	}
+	return false
+}
+
+func (x *Limits) GetTolerations() []string {
+	if x != nil {
+		return x.Tolerations
+	}
+	return nil
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xb1\x04\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xd7\x05\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -158,7 +186,12 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\fstatic_ports\x18\x06 \x03(\tR\vstaticPorts\x129\n" +
 	"\x12max_memory_percent\x18\a \x01(\rB\x06\xea\xe0\x18\x02@dH\x03R\x10maxMemoryPercent\x88\x01\x01\x12B\n" +
 	"\x11min_oom_score_adj\x18\b \x01(\x05B\x12\xea\xe0\x18\x0e@\x98\xf8\xff\xff\xff\xff\xff\xff\xff\x01H\xe8\aH\x04R\x0eminOomScoreAdj\x88\x01\x01\x12;\n" +
-	"\tmax_count\x18\t \x03(\v2\x1e.berth.v1.Limits.MaxCountEntryR\bmaxCount\x1a;\n" +
+	"\tmax_count\x18\t \x03(\v2\x1e.berth.v1.Limits.MaxCountEntryR\bmaxCount\x129\n" +
+	"\x11max_share_percent\x18\n" +
+	" \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x05R\x0fmaxSharePercent\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"whole_node\x18\v \x01(\bH\x06R\twholeNode\x88\x01\x01\x12 \n" +
+	"\vtolerations\x18\f \x03(\tR\vtolerations\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -167,7 +200,9 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\b_preemptB\x0f\n" +
 	"\r_host_networkB\x15\n" +
 	"\x13_max_memory_percentB\x14\n" +
-	"\x12_min_oom_score_adjB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x12_min_oom_score_adjB\x14\n" +
+	"\x12_max_share_percentB\r\n" +
+	"\v_whole_nodeB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

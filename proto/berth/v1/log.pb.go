@@ -64,6 +64,8 @@ type LogEntry struct {
 	//	*LogEntry_AccessChanged
 	//	*LogEntry_MachineChanged
 	//	*LogEntry_ResourceChanged
+	//	*LogEntry_DefaultQuotaSet
+	//	*LogEntry_PoolVolumeChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -390,6 +392,24 @@ func (x *LogEntry) GetResourceChanged() *ResourceChanged {
 	return nil
 }
 
+func (x *LogEntry) GetDefaultQuotaSet() *DefaultQuotaSet {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_DefaultQuotaSet); ok {
+			return x.DefaultQuotaSet
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetPoolVolumeChanged() *PoolVolumeChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_PoolVolumeChanged); ok {
+			return x.PoolVolumeChanged
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -516,6 +536,14 @@ type LogEntry_ResourceChanged struct {
 	ResourceChanged *ResourceChanged `protobuf:"bytes,130,opt,name=resource_changed,json=resourceChanged,proto3,oneof"`
 }
 
+type LogEntry_DefaultQuotaSet struct {
+	DefaultQuotaSet *DefaultQuotaSet `protobuf:"bytes,131,opt,name=default_quota_set,json=defaultQuotaSet,proto3,oneof"`
+}
+
+type LogEntry_PoolVolumeChanged struct {
+	PoolVolumeChanged *PoolVolumeChanged `protobuf:"bytes,132,opt,name=pool_volume_changed,json=poolVolumeChanged,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -575,6 +603,10 @@ func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
 func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_ResourceChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_DefaultQuotaSet) isLogEntry_Fact() {}
+
+func (*LogEntry_PoolVolumeChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
@@ -2355,7 +2387,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x10\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x86\x12\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2391,7 +2423,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
 	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12I\n" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
-	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChangedB\x06\n" +
+	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChanged\x12N\n" +
+	"\x11default_quota_set\x18\x83\x01 \x01(\v2\x19.berth.v1.DefaultQuotaSetB\x04\xf0\xe0\x18\x03H\x00R\x0fdefaultQuotaSet\x12T\n" +
+	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChangedB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2584,32 +2618,34 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*AccessChanged)(nil),         // 33: berth.v1.AccessChanged
 	(*MachineChanged)(nil),        // 34: berth.v1.MachineChanged
 	(*ResourceChanged)(nil),       // 35: berth.v1.ResourceChanged
-	(*Job)(nil),                   // 36: berth.v1.Job
-	(*Evaluation)(nil),            // 37: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 38: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 39: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 40: berth.v1.Alloc.Health
-	(*Node)(nil),                  // 41: berth.v1.Node
-	(Node_Status)(0),              // 42: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 43: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 44: berth.v1.Taint
-	(*Drain)(nil),                 // 45: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 46: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 47: berth.v1.Alloc
-	(*Authority)(nil),             // 48: berth.v1.Authority
-	(*JoinToken)(nil),             // 49: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 50: berth.v1.NodeCertificate
-	(*Conductors)(nil),            // 51: berth.v1.Conductors
-	(*StagedGang)(nil),            // 52: berth.v1.StagedGang
-	(*Deployment)(nil),            // 53: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 54: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 55: berth.v1.Image
-	(*Volume)(nil),                // 56: berth.v1.Volume
-	(*Token)(nil),                 // 57: berth.v1.Token
-	(*Policy)(nil),                // 58: berth.v1.Policy
-	(*Machine)(nil),               // 59: berth.v1.Machine
-	(*FencingPolicy)(nil),         // 60: berth.v1.FencingPolicy
-	(*Resource)(nil),              // 61: berth.v1.Resource
+	(*DefaultQuotaSet)(nil),       // 36: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),     // 37: berth.v1.PoolVolumeChanged
+	(*Job)(nil),                   // 38: berth.v1.Job
+	(*Evaluation)(nil),            // 39: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 40: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 41: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 42: berth.v1.Alloc.Health
+	(*Node)(nil),                  // 43: berth.v1.Node
+	(Node_Status)(0),              // 44: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 45: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 46: berth.v1.Taint
+	(*Drain)(nil),                 // 47: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 48: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 49: berth.v1.Alloc
+	(*Authority)(nil),             // 50: berth.v1.Authority
+	(*JoinToken)(nil),             // 51: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 52: berth.v1.NodeCertificate
+	(*Conductors)(nil),            // 53: berth.v1.Conductors
+	(*StagedGang)(nil),            // 54: berth.v1.StagedGang
+	(*Deployment)(nil),            // 55: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 56: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 57: berth.v1.Image
+	(*Volume)(nil),                // 58: berth.v1.Volume
+	(*Token)(nil),                 // 59: berth.v1.Token
+	(*Policy)(nil),                // 60: berth.v1.Policy
+	(*Machine)(nil),               // 61: berth.v1.Machine
+	(*FencingPolicy)(nil),         // 62: berth.v1.FencingPolicy
+	(*Resource)(nil),              // 63: berth.v1.Resource
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2643,59 +2679,61 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	33, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
 	34, // 29: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
 	35, // 30: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	35, // 31: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	36, // 32: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	37, // 33: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	38, // 34: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	23, // 35: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 36: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	36, // 37: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	37, // 38: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	37, // 39: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	39, // 40: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	40, // 41: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	29, // 42: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	37, // 43: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	41, // 44: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	42, // 45: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	43, // 46: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	44, // 47: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	45, // 48: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	46, // 49: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	37, // 50: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 51: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 52: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	24, // 53: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	25, // 54: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	36, // 55: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	36, // 56: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	41, // 57: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	37, // 58: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	47, // 59: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	26, // 60: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	48, // 61: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	49, // 62: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	50, // 63: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	51, // 64: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	52, // 65: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	53, // 66: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	54, // 67: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	29, // 68: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	28, // 69: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	38, // 70: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	55, // 71: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	56, // 72: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	57, // 73: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	58, // 74: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	59, // 75: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	60, // 76: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	61, // 77: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	20, // 78: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	79, // [79:79] is the sub-list for method output_type
-	79, // [79:79] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	36, // 31: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	37, // 32: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	35, // 33: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	38, // 34: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	39, // 35: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	40, // 36: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	23, // 37: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 38: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	38, // 39: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	39, // 40: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	39, // 41: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	41, // 42: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	42, // 43: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	29, // 44: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	39, // 45: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	43, // 46: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	44, // 47: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	45, // 48: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	46, // 49: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	47, // 50: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	48, // 51: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	39, // 52: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 53: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 54: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	24, // 55: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	25, // 56: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	38, // 57: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	38, // 58: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	43, // 59: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	39, // 60: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	49, // 61: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	26, // 62: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	50, // 63: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	51, // 64: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	52, // 65: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	53, // 66: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	54, // 67: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	55, // 68: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	56, // 69: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	29, // 70: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	28, // 71: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	40, // 72: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	57, // 73: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	58, // 74: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	59, // 75: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	60, // 76: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	61, // 77: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	62, // 78: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	63, // 79: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	20, // 80: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	81, // [81:81] is the sub-list for method output_type
+	81, // [81:81] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2750,6 +2788,8 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_AccessChanged)(nil),
 		(*LogEntry_MachineChanged)(nil),
 		(*LogEntry_ResourceChanged)(nil),
+		(*LogEntry_DefaultQuotaSet)(nil),
+		(*LogEntry_PoolVolumeChanged)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{

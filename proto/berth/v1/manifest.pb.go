@@ -121,7 +121,9 @@ type QuotaManifest struct {
 	DiskMib   uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	Allocs    uint64 `protobuf:"varint,4,opt,name=allocs,proto3" json:"allocs,omitempty"`
 	// Number of devices by kind, such as { gpu = 4 }.
-	Devices       map[string]string `protobuf:"bytes,5,rep,name=devices,proto3" json:"devices,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Devices map[string]string `protobuf:"bytes,5,rep,name=devices,proto3" json:"devices,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Total size of volumes in pools.
+	StorageMib    uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -189,6 +191,13 @@ func (x *QuotaManifest) GetDevices() map[string]string {
 		return x.Devices
 	}
 	return nil
+}
+
+func (x *QuotaManifest) GetStorageMib() uint64 {
+	if x != nil {
+		return x.StorageMib
+	}
+	return 0
 }
 
 // PolicyManifest is a set of capabilities for tokens.
@@ -665,7 +674,7 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\x06borrow\x18\x06 \x01(\bR\x06borrow\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd7\x02\n" +
 	"\rQuotaManifest\x12(\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04B\v\xea\xe0\x18\a\n" +
 	"\x03cpu\x10\x02R\bcpuMilli\x12-\n" +
@@ -676,7 +685,10 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\bdisk_mib\x18\x03 \x01(\x04B\f\xea\xe0\x18\b\n" +
 	"\x04disk\x10\x01R\adiskMib\x12\x16\n" +
 	"\x06allocs\x18\x04 \x01(\x04R\x06allocs\x12>\n" +
-	"\adevices\x18\x05 \x03(\v2$.berth.v1.QuotaManifest.DevicesEntryR\adevices\x1a:\n" +
+	"\adevices\x18\x05 \x03(\v2$.berth.v1.QuotaManifest.DevicesEntryR\adevices\x120\n" +
+	"\vstorage_mib\x18\x06 \x01(\x04B\x0f\xea\xe0\x18\v\n" +
+	"\astorage\x10\x01R\n" +
+	"storageMib\x1a:\n" +
 	"\fDevicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x01\n" +

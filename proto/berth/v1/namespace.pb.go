@@ -67,7 +67,7 @@ func (x SchedulerConfig_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SchedulerConfig_Strategy.Descriptor instead.
 func (SchedulerConfig_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3, 0}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // Namespace is a scope for job names.
@@ -84,7 +84,9 @@ type Namespace struct {
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Lets the namespace exceed its quota by using the idle quota of other namespaces, which reclaim it by
 	// preemption.
-	Borrow         bool   `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
+	Borrow bool `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
+	// The quota that applies if quota is absent. Servers derive it from the limit max_share_percent.
+	DefaultQuota   *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -170,6 +172,13 @@ func (x *Namespace) GetBorrow() bool {
 	return false
 }
 
+func (x *Namespace) GetDefaultQuota() *Quota {
+	if x != nil {
+		return x.DefaultQuota
+	}
+	return nil
+}
+
 func (x *Namespace) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -194,7 +203,9 @@ type Quota struct {
 	DiskMib   uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	Allocs    uint64 `protobuf:"varint,4,opt,name=allocs,proto3" json:"allocs,omitempty"`
 	// Devices by kind, in milli-devices.
-	DevicesMilli  map[string]uint64 `protobuf:"bytes,5,rep,name=devices_milli,json=devicesMilli,proto3" json:"devices_milli,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	DevicesMilli map[string]uint64 `protobuf:"bytes,5,rep,name=devices_milli,json=devicesMilli,proto3" json:"devices_milli,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Total size of the namespace's volumes in pools.
+	StorageMib    uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -264,6 +275,66 @@ func (x *Quota) GetDevicesMilli() map[string]uint64 {
 	return nil
 }
 
+func (x *Quota) GetStorageMib() uint64 {
+	if x != nil {
+		return x.StorageMib
+	}
+	return 0
+}
+
+// DefaultQuotaSet is the log entry that replaces Namespace.default_quota.
+type DefaultQuotaSet struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Quota         *Quota                 `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DefaultQuotaSet) Reset() {
+	*x = DefaultQuotaSet{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DefaultQuotaSet) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DefaultQuotaSet) ProtoMessage() {}
+
+func (x *DefaultQuotaSet) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DefaultQuotaSet.ProtoReflect.Descriptor instead.
+func (*DefaultQuotaSet) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DefaultQuotaSet) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DefaultQuotaSet) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 // Reservation sets nodes aside for certain jobs. No other new work is placed on them.
 type Reservation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -285,7 +356,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +368,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +381,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Reservation) GetName() string {
@@ -394,7 +465,7 @@ type SchedulerConfig struct {
 
 func (x *SchedulerConfig) Reset() {
 	*x = SchedulerConfig{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +477,7 @@ func (x *SchedulerConfig) String() string {
 func (*SchedulerConfig) ProtoMessage() {}
 
 func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +490,7 @@ func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerConfig.ProtoReflect.Descriptor instead.
 func (*SchedulerConfig) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SchedulerConfig) GetStrategy() SchedulerConfig_Strategy {
@@ -461,7 +532,7 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\x03\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc1\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
@@ -469,22 +540,28 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x05quota\x18\x04 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12'\n" +
 	"\x0fallowed_drivers\x18\x05 \x03(\tR\x0eallowedDrivers\x12\x1c\n" +
 	"\x06weight\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x02R\x06weight\x12\x1c\n" +
-	"\x06borrow\x18\a \x01(\bB\x04\xf0\xe0\x18\x02R\x06borrow\x12'\n" +
+	"\x06borrow\x18\a \x01(\bB\x04\xf0\xe0\x18\x02R\x06borrow\x124\n" +
+	"\rdefault_quota\x18\b \x01(\v2\x0f.berth.v1.QuotaR\fdefaultQuota\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xff\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x02\n" +
 	"\x05Quota\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04R\bcpuMilli\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x02 \x01(\x04R\tmemoryMib\x12\x19\n" +
 	"\bdisk_mib\x18\x03 \x01(\x04R\adiskMib\x12\x16\n" +
 	"\x06allocs\x18\x04 \x01(\x04R\x06allocs\x12F\n" +
-	"\rdevices_milli\x18\x05 \x03(\v2!.berth.v1.Quota.DevicesMilliEntryR\fdevicesMilli\x1a?\n" +
+	"\rdevices_milli\x18\x05 \x03(\v2!.berth.v1.Quota.DevicesMilliEntryR\fdevicesMilli\x12%\n" +
+	"\vstorage_mib\x18\x06 \x01(\x04B\x04\xf0\xe0\x18\x03R\n" +
+	"storageMib\x1a?\n" +
 	"\x11DevicesMilliEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xd6\x02\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +
+	"\x0fDefaultQuotaSet\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
+	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\"\xd6\x02\n" +
 	"\vReservation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x1e\n" +
@@ -523,29 +600,32 @@ func file_berth_v1_namespace_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_namespace_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_berth_v1_namespace_proto_goTypes = []any{
 	(SchedulerConfig_Strategy)(0), // 0: berth.v1.SchedulerConfig.Strategy
 	(*Namespace)(nil),             // 1: berth.v1.Namespace
 	(*Quota)(nil),                 // 2: berth.v1.Quota
-	(*Reservation)(nil),           // 3: berth.v1.Reservation
-	(*SchedulerConfig)(nil),       // 4: berth.v1.SchedulerConfig
-	nil,                           // 5: berth.v1.Namespace.MetaEntry
-	nil,                           // 6: berth.v1.Quota.DevicesMilliEntry
-	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
+	(*DefaultQuotaSet)(nil),       // 3: berth.v1.DefaultQuotaSet
+	(*Reservation)(nil),           // 4: berth.v1.Reservation
+	(*SchedulerConfig)(nil),       // 5: berth.v1.SchedulerConfig
+	nil,                           // 6: berth.v1.Namespace.MetaEntry
+	nil,                           // 7: berth.v1.Quota.DevicesMilliEntry
+	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
 }
 var file_berth_v1_namespace_proto_depIdxs = []int32{
-	5, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
+	6, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
 	2, // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
-	6, // 2: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
-	7, // 3: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
-	7, // 4: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
-	0, // 5: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	2, // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
+	7, // 3: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
+	2, // 4: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
+	8, // 5: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
+	8, // 6: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
+	0, // 7: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_namespace_proto_init() }
@@ -560,7 +640,7 @@ func file_berth_v1_namespace_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_namespace_proto_rawDesc), len(file_berth_v1_namespace_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -220,8 +220,10 @@ type Node struct {
 	FeatureLevel   uint32 `protobuf:"varint,30,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Storage pools that the node uses.
+	StoragePools  []*NodePool `protobuf:"bytes,70,rep,name=storage_pools,json=storagePools,proto3" json:"storage_pools,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -448,6 +450,13 @@ func (x *Node) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+func (x *Node) GetStoragePools() []*NodePool {
+	if x != nil {
+		return x.StoragePools
+	}
+	return nil
 }
 
 // HostPort is a port that a program on the host uses.
@@ -1914,8 +1923,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\n" +
-	"\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x80\v\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1949,7 +1957,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x0eretained_disks\x18# \x03(\v2\x16.berth.v1.RetainedDiskR\rretainedDisks\x12#\n" +
 	"\rfeature_level\x18\x1e \x01(\rR\ffeatureLevel\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a=\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x127\n" +
+	"\rstorage_pools\x18F \x03(\v2\x12.berth.v1.NodePoolR\fstoragePools\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2163,8 +2172,9 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
 	(*Volume)(nil),                // 24: berth.v1.Volume
 	(*RetainedDisk)(nil),          // 25: berth.v1.RetainedDisk
-	(*Hugepages)(nil),             // 26: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 27: berth.v1.Alloc
+	(*NodePool)(nil),              // 26: berth.v1.NodePool
+	(*Hugepages)(nil),             // 27: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 28: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2180,30 +2190,31 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	5,  // 10: berth.v1.Node.drain:type_name -> berth.v1.Drain
 	24, // 11: berth.v1.Node.volumes:type_name -> berth.v1.Volume
 	25, // 12: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
-	23, // 13: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	23, // 14: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	23, // 15: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 16: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 17: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 18: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 19: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 20: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 21: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	26, // 22: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 23: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	21, // 24: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 25: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	22, // 26: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 27: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 28: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 29: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	27, // 30: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	26, // 31: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	26, // 13: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
+	23, // 14: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	23, // 15: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	23, // 16: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 17: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 18: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 19: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 20: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 21: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 22: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	27, // 23: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 24: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	21, // 25: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 26: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	22, // 27: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 28: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 29: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 30: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	28, // 31: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	27, // 32: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2214,6 +2225,7 @@ func file_berth_v1_node_proto_init() {
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_storage_proto_init()
 	file_berth_v1_volume_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -448,7 +448,9 @@ type QemuDisk struct {
 	Storage string `protobuf:"bytes,17,opt,name=storage,proto3" json:"storage,omitempty"`
 	// Format of the disk's image, as QemuConfig.image_format. Default: detected from the content, or
 	// QemuConfig.image_format for the disk "root".
-	ImageFormat   string `protobuf:"bytes,18,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	ImageFormat string `protobuf:"bytes,18,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
+	// Volume that holds the disk: the label of a volume block of the group, or the name of a volume.
+	Volume        string `protobuf:"bytes,19,opt,name=volume,proto3" json:"volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +611,13 @@ func (x *QemuDisk) GetImageFormat() string {
 	return ""
 }
 
+func (x *QemuDisk) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
 // QemuCdrom is a CD-ROM drive.
 type QemuCdrom struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -717,7 +726,10 @@ type QemuNic struct {
 	RateMbit  uint32 `protobuf:"varint,7,opt,name=rate_mbit,json=rateMbit,proto3" json:"rate_mbit,omitempty"`
 	BootOrder uint32 `protobuf:"varint,8,opt,name=boot_order,json=bootOrder,proto3" json:"boot_order,omitempty"`
 	// Whether the link is up.
-	Link          *bool `protobuf:"varint,9,opt,name=link,proto3,oneof" json:"link,omitempty"`
+	Link *bool `protobuf:"varint,9,opt,name=link,proto3,oneof" json:"link,omitempty"`
+	// Tenant network, from the group's attach blocks. It replaces mode. In a VM without nic blocks,
+	// each attachment gets a NIC.
+	Network       string `protobuf:"bytes,10,opt,name=network,proto3" json:"network,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -813,6 +825,13 @@ func (x *QemuNic) GetLink() bool {
 		return *x.Link
 	}
 	return false
+}
+
+func (x *QemuNic) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
 }
 
 // QemuCpu is the guest's CPU configuration.
@@ -1220,7 +1239,7 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\rbandwidth_mib\x18\x01 \x01(\x04B\x13\xea\xe0\x18\x0f\n" +
 	"\tbandwidth\x10\x01P\x01R\fbandwidthMib\x12M\n" +
 	"\fmax_downtime\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x0f\xea\xe0\x18\v:\a\"300ms\"P\x01R\vmaxDowntime\x12>\n" +
-	"\tpost_copy\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x06\xea\xe0\x18\x02P\x01R\bpostCopy\"\xf9\x06\n" +
+	"\tpost_copy\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x06\xea\xe0\x18\x02P\x01R\bpostCopy\"\x97\a\n" +
 	"\bQemuDisk\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x1a\n" +
@@ -1247,7 +1266,8 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\tbandwidth\x10\x01P\x01R\fbandwidthMib\x12\x1c\n" +
 	"\tsignature\x18\x10 \x01(\tR\tsignature\x12\x18\n" +
 	"\astorage\x18\x11 \x01(\tR\astorage\x12X\n" +
-	"\fimage_format\x18\x12 \x01(\tB5\xea\xe0\x18-2\x04auto2\x05qcow22\x03raw2\x04vmdk2\x03vdi2\x04vhdx2\x03iso2\x03ova\xf0\xe0\x18\x03R\vimageFormatB\n" +
+	"\fimage_format\x18\x12 \x01(\tB5\xea\xe0\x18-2\x04auto2\x05qcow22\x03raw2\x04vmdk2\x03vdi2\x04vhdx2\x03iso2\x03ova\xf0\xe0\x18\x03R\vimageFormat\x12\x1c\n" +
+	"\x06volume\x18\x13 \x01(\tB\x04\xf0\xe0\x18\x03R\x06volumeB\n" +
 	"\n" +
 	"\b_discard\"\x81\x02\n" +
 	"\tQemuCdrom\x12\x1c\n" +
@@ -1257,7 +1277,7 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\n" +
 	"boot_order\x18\x04 \x01(\rB\x06\xea\xe0\x18\x02H@R\tbootOrder\x12$\n" +
 	"\tsignature\x18\x05 \x01(\tB\x06\xea\xe0\x18\x02P\x01R\tsignature\x12G\n" +
-	"\x03bus\x18\x06 \x01(\tB5\xea\xe0\x1812\x04sata2\x04scsi:#\"sata\" (\"scsi\" in virt and microvm)R\x03bus\"\xe7\x02\n" +
+	"\x03bus\x18\x06 \x01(\tB5\xea\xe0\x1812\x04sata2\x04scsi:#\"sata\" (\"scsi\" in virt and microvm)R\x03bus\"\x87\x03\n" +
 	"\aQemuNic\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x122\n" +
 	"\x04mode\x18\x02 \x01(\tB\x1e\xea\xe0\x18\x1a2\x04user2\x06bridge2\x02vf:\x06\"user\"R\x04mode\x12\x1e\n" +
@@ -1268,7 +1288,9 @@ const file_berth_v1_qemu_proto_rawDesc = "" +
 	"\trate_mbit\x18\a \x01(\rB\x06\xea\xe0\x18\x02P\x01R\brateMbit\x12%\n" +
 	"\n" +
 	"boot_order\x18\b \x01(\rB\x06\xea\xe0\x18\x02H@R\tbootOrder\x12%\n" +
-	"\x04link\x18\t \x01(\bB\f\xea\xe0\x18\b:\x04trueP\x01H\x00R\x04link\x88\x01\x01B\a\n" +
+	"\x04link\x18\t \x01(\bB\f\xea\xe0\x18\b:\x04trueP\x01H\x00R\x04link\x88\x01\x01\x12\x1e\n" +
+	"\anetwork\x18\n" +
+	" \x01(\tB\x04\xf0\xe0\x18\x03R\anetworkB\a\n" +
 	"\x05_link\"\x9f\x01\n" +
 	"\aQemuCpu\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12\x1f\n" +

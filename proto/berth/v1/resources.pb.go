@@ -454,7 +454,9 @@ type Assignment struct {
 	// The allocation has the node to itself.
 	WholeNode bool `protobuf:"varint,4,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
 	// Claims on volumes of the node, in the order of the group's volumes.
-	Volumes       []*VolumeGrant `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Volumes []*VolumeGrant `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// Addresses on tenant networks, in the order of the group's attach blocks.
+	Attachments   []*AttachmentGrant `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +522,13 @@ func (x *Assignment) GetWholeNode() bool {
 func (x *Assignment) GetVolumes() []*VolumeGrant {
 	if x != nil {
 		return x.Volumes
+	}
+	return nil
+}
+
+func (x *Assignment) GetAttachments() []*AttachmentGrant {
+	if x != nil {
+		return x.Attachments
 	}
 	return nil
 }
@@ -836,7 +845,9 @@ type VolumeGrant struct {
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// "single-writer", "shared" or "read-only".
-	Access        string `protobuf:"bytes,3,opt,name=access,proto3" json:"access,omitempty"`
+	Access string `protobuf:"bytes,3,opt,name=access,proto3" json:"access,omitempty"`
+	// Pool of the volume. Empty: a directory on the node.
+	Pool          string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -890,6 +901,109 @@ func (x *VolumeGrant) GetAccess() string {
 		return x.Access
 	}
 	return ""
+}
+
+func (x *VolumeGrant) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+// AttachmentGrant is an instance's port on a tenant network.
+type AttachmentGrant struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	// Name of the logical switch port. Both allocations of a live migration have the same.
+	Port string `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`
+	Mac  string `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"`
+	// In CIDR notation, IPv4 first.
+	Addresses []string `protobuf:"bytes,4,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// Default routers, at most one per family.
+	Routers       []string `protobuf:"bytes,5,rep,name=routers,proto3" json:"routers,omitempty"`
+	DnsServers    []string `protobuf:"bytes,6,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
+	Mtu           uint32   `protobuf:"varint,7,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachmentGrant) Reset() {
+	*x = AttachmentGrant{}
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachmentGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachmentGrant) ProtoMessage() {}
+
+func (x *AttachmentGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachmentGrant.ProtoReflect.Descriptor instead.
+func (*AttachmentGrant) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AttachmentGrant) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *AttachmentGrant) GetPort() string {
+	if x != nil {
+		return x.Port
+	}
+	return ""
+}
+
+func (x *AttachmentGrant) GetMac() string {
+	if x != nil {
+		return x.Mac
+	}
+	return ""
+}
+
+func (x *AttachmentGrant) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *AttachmentGrant) GetRouters() []string {
+	if x != nil {
+		return x.Routers
+	}
+	return nil
+}
+
+func (x *AttachmentGrant) GetDnsServers() []string {
+	if x != nil {
+		return x.DnsServers
+	}
+	return nil
+}
+
+func (x *AttachmentGrant) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
 }
 
 var File_berth_v1_resources_proto protoreflect.FileDescriptor
@@ -946,7 +1060,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +
 	"\x05align\x18\x02 \x03(\tB9\xea\xe0\x1852\x03cpu2\x06memory2\thugepages2\x03gpu2\x03nic:\x11[\"cpu\", \"memory\"]R\x05align\x12\x1c\n" +
-	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\xcd\x01\n" +
+	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\x90\x02\n" +
 	"\n" +
 	"Assignment\x12)\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\x05tasks\x12)\n" +
@@ -954,7 +1068,8 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\bdisk_mib\x18\x03 \x01(\x04R\adiskMib\x12\x1d\n" +
 	"\n" +
 	"whole_node\x18\x04 \x01(\bR\twholeNode\x12/\n" +
-	"\avolumes\x18\b \x03(\v2\x15.berth.v1.VolumeGrantR\avolumes\"{\n" +
+	"\avolumes\x18\b \x03(\v2\x15.berth.v1.VolumeGrantR\avolumes\x12A\n" +
+	"\vattachments\x18\t \x03(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\vattachments\"{\n" +
 	"\tTaskGrant\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12)\n" +
 	"\x05cells\x18\x02 \x03(\v2\x13.berth.v1.CellGrantR\x05cells\x12/\n" +
@@ -978,11 +1093,21 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12 \n" +
 	"\bprotocol\x18\x05 \x01(\tB\x04\xf0\xe0\x18\x03R\bprotocol\x12'\n" +
 	"\fhost_address\x18\x06 \x01(\tB\x04\xf0\xe0\x18\x03R\vhostAddress\x12\x1a\n" +
-	"\x05count\x18\a \x01(\rB\x04\xf0\xe0\x18\x03R\x05count\"W\n" +
+	"\x05count\x18\a \x01(\rB\x04\xf0\xe0\x18\x03R\x05count\"q\n" +
 	"\vVolumeGrant\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
-	"\x06access\x18\x03 \x01(\tR\x06accessB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x06access\x18\x03 \x01(\tR\x06access\x12\x18\n" +
+	"\x04pool\x18\x04 \x01(\tB\x04\xf0\xe0\x18\x03R\x04pool\"\xbc\x01\n" +
+	"\x0fAttachmentGrant\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\tR\x04port\x12\x10\n" +
+	"\x03mac\x18\x03 \x01(\tR\x03mac\x12\x1c\n" +
+	"\taddresses\x18\x04 \x03(\tR\taddresses\x12\x18\n" +
+	"\arouters\x18\x05 \x03(\tR\arouters\x12\x1f\n" +
+	"\vdns_servers\x18\x06 \x03(\tR\n" +
+	"dnsServers\x12\x10\n" +
+	"\x03mtu\x18\a \x01(\rR\x03mtuB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_resources_proto_rawDescOnce sync.Once
@@ -996,35 +1121,37 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_berth_v1_resources_proto_goTypes = []any{
-	(*Resources)(nil),      // 0: berth.v1.Resources
-	(*Hugepages)(nil),      // 1: berth.v1.Hugepages
-	(*DeviceAsk)(nil),      // 2: berth.v1.DeviceAsk
-	(*TopologyPolicy)(nil), // 3: berth.v1.TopologyPolicy
-	(*Assignment)(nil),     // 4: berth.v1.Assignment
-	(*TaskGrant)(nil),      // 5: berth.v1.TaskGrant
-	(*CellGrant)(nil),      // 6: berth.v1.CellGrant
-	(*DeviceGrant)(nil),    // 7: berth.v1.DeviceGrant
-	(*PortGrant)(nil),      // 8: berth.v1.PortGrant
-	(*VolumeGrant)(nil),    // 9: berth.v1.VolumeGrant
-	(*Constraint)(nil),     // 10: berth.v1.Constraint
+	(*Resources)(nil),       // 0: berth.v1.Resources
+	(*Hugepages)(nil),       // 1: berth.v1.Hugepages
+	(*DeviceAsk)(nil),       // 2: berth.v1.DeviceAsk
+	(*TopologyPolicy)(nil),  // 3: berth.v1.TopologyPolicy
+	(*Assignment)(nil),      // 4: berth.v1.Assignment
+	(*TaskGrant)(nil),       // 5: berth.v1.TaskGrant
+	(*CellGrant)(nil),       // 6: berth.v1.CellGrant
+	(*DeviceGrant)(nil),     // 7: berth.v1.DeviceGrant
+	(*PortGrant)(nil),       // 8: berth.v1.PortGrant
+	(*VolumeGrant)(nil),     // 9: berth.v1.VolumeGrant
+	(*AttachmentGrant)(nil), // 10: berth.v1.AttachmentGrant
+	(*Constraint)(nil),      // 11: berth.v1.Constraint
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.Resources.hugepages:type_name -> berth.v1.Hugepages
 	2,  // 1: berth.v1.Resources.devices:type_name -> berth.v1.DeviceAsk
-	10, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
+	11, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
 	5,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
 	8,  // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
 	9,  // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
-	6,  // 6: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
-	7,  // 7: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
-	1,  // 8: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 6: berth.v1.Assignment.attachments:type_name -> berth.v1.AttachmentGrant
+	6,  // 7: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
+	7,  // 8: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
+	1,  // 9: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -1040,7 +1167,7 @@ func file_berth_v1_resources_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

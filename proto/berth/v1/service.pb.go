@@ -508,8 +508,10 @@ type ServiceInstance struct {
 	ReportedReason string `protobuf:"bytes,19,opt,name=reported_reason,json=reportedReason,proto3" json:"reported_reason,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Tenant network on which address is valid. Empty: the nodes' network.
+	Network       string `protobuf:"bytes,40,opt,name=network,proto3" json:"network,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServiceInstance) Reset() {
@@ -689,6 +691,13 @@ func (x *ServiceInstance) GetModifyRevision() uint64 {
 	return 0
 }
 
+func (x *ServiceInstance) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
 var File_berth_v1_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_service_proto_rawDesc = "" +
@@ -747,7 +756,7 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apending\x10\x00\x12\v\n" +
 	"\apassing\x10\x01\x12\v\n" +
 	"\afailing\x10\x02\x12\v\n" +
-	"\aunknown\x10\x03\"\xc3\x05\n" +
+	"\aunknown\x10\x03\"\xe3\x05\n" +
 	"\x0fServiceInstance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x19\n" +
@@ -771,7 +780,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\x0ereported_ready\x18\x12 \x01(\bR\rreportedReady\x12'\n" +
 	"\x0freported_reason\x18\x13 \x01(\tR\x0ereportedReason\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12\x1e\n" +
+	"\anetwork\x18( \x01(\tB\x04\xf0\xe0\x18\x03R\anetwork\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"

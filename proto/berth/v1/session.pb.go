@@ -105,6 +105,112 @@ func (*AnnounceRestartResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_session_proto_rawDescGZIP(), []int{1}
 }
 
+type SignChassisRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// In PKIX DER form.
+	PublicKey     []byte `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignChassisRequest) Reset() {
+	*x = SignChassisRequest{}
+	mi := &file_berth_v1_session_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignChassisRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignChassisRequest) ProtoMessage() {}
+
+func (x *SignChassisRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignChassisRequest.ProtoReflect.Descriptor instead.
+func (*SignChassisRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SignChassisRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *SignChassisRequest) GetPublicKey() []byte {
+	if x != nil {
+		return x.PublicKey
+	}
+	return nil
+}
+
+type SignChassisResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In PEM form.
+	Certificate   []byte `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	Authorities   []byte `protobuf:"bytes,2,opt,name=authorities,proto3" json:"authorities,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignChassisResponse) Reset() {
+	*x = SignChassisResponse{}
+	mi := &file_berth_v1_session_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignChassisResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignChassisResponse) ProtoMessage() {}
+
+func (x *SignChassisResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignChassisResponse.ProtoReflect.Descriptor instead.
+func (*SignChassisResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SignChassisResponse) GetCertificate() []byte {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+func (x *SignChassisResponse) GetAuthorities() []byte {
+	if x != nil {
+		return x.Authorities
+	}
+	return nil
+}
+
 type AgentMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -121,7 +227,7 @@ type AgentMessage struct {
 
 func (x *AgentMessage) Reset() {
 	*x = AgentMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -133,7 +239,7 @@ func (x *AgentMessage) String() string {
 func (*AgentMessage) ProtoMessage() {}
 
 func (x *AgentMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -146,7 +252,7 @@ func (x *AgentMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentMessage.ProtoReflect.Descriptor instead.
 func (*AgentMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AgentMessage) GetBody() isAgentMessage_Body {
@@ -259,7 +365,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -271,7 +377,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -284,7 +390,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Hello) GetNode() *Node {
@@ -346,7 +452,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +464,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +477,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Heartbeat) GetRevision() uint64 {
@@ -393,7 +499,7 @@ type StatusReport struct {
 
 func (x *StatusReport) Reset() {
 	*x = StatusReport{}
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -405,7 +511,7 @@ func (x *StatusReport) String() string {
 func (*StatusReport) ProtoMessage() {}
 
 func (x *StatusReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -418,7 +524,7 @@ func (x *StatusReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReport.ProtoReflect.Descriptor instead.
 func (*StatusReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StatusReport) GetSequence() uint64 {
@@ -446,7 +552,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -458,7 +564,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +577,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Watch) GetTopics() []*Topic {
@@ -500,7 +606,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +618,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,7 +631,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Topic) GetTopic() isTopic_Topic {
@@ -659,7 +765,7 @@ type IdentityName struct {
 
 func (x *IdentityName) Reset() {
 	*x = IdentityName{}
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +777,7 @@ func (x *IdentityName) String() string {
 func (*IdentityName) ProtoMessage() {}
 
 func (x *IdentityName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +790,7 @@ func (x *IdentityName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityName.ProtoReflect.Descriptor instead.
 func (*IdentityName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *IdentityName) GetAllocId() string {
@@ -711,7 +817,7 @@ type ServiceName struct {
 
 func (x *ServiceName) Reset() {
 	*x = ServiceName{}
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +829,7 @@ func (x *ServiceName) String() string {
 func (*ServiceName) ProtoMessage() {}
 
 func (x *ServiceName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +842,7 @@ func (x *ServiceName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceName.ProtoReflect.Descriptor instead.
 func (*ServiceName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ServiceName) GetNamespace() string {
@@ -763,7 +869,7 @@ type VariableName struct {
 
 func (x *VariableName) Reset() {
 	*x = VariableName{}
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +881,7 @@ func (x *VariableName) String() string {
 func (*VariableName) ProtoMessage() {}
 
 func (x *VariableName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +894,7 @@ func (x *VariableName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableName.ProtoReflect.Descriptor instead.
 func (*VariableName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VariableName) GetNamespace() string {
@@ -828,7 +934,7 @@ type Known struct {
 
 func (x *Known) Reset() {
 	*x = Known{}
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +946,7 @@ func (x *Known) String() string {
 func (*Known) ProtoMessage() {}
 
 func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +959,7 @@ func (x *Known) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Known.ProtoReflect.Descriptor instead.
 func (*Known) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Known) GetTopic() *Topic {
@@ -933,7 +1039,7 @@ type GangRoster struct {
 
 func (x *GangRoster) Reset() {
 	*x = GangRoster{}
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1051,7 @@ func (x *GangRoster) String() string {
 func (*GangRoster) ProtoMessage() {}
 
 func (x *GangRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1064,7 @@ func (x *GangRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangRoster.ProtoReflect.Descriptor instead.
 func (*GangRoster) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GangRoster) GetRank() uint32 {
@@ -998,7 +1104,7 @@ type GangMember struct {
 
 func (x *GangMember) Reset() {
 	*x = GangMember{}
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1116,7 @@ func (x *GangMember) String() string {
 func (*GangMember) ProtoMessage() {}
 
 func (x *GangMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1129,7 @@ func (x *GangMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangMember.ProtoReflect.Descriptor instead.
 func (*GangMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GangMember) GetAddress() string {
@@ -1073,7 +1179,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1085,7 +1191,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1098,7 +1204,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -1251,7 +1357,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1369,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1382,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1321,7 +1427,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1439,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1452,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1391,7 +1497,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1403,7 +1509,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1416,7 +1522,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1451,7 +1557,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1569,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1582,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1502,7 +1608,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1514,7 +1620,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1527,7 +1633,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1556,7 +1662,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1568,7 +1674,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1581,7 +1687,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -1663,6 +1769,8 @@ type StreamOrder struct {
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
 	//	*StreamOrder_Machine
+	//	*StreamOrder_CapturePackets
+	//	*StreamOrder_Volume
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1670,7 +1778,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +1790,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +1803,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -1991,6 +2099,24 @@ func (x *StreamOrder) GetMachine() *MachineCommand {
 	return nil
 }
 
+func (x *StreamOrder) GetCapturePackets() *CapturePacketsRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_CapturePackets); ok {
+			return x.CapturePackets
+		}
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetVolume() *VolumeOrder {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Volume); ok {
+			return x.Volume
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -2121,6 +2247,14 @@ type StreamOrder_Machine struct {
 	Machine *MachineCommand `protobuf:"bytes,70,opt,name=machine,proto3,oneof"`
 }
 
+type StreamOrder_CapturePackets struct {
+	CapturePackets *CapturePacketsRequest `protobuf:"bytes,80,opt,name=capture_packets,json=capturePackets,proto3,oneof"`
+}
+
+type StreamOrder_Volume struct {
+	Volume *VolumeOrder `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -2183,6 +2317,10 @@ func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 
 func (*StreamOrder_Machine) isStreamOrder_Order() {}
 
+func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
+
+func (*StreamOrder_Volume) isStreamOrder_Order() {}
+
 // SendDiskOrder requests the alloc/data directory of an allocation.
 type SendDiskOrder struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2196,7 +2334,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2346,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2359,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -2252,7 +2390,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2402,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2277,7 +2415,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -2312,7 +2450,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2462,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2475,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -2365,7 +2503,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2515,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2528,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -2425,7 +2563,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2437,7 +2575,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2588,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -2535,7 +2673,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2685,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2698,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -2598,6 +2736,7 @@ type StreamFrame struct {
 	//	*StreamFrame_MachinePower
 	//	*StreamFrame_MachineSensors
 	//	*StreamFrame_MachineCheck
+	//	*StreamFrame_Volume
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2605,7 +2744,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2756,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2769,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -2856,6 +2995,15 @@ func (x *StreamFrame) GetMachineCheck() *BmcReport {
 	return nil
 }
 
+func (x *StreamFrame) GetVolume() *VolumeResult {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_Volume); ok {
+			return x.Volume
+		}
+	}
+	return nil
+}
+
 type isStreamFrame_Body interface {
 	isStreamFrame_Body()
 }
@@ -2960,6 +3108,10 @@ type StreamFrame_MachineCheck struct {
 	MachineCheck *BmcReport `protobuf:"bytes,72,opt,name=machine_check,json=machineCheck,proto3,oneof"`
 }
 
+type StreamFrame_Volume struct {
+	Volume *VolumeResult `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
+}
+
 func (*StreamFrame_StreamId) isStreamFrame_Body() {}
 
 func (*StreamFrame_Log) isStreamFrame_Body() {}
@@ -3008,6 +3160,8 @@ func (*StreamFrame_MachineSensors) isStreamFrame_Body() {}
 
 func (*StreamFrame_MachineCheck) isStreamFrame_Body() {}
 
+func (*StreamFrame_Volume) isStreamFrame_Body() {}
+
 type RelayOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -3018,7 +3172,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3184,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3197,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3064,10 +3218,17 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
 	"\x16AnnounceRestartRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x19\n" +
-	"\x17AnnounceRestartResponse\"\xf5\x01\n" +
+	"\x17AnnounceRestartResponse\"L\n" +
+	"\x12SignChassisRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
+	"\n" +
+	"public_key\x18\x02 \x01(\fR\tpublicKey\"Y\n" +
+	"\x13SignChassisResponse\x12 \n" +
+	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12 \n" +
+	"\vauthorities\x18\x02 \x01(\fR\vauthorities\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -3170,7 +3331,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xfa\x0e\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf7\x0f\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -3209,7 +3370,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"allocStats\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
-	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachineB\a\n" +
+	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x12J\n" +
+	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
+	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volumeB\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
@@ -3233,7 +3396,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\x9d\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xcf\n" +
 	"\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
@@ -3264,12 +3427,13 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDevice\x12E\n" +
 	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
 	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensors\x12:\n" +
-	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheckB\x06\n" +
+	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x120\n" +
+	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volumeB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12+\n" +
-	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xe3\x03\n" +
+	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xfa\x05\n" +
 	"\fAgentService\x12>\n" +
 	"\aSession\x12\x16.berth.v1.AgentMessage\x1a\x17.berth.v1.ServerMessage(\x010\x01\x12:\n" +
 	"\x06Stream\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
@@ -3278,7 +3442,12 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\fResolveImage\x12\x1d.berth.v1.ResolveImageRequest\x1a\x0f.berth.v1.Image\x12A\n" +
 	"\n" +
 	"FetchImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01\x12V\n" +
-	"\x0fAnnounceRestart\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0fAnnounceRestart\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12J\n" +
+	"\vSignChassis\x12\x1c.berth.v1.SignChassisRequest\x1a\x1d.berth.v1.SignChassisResponse\x12;\n" +
+	"\bOpenPool\x12\x19.berth.v1.OpenPoolRequest\x1a\x14.berth.v1.PoolAccess\x12A\n" +
+	"\n" +
+	"OpenVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12I\n" +
+	"\vCloseVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_session_proto_rawDescOnce sync.Once
@@ -3292,209 +3461,230 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*AnnounceRestartRequest)(nil),     // 0: berth.v1.AnnounceRestartRequest
 	(*AnnounceRestartResponse)(nil),    // 1: berth.v1.AnnounceRestartResponse
-	(*AgentMessage)(nil),               // 2: berth.v1.AgentMessage
-	(*Hello)(nil),                      // 3: berth.v1.Hello
-	(*Heartbeat)(nil),                  // 4: berth.v1.Heartbeat
-	(*StatusReport)(nil),               // 5: berth.v1.StatusReport
-	(*Watch)(nil),                      // 6: berth.v1.Watch
-	(*Topic)(nil),                      // 7: berth.v1.Topic
-	(*IdentityName)(nil),               // 8: berth.v1.IdentityName
-	(*ServiceName)(nil),                // 9: berth.v1.ServiceName
-	(*VariableName)(nil),               // 10: berth.v1.VariableName
-	(*Known)(nil),                      // 11: berth.v1.Known
-	(*GangRoster)(nil),                 // 12: berth.v1.GangRoster
-	(*GangMember)(nil),                 // 13: berth.v1.GangMember
-	(*ServerMessage)(nil),              // 14: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),             // 15: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                    // 16: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 17: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 18: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 19: berth.v1.Redirect
-	(*Assignments)(nil),                // 20: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 21: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 22: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 23: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 24: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 25: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 26: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 27: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 28: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 29: berth.v1.RelayOrder
-	(*Node)(nil),                       // 30: berth.v1.Node
-	(*AllocStatusUpdate)(nil),          // 31: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 32: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 33: berth.v1.Variable
-	(*Resource)(nil),                   // 34: berth.v1.Resource
-	(*ResourceRef)(nil),                // 35: berth.v1.ResourceRef
-	(*durationpb.Duration)(nil),        // 36: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 38: berth.v1.Problem
-	(*Job)(nil),                        // 39: berth.v1.Job
-	(*Alloc)(nil),                      // 40: berth.v1.Alloc
-	(*LogsRequest)(nil),                // 41: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 42: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 43: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 44: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 45: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 46: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 47: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 48: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 49: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 50: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 51: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 52: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 53: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 54: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 55: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 56: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 57: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 58: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 59: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 60: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 61: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 62: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 63: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 64: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 65: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 66: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 67: berth.v1.MachineCommand
-	(*Migration)(nil),                  // 68: berth.v1.Migration
-	(*LogFrame)(nil),                   // 69: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 70: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 71: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 72: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 73: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 74: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 75: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 76: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 77: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 78: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 79: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 80: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 81: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 82: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 83: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 84: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 85: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 86: berth.v1.BmcReport
-	(*ResolveImageRequest)(nil),        // 87: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 88: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 89: berth.v1.Image
-	(*ImageChunk)(nil),                 // 90: berth.v1.ImageChunk
+	(*SignChassisRequest)(nil),         // 2: berth.v1.SignChassisRequest
+	(*SignChassisResponse)(nil),        // 3: berth.v1.SignChassisResponse
+	(*AgentMessage)(nil),               // 4: berth.v1.AgentMessage
+	(*Hello)(nil),                      // 5: berth.v1.Hello
+	(*Heartbeat)(nil),                  // 6: berth.v1.Heartbeat
+	(*StatusReport)(nil),               // 7: berth.v1.StatusReport
+	(*Watch)(nil),                      // 8: berth.v1.Watch
+	(*Topic)(nil),                      // 9: berth.v1.Topic
+	(*IdentityName)(nil),               // 10: berth.v1.IdentityName
+	(*ServiceName)(nil),                // 11: berth.v1.ServiceName
+	(*VariableName)(nil),               // 12: berth.v1.VariableName
+	(*Known)(nil),                      // 13: berth.v1.Known
+	(*GangRoster)(nil),                 // 14: berth.v1.GangRoster
+	(*GangMember)(nil),                 // 15: berth.v1.GangMember
+	(*ServerMessage)(nil),              // 16: berth.v1.ServerMessage
+	(*ResourceUpdate)(nil),             // 17: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                    // 18: berth.v1.Welcome
+	(*HeartbeatAck)(nil),               // 19: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                  // 20: berth.v1.ReportAck
+	(*Redirect)(nil),                   // 21: berth.v1.Redirect
+	(*Assignments)(nil),                // 22: berth.v1.Assignments
+	(*StreamOrder)(nil),                // 23: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),              // 24: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),           // 25: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),            // 26: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),              // 27: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                  // 28: berth.v1.MoveFrame
+	(*HandedOver)(nil),                 // 29: berth.v1.HandedOver
+	(*StreamFrame)(nil),                // 30: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                 // 31: berth.v1.RelayOrder
+	(*Node)(nil),                       // 32: berth.v1.Node
+	(*AllocStatusUpdate)(nil),          // 33: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 34: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 35: berth.v1.Variable
+	(*Resource)(nil),                   // 36: berth.v1.Resource
+	(*ResourceRef)(nil),                // 37: berth.v1.ResourceRef
+	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 39: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 40: berth.v1.Problem
+	(*Job)(nil),                        // 41: berth.v1.Job
+	(*Alloc)(nil),                      // 42: berth.v1.Alloc
+	(*LogsRequest)(nil),                // 43: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 44: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 45: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 46: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 47: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 48: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 49: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 50: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 51: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 52: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 53: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 54: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 55: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 56: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 57: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 58: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 59: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 60: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 61: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 62: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 63: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 64: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 65: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 66: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 67: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 68: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 69: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),      // 70: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                // 71: berth.v1.VolumeOrder
+	(*Migration)(nil),                  // 72: berth.v1.Migration
+	(*LogFrame)(nil),                   // 73: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 74: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 75: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 76: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 77: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 78: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 79: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 80: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 81: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 82: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 83: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 84: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 85: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 86: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 87: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 88: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 89: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                  // 90: berth.v1.BmcReport
+	(*VolumeResult)(nil),               // 91: berth.v1.VolumeResult
+	(*ResolveImageRequest)(nil),        // 92: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 93: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),            // 94: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),          // 95: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                      // 96: berth.v1.Image
+	(*ImageChunk)(nil),                 // 97: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                 // 98: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 99: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),        // 100: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	3,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
-	4,  // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
-	5,  // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	30, // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
-	6,  // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	30, // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
-	31, // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
-	7,  // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	9,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	10, // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	8,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	7,  // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	32, // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	33, // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	11, // 14: berth.v1.Known.zone:type_name -> berth.v1.Known
-	12, // 15: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	13, // 16: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	16, // 17: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	20, // 18: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	18, // 19: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	17, // 20: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	21, // 21: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	19, // 22: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	11, // 23: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	15, // 24: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	34, // 25: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	35, // 26: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	36, // 27: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	37, // 28: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	38, // 29: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	39, // 30: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	40, // 31: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	41, // 32: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	42, // 33: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	43, // 34: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	44, // 35: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	45, // 36: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	46, // 37: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	47, // 38: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	22, // 39: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	48, // 40: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	49, // 41: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	50, // 42: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	51, // 43: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	52, // 44: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	53, // 45: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	54, // 46: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	25, // 47: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	55, // 48: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	56, // 49: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	57, // 50: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	58, // 51: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	58, // 52: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	59, // 53: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	58, // 54: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	60, // 55: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	61, // 56: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	62, // 57: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	63, // 58: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	64, // 59: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	65, // 60: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	66, // 61: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	67, // 62: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	68, // 63: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	27, // 64: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	36, // 65: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	69, // 66: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	70, // 67: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	71, // 68: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	72, // 69: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	73, // 70: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	38, // 71: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	29, // 72: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	74, // 73: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	75, // 74: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	76, // 75: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	77, // 76: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	24, // 77: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	26, // 78: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	78, // 79: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	79, // 80: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	80, // 81: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	81, // 82: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	82, // 83: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	83, // 84: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	84, // 85: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	85, // 86: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	86, // 87: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	21, // 88: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	2,  // 89: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	28, // 90: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	23, // 91: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	28, // 92: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	87, // 93: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	88, // 94: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,  // 95: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	14, // 96: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	28, // 97: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	73, // 98: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	28, // 99: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	89, // 100: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	90, // 101: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,  // 102: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	96, // [96:103] is the sub-list for method output_type
-	89, // [89:96] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	5,   // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
+	6,   // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
+	7,   // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
+	32,  // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	8,   // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
+	32,  // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
+	33,  // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	9,   // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
+	11,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	12,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	10,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	9,   // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	34,  // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	35,  // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	13,  // 14: berth.v1.Known.zone:type_name -> berth.v1.Known
+	14,  // 15: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	15,  // 16: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	18,  // 17: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	22,  // 18: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	20,  // 19: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	19,  // 20: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	23,  // 21: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	21,  // 22: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	13,  // 23: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	17,  // 24: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	36,  // 25: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	37,  // 26: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	38,  // 27: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	39,  // 28: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	40,  // 29: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	41,  // 30: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	42,  // 31: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	43,  // 32: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	44,  // 33: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	45,  // 34: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	46,  // 35: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	47,  // 36: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	48,  // 37: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	49,  // 38: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	24,  // 39: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	50,  // 40: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	51,  // 41: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	52,  // 42: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	53,  // 43: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	54,  // 44: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	55,  // 45: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	56,  // 46: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	27,  // 47: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	57,  // 48: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	58,  // 49: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	59,  // 50: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	60,  // 51: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	60,  // 52: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	61,  // 53: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	60,  // 54: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	62,  // 55: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	63,  // 56: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	64,  // 57: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	65,  // 58: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	66,  // 59: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	67,  // 60: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	68,  // 61: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	69,  // 62: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	70,  // 63: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	71,  // 64: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	72,  // 65: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	29,  // 66: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	38,  // 67: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	73,  // 68: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	74,  // 69: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	75,  // 70: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	76,  // 71: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	77,  // 72: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	40,  // 73: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	31,  // 74: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	78,  // 75: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	79,  // 76: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	80,  // 77: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	81,  // 78: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	26,  // 79: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	28,  // 80: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	82,  // 81: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	83,  // 82: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	84,  // 83: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	85,  // 84: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	86,  // 85: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	87,  // 86: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	88,  // 87: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	89,  // 88: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	90,  // 89: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	91,  // 90: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	23,  // 91: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	4,   // 92: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	30,  // 93: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	25,  // 94: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	30,  // 95: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	92,  // 96: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	93,  // 97: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,   // 98: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	2,   // 99: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	94,  // 100: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	95,  // 101: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	95,  // 102: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	16,  // 103: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	30,  // 104: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	77,  // 105: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	30,  // 106: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	96,  // 107: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	97,  // 108: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,   // 109: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	3,   // 110: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	98,  // 111: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	99,  // 112: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	100, // 113: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	103, // [103:114] is the sub-list for method output_type
+	92,  // [92:103] is the sub-list for method input_type
+	92,  // [92:92] is the sub-list for extension type_name
+	92,  // [92:92] is the sub-list for extension extendee
+	0,   // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3510,6 +3700,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_machine_api_proto_init()
+	file_berth_v1_network_api_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_recycle_proto_init()
@@ -3518,14 +3709,15 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
-	file_berth_v1_session_proto_msgTypes[2].OneofWrappers = []any{
+	file_berth_v1_volume_order_proto_init()
+	file_berth_v1_session_proto_msgTypes[4].OneofWrappers = []any{
 		(*AgentMessage_Hello)(nil),
 		(*AgentMessage_Heartbeat)(nil),
 		(*AgentMessage_Report)(nil),
 		(*AgentMessage_Node)(nil),
 		(*AgentMessage_Watch)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[7].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[9].OneofWrappers = []any{
 		(*Topic_Service)(nil),
 		(*Topic_Address)(nil),
 		(*Topic_Node)(nil),
@@ -3534,7 +3726,7 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_Zone)(nil),
 		(*Topic_GangOf)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[14].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[16].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -3544,7 +3736,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Known)(nil),
 		(*ServerMessage_Resources)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[21].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[23].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -3576,14 +3768,16 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
 		(*StreamOrder_Machine)(nil),
+		(*StreamOrder_CapturePackets)(nil),
+		(*StreamOrder_Volume)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[26].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[28].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[28].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[30].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -3608,6 +3802,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_MachinePower)(nil),
 		(*StreamFrame_MachineSensors)(nil),
 		(*StreamFrame_MachineCheck)(nil),
+		(*StreamFrame_Volume)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3615,7 +3810,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,6 +28,10 @@ const (
 	AgentService_ResolveImage_FullMethodName    = "/berth.v1.AgentService/ResolveImage"
 	AgentService_FetchImage_FullMethodName      = "/berth.v1.AgentService/FetchImage"
 	AgentService_AnnounceRestart_FullMethodName = "/berth.v1.AgentService/AnnounceRestart"
+	AgentService_SignChassis_FullMethodName     = "/berth.v1.AgentService/SignChassis"
+	AgentService_OpenPool_FullMethodName        = "/berth.v1.AgentService/OpenPool"
+	AgentService_OpenVolume_FullMethodName      = "/berth.v1.AgentService/OpenVolume"
+	AgentService_CloseVolume_FullMethodName     = "/berth.v1.AgentService/CloseVolume"
 )
 
 // AgentServiceClient is the client API for AgentService service.
@@ -55,6 +59,15 @@ type AgentServiceClient interface {
 	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
 	// initializing until it registers again or the servers' agent_restart_timeout expires.
 	AnnounceRestart(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
+	// SignChassis issues the certificate with which the node connects to OVN's southbound database.
+	SignChassis(ctx context.Context, in *SignChassisRequest, opts ...grpc.CallOption) (*SignChassisResponse, error)
+	// OpenPool returns the settings and credentials of a storage pool.
+	OpenPool(ctx context.Context, in *OpenPoolRequest, opts ...grpc.CallOption) (*PoolAccess, error)
+	// OpenVolume records the node as a writer of a volume and returns access to it. It fails until
+	// every conflicting writer has closed the volume or has been fenced.
+	OpenVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
+	// CloseVolume reports that the node can no longer write to a volume for an allocation.
+	CloseVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
 }
 
 type agentServiceClient struct {
@@ -162,6 +175,46 @@ func (c *agentServiceClient) AnnounceRestart(ctx context.Context, in *AnnounceRe
 	return out, nil
 }
 
+func (c *agentServiceClient) SignChassis(ctx context.Context, in *SignChassisRequest, opts ...grpc.CallOption) (*SignChassisResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SignChassisResponse)
+	err := c.cc.Invoke(ctx, AgentService_SignChassis_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *agentServiceClient) OpenPool(ctx context.Context, in *OpenPoolRequest, opts ...grpc.CallOption) (*PoolAccess, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PoolAccess)
+	err := c.cc.Invoke(ctx, AgentService_OpenPool_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *agentServiceClient) OpenVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VolumeAccess)
+	err := c.cc.Invoke(ctx, AgentService_OpenVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *agentServiceClient) CloseVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CloseVolumeResponse)
+	err := c.cc.Invoke(ctx, AgentService_CloseVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AgentServiceServer is the server API for AgentService service.
 // All implementations must embed UnimplementedAgentServiceServer
 // for forward compatibility.
@@ -187,6 +240,15 @@ type AgentServiceServer interface {
 	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
 	// initializing until it registers again or the servers' agent_restart_timeout expires.
 	AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
+	// SignChassis issues the certificate with which the node connects to OVN's southbound database.
+	SignChassis(context.Context, *SignChassisRequest) (*SignChassisResponse, error)
+	// OpenPool returns the settings and credentials of a storage pool.
+	OpenPool(context.Context, *OpenPoolRequest) (*PoolAccess, error)
+	// OpenVolume records the node as a writer of a volume and returns access to it. It fails until
+	// every conflicting writer has closed the volume or has been fenced.
+	OpenVolume(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
+	// CloseVolume reports that the node can no longer write to a volume for an allocation.
+	CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
 	mustEmbedUnimplementedAgentServiceServer()
 }
 
@@ -217,6 +279,18 @@ func (UnimplementedAgentServiceServer) FetchImage(*FetchImageRequest, grpc.Serve
 }
 func (UnimplementedAgentServiceServer) AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AnnounceRestart not implemented")
+}
+func (UnimplementedAgentServiceServer) SignChassis(context.Context, *SignChassisRequest) (*SignChassisResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SignChassis not implemented")
+}
+func (UnimplementedAgentServiceServer) OpenPool(context.Context, *OpenPoolRequest) (*PoolAccess, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenPool not implemented")
+}
+func (UnimplementedAgentServiceServer) OpenVolume(context.Context, *OpenVolumeRequest) (*VolumeAccess, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenVolume not implemented")
+}
+func (UnimplementedAgentServiceServer) CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloseVolume not implemented")
 }
 func (UnimplementedAgentServiceServer) mustEmbedUnimplementedAgentServiceServer() {}
 func (UnimplementedAgentServiceServer) testEmbeddedByValue()                      {}
@@ -318,6 +392,78 @@ func _AgentService_AnnounceRestart_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentService_SignChassis_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SignChassisRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).SignChassis(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_SignChassis_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).SignChassis(ctx, req.(*SignChassisRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AgentService_OpenPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenPoolRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).OpenPool(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_OpenPool_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).OpenPool(ctx, req.(*OpenPoolRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AgentService_OpenVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).OpenVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_OpenVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).OpenVolume(ctx, req.(*OpenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AgentService_CloseVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).CloseVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_CloseVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).CloseVolume(ctx, req.(*OpenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AgentService_ServiceDesc is the grpc.ServiceDesc for AgentService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -332,6 +478,22 @@ var AgentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AnnounceRestart",
 			Handler:    _AgentService_AnnounceRestart_Handler,
+		},
+		{
+			MethodName: "SignChassis",
+			Handler:    _AgentService_SignChassis_Handler,
+		},
+		{
+			MethodName: "OpenPool",
+			Handler:    _AgentService_OpenPool_Handler,
+		},
+		{
+			MethodName: "OpenVolume",
+			Handler:    _AgentService_OpenVolume_Handler,
+		},
+		{
+			MethodName: "CloseVolume",
+			Handler:    _AgentService_CloseVolume_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

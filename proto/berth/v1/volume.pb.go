@@ -163,8 +163,11 @@ type Volume struct {
 	Intent         *VolumeIntent `protobuf:"bytes,12,opt,name=intent,proto3" json:"intent,omitempty"`
 	CreateRevision uint64        `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64        `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Set for a volume in a pool. Its node is empty if the pool is shared.
+	Spec          *VolumeSpec  `protobuf:"bytes,13,opt,name=spec,proto3" json:"spec,omitempty"`
+	State         *VolumeState `protobuf:"bytes,14,opt,name=state,proto3" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
@@ -293,6 +296,20 @@ func (x *Volume) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+func (x *Volume) GetSpec() *VolumeSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *Volume) GetState() *VolumeState {
+	if x != nil {
+		return x.State
+	}
+	return nil
 }
 
 // VolumeIntent holds the parameters of an unfinished change to a volume. It is empty for a deletion.
@@ -703,7 +720,9 @@ type CreateVolumeRequest struct {
 	// Namespace; empty means "default".
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Validate and authorize, but write nothing.
-	DryRun        bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Create the volume in a pool, with a size.
+	Spec          *VolumeSpec `protobuf:"bytes,21,opt,name=spec,proto3" json:"spec,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -780,6 +799,13 @@ func (x *CreateVolumeRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *CreateVolumeRequest) GetSpec() *VolumeSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
 // DeleteVolumeRequest names a volume.
 type DeleteVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -789,7 +815,9 @@ type DeleteVolumeRequest struct {
 	// If the node is down or was removed, delete the record and leave the data on the node.
 	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	// Namespace; empty means "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Destroy a volume in a pool immediately, instead of moving it to the recycle bin.
+	Purge         bool `protobuf:"varint,4,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -850,6 +878,13 @@ func (x *DeleteVolumeRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *DeleteVolumeRequest) GetPurge() bool {
+	if x != nil {
+		return x.Purge
+	}
+	return false
 }
 
 // DeleteVolumeResponse reports what was deleted.
@@ -977,11 +1012,270 @@ func (x *VolumeChanged) GetIntent() *VolumeIntent {
 	return nil
 }
 
+// UpdateVolumeRequest holds the new settings of a volume in a pool.
+type UpdateVolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Spec  *VolumeSpec            `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
+	// Name or ID of the node to move a local volume to.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// Validate and authorize, but write nothing.
+	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateVolumeRequest) Reset() {
+	*x = UpdateVolumeRequest{}
+	mi := &file_berth_v1_volume_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateVolumeRequest) ProtoMessage() {}
+
+func (x *UpdateVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateVolumeRequest.ProtoReflect.Descriptor instead.
+func (*UpdateVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *UpdateVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateVolumeRequest) GetSpec() *VolumeSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *UpdateVolumeRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *UpdateVolumeRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *UpdateVolumeRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// VolumeRef names a volume in a pool, or one of its snapshots or backups.
+type VolumeRef struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Name of the snapshot, or ID of the backup.
+	Item string `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
+	// Backup target. Default: that of the volume's backup block, or "default".
+	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeRef) Reset() {
+	*x = VolumeRef{}
+	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeRef) ProtoMessage() {}
+
+func (x *VolumeRef) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeRef.ProtoReflect.Descriptor instead.
+func (*VolumeRef) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *VolumeRef) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeRef) GetItem() string {
+	if x != nil {
+		return x.Item
+	}
+	return ""
+}
+
+func (x *VolumeRef) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *VolumeRef) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// ListVolumeBackupsResponse lists backups, oldest first.
+type ListVolumeBackupsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backups       []*VolumeBackup        `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListVolumeBackupsResponse) Reset() {
+	*x = ListVolumeBackupsResponse{}
+	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListVolumeBackupsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListVolumeBackupsResponse) ProtoMessage() {}
+
+func (x *ListVolumeBackupsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListVolumeBackupsResponse.ProtoReflect.Descriptor instead.
+func (*ListVolumeBackupsResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListVolumeBackupsResponse) GetBackups() []*VolumeBackup {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
+// PoolVolumeChanged is the log entry that writes or removes the record of a volume in a pool.
+type PoolVolumeChanged struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The stored modify_revision must equal this one. 0: the volume must not exist.
+	CheckRevision uint64 `protobuf:"varint,2,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
+	Remove        bool   `protobuf:"varint,3,opt,name=remove,proto3" json:"remove,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PoolVolumeChanged) Reset() {
+	*x = PoolVolumeChanged{}
+	mi := &file_berth_v1_volume_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolVolumeChanged) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolVolumeChanged) ProtoMessage() {}
+
+func (x *PoolVolumeChanged) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolVolumeChanged.ProtoReflect.Descriptor instead.
+func (*PoolVolumeChanged) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *PoolVolumeChanged) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *PoolVolumeChanged) GetCheckRevision() uint64 {
+	if x != nil {
+		return x.CheckRevision
+	}
+	return 0
+}
+
+func (x *PoolVolumeChanged) GetRemove() bool {
+	if x != nil {
+		return x.Remove
+	}
+	return false
+}
+
 var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x04\n" +
+	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x05\n" +
 	"\x06Volume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -998,7 +1292,9 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x06claims\x18\v \x03(\v2\x15.berth.v1.VolumeClaimR\x06claims\x12.\n" +
 	"\x06intent\x18\f \x01(\v2\x16.berth.v1.VolumeIntentR\x06intent\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"N\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12.\n" +
+	"\x04spec\x18\r \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x121\n" +
+	"\x05state\x18\x0e \x01(\v2\x15.berth.v1.VolumeStateB\x04\xf0\xe0\x18\x03R\x05state\"N\n" +
 	"\x06Status\x12\t\n" +
 	"\x05ready\x10\x00\x12\f\n" +
 	"\bcreating\x10\x01\x12\f\n" +
@@ -1039,19 +1335,21 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xa4\x01\n" +
+	"consistent\"\xd4\x01\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04mode\x18\x04 \x01(\tR\x04mode\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1d\n" +
-	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\"q\n" +
+	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12.\n" +
+	"\x04spec\x18\x15 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\"\x8d\x01\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"3\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1a\n" +
+	"\x05purge\x18\x04 \x01(\bB\x04\xf0\xe0\x18\x03R\x05purge\"3\n" +
 	"\x14DeleteVolumeResponse\x12\x1b\n" +
 	"\tdata_kept\x18\x01 \x01(\bR\bdataKept\"\x81\x02\n" +
 	"\rVolumeChanged\x126\n" +
@@ -1067,12 +1365,37 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x06delete\x10\x01\x12\t\n" +
 	"\x05abort\x10\x02\x12\n" +
 	"\n" +
-	"\x06detach\x10\x032\x8b\x03\n" +
+	"\x06detach\x10\x03\"\xa4\x01\n" +
+	"\x13UpdateVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
+	"\x04spec\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12\x17\n" +
+	"\adry_run\x18\x14 \x01(\bR\x06dryRun\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"i\n" +
+	"\tVolumeRef\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04item\x18\x02 \x01(\tR\x04item\x12\x16\n" +
+	"\x06target\x18\x03 \x01(\tR\x06target\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"M\n" +
+	"\x19ListVolumeBackupsResponse\x120\n" +
+	"\abackups\x18\x01 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\"|\n" +
+	"\x11PoolVolumeChanged\x12(\n" +
+	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12%\n" +
+	"\x0echeck_revision\x18\x02 \x01(\x04R\rcheckRevision\x12\x16\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove2\xdd\t\n" +
 	"\rVolumeService\x12_\n" +
 	"\vListVolumes\x12\x1c.berth.v1.ListVolumesRequest\x1a\x1d.berth.v1.ListVolumesResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/volumes\x12U\n" +
 	"\tGetVolume\x12\x1a.berth.v1.GetVolumeRequest\x1a\x10.berth.v1.Volume\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/volumes/{name}\x12W\n" +
 	"\fCreateVolume\x12\x1d.berth.v1.CreateVolumeRequest\x1a\x10.berth.v1.Volume\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/volumes\x12i\n" +
-	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}\x12^\n" +
+	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12]\n" +
+	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12h\n" +
+	"\x0eSnapshotVolume\x12\x13.berth.v1.VolumeRef\x1a\x18.berth.v1.VolumeSnapshot\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/volumes/{name}/snapshots\x12j\n" +
+	"\x14DeleteVolumeSnapshot\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"+\x82\xd3\xe4\x93\x02%*#/v1/volumes/{name}/snapshots/{item}\x12l\n" +
+	"\fRevertVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"5\x82\xd3\xe4\x93\x02/:\x01*\"*/v1/volumes/{name}/snapshots/{item}/revert\x12b\n" +
+	"\fBackupVolume\x12\x13.berth.v1.VolumeRef\x1a\x16.berth.v1.VolumeBackup\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/backups\x12q\n" +
+	"\x11ListVolumeBackups\x12\x13.berth.v1.VolumeRef\x1a#.berth.v1.ListVolumeBackupsResponse\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/volumes/{name}/backups\x12v\n" +
+	"\x12VerifyVolumeBackup\x12\x13.berth.v1.VolumeRef\x1a\x16.berth.v1.VolumeBackup\"3\x82\xd3\xe4\x93\x02-:\x01*\"(/v1/volumes/{name}/backups/{item}/verifyB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_volume_proto_rawDescOnce sync.Once
@@ -1087,46 +1410,76 @@ func file_berth_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_berth_v1_volume_proto_goTypes = []any{
-	(Volume_Status)(0),            // 0: berth.v1.Volume.Status
-	(VolumeChanged_Action)(0),     // 1: berth.v1.VolumeChanged.Action
-	(*Volume)(nil),                // 2: berth.v1.Volume
-	(*VolumeIntent)(nil),          // 3: berth.v1.VolumeIntent
-	(*VolumeClaim)(nil),           // 4: berth.v1.VolumeClaim
-	(*ListVolumesRequest)(nil),    // 5: berth.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),   // 6: berth.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),      // 7: berth.v1.GetVolumeRequest
-	(*CreateVolumeRequest)(nil),   // 8: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),   // 9: berth.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),  // 10: berth.v1.DeleteVolumeResponse
-	(*VolumeChanged)(nil),         // 11: berth.v1.VolumeChanged
-	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
+	(Volume_Status)(0),                // 0: berth.v1.Volume.Status
+	(VolumeChanged_Action)(0),         // 1: berth.v1.VolumeChanged.Action
+	(*Volume)(nil),                    // 2: berth.v1.Volume
+	(*VolumeIntent)(nil),              // 3: berth.v1.VolumeIntent
+	(*VolumeClaim)(nil),               // 4: berth.v1.VolumeClaim
+	(*ListVolumesRequest)(nil),        // 5: berth.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),       // 6: berth.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 7: berth.v1.GetVolumeRequest
+	(*CreateVolumeRequest)(nil),       // 8: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 9: berth.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 10: berth.v1.DeleteVolumeResponse
+	(*VolumeChanged)(nil),             // 11: berth.v1.VolumeChanged
+	(*UpdateVolumeRequest)(nil),       // 12: berth.v1.UpdateVolumeRequest
+	(*VolumeRef)(nil),                 // 13: berth.v1.VolumeRef
+	(*ListVolumeBackupsResponse)(nil), // 14: berth.v1.ListVolumeBackupsResponse
+	(*PoolVolumeChanged)(nil),         // 15: berth.v1.PoolVolumeChanged
+	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
+	(*VolumeSpec)(nil),                // 17: berth.v1.VolumeSpec
+	(*VolumeState)(nil),               // 18: berth.v1.VolumeState
+	(*durationpb.Duration)(nil),       // 19: google.protobuf.Duration
+	(*VolumeBackup)(nil),              // 20: berth.v1.VolumeBackup
+	(*VolumeSnapshot)(nil),            // 21: berth.v1.VolumeSnapshot
 }
 var file_berth_v1_volume_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Volume.status:type_name -> berth.v1.Volume.Status
-	12, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
+	16, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
 	4,  // 2: berth.v1.Volume.claims:type_name -> berth.v1.VolumeClaim
 	3,  // 3: berth.v1.Volume.intent:type_name -> berth.v1.VolumeIntent
-	13, // 4: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
-	2,  // 5: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
-	13, // 6: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 7: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
-	3,  // 8: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
-	5,  // 9: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
-	7,  // 10: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
-	8,  // 11: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
-	9,  // 12: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
-	6,  // 13: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 14: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 15: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 16: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	17, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
+	18, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
+	19, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 7: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
+	19, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
+	17, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	1,  // 10: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
+	3,  // 11: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
+	17, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	20, // 13: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
+	2,  // 14: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
+	5,  // 15: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
+	7,  // 16: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
+	8,  // 17: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
+	9,  // 18: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
+	12, // 19: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
+	13, // 20: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
+	13, // 21: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	13, // 22: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	13, // 23: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	13, // 24: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	13, // 25: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	13, // 26: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 27: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 28: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 29: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 30: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	2,  // 31: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	2,  // 32: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	21, // 33: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 34: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 35: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	20, // 36: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	14, // 37: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	20, // 38: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	27, // [27:39] is the sub-list for method output_type
+	15, // [15:27] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_proto_init() }
@@ -1135,13 +1488,14 @@ func file_berth_v1_volume_proto_init() {
 		return
 	}
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_storage_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_proto_rawDesc), len(file_berth_v1_volume_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   10,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,10 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	VolumeService_ListVolumes_FullMethodName  = "/berth.v1.VolumeService/ListVolumes"
-	VolumeService_GetVolume_FullMethodName    = "/berth.v1.VolumeService/GetVolume"
-	VolumeService_CreateVolume_FullMethodName = "/berth.v1.VolumeService/CreateVolume"
-	VolumeService_DeleteVolume_FullMethodName = "/berth.v1.VolumeService/DeleteVolume"
+	VolumeService_ListVolumes_FullMethodName          = "/berth.v1.VolumeService/ListVolumes"
+	VolumeService_GetVolume_FullMethodName            = "/berth.v1.VolumeService/GetVolume"
+	VolumeService_CreateVolume_FullMethodName         = "/berth.v1.VolumeService/CreateVolume"
+	VolumeService_DeleteVolume_FullMethodName         = "/berth.v1.VolumeService/DeleteVolume"
+	VolumeService_UpdateVolume_FullMethodName         = "/berth.v1.VolumeService/UpdateVolume"
+	VolumeService_RestoreVolume_FullMethodName        = "/berth.v1.VolumeService/RestoreVolume"
+	VolumeService_SnapshotVolume_FullMethodName       = "/berth.v1.VolumeService/SnapshotVolume"
+	VolumeService_DeleteVolumeSnapshot_FullMethodName = "/berth.v1.VolumeService/DeleteVolumeSnapshot"
+	VolumeService_RevertVolume_FullMethodName         = "/berth.v1.VolumeService/RevertVolume"
+	VolumeService_BackupVolume_FullMethodName         = "/berth.v1.VolumeService/BackupVolume"
+	VolumeService_ListVolumeBackups_FullMethodName    = "/berth.v1.VolumeService/ListVolumeBackups"
+	VolumeService_VerifyVolumeBackup_FullMethodName   = "/berth.v1.VolumeService/VerifyVolumeBackup"
 )
 
 // VolumeServiceClient is the client API for VolumeService service.
@@ -39,6 +47,22 @@ type VolumeServiceClient interface {
 	CreateVolume(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
 	DeleteVolume(ctx context.Context, in *DeleteVolumeRequest, opts ...grpc.CallOption) (*DeleteVolumeResponse, error)
+	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
+	UpdateVolume(ctx context.Context, in *UpdateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// RestoreVolume takes a deleted volume out of the recycle bin.
+	RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
+	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
+	SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error)
+	// DeleteVolumeSnapshot deletes a snapshot.
+	DeleteVolumeSnapshot(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
+	// RevertVolume replaces the content of an unclaimed volume with a snapshot.
+	RevertVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
+	// BackupVolume creates a backup.
+	BackupVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeBackup, error)
+	// ListVolumeBackups lists the backups of a volume, which need not exist.
+	ListVolumeBackups(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*ListVolumeBackupsResponse, error)
+	// VerifyVolumeBackup reads a backup completely and checks it.
+	VerifyVolumeBackup(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeBackup, error)
 }
 
 type volumeServiceClient struct {
@@ -89,6 +113,86 @@ func (c *volumeServiceClient) DeleteVolume(ctx context.Context, in *DeleteVolume
 	return out, nil
 }
 
+func (c *volumeServiceClient) UpdateVolume(ctx context.Context, in *UpdateVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, VolumeService_UpdateVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, VolumeService_RestoreVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VolumeSnapshot)
+	err := c.cc.Invoke(ctx, VolumeService_SnapshotVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) DeleteVolumeSnapshot(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, VolumeService_DeleteVolumeSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) RevertVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, VolumeService_RevertVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) BackupVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeBackup, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VolumeBackup)
+	err := c.cc.Invoke(ctx, VolumeService_BackupVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) ListVolumeBackups(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*ListVolumeBackupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListVolumeBackupsResponse)
+	err := c.cc.Invoke(ctx, VolumeService_ListVolumeBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) VerifyVolumeBackup(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeBackup, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VolumeBackup)
+	err := c.cc.Invoke(ctx, VolumeService_VerifyVolumeBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // VolumeServiceServer is the server API for VolumeService service.
 // All implementations must embed UnimplementedVolumeServiceServer
 // for forward compatibility.
@@ -103,6 +207,22 @@ type VolumeServiceServer interface {
 	CreateVolume(context.Context, *CreateVolumeRequest) (*Volume, error)
 	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
 	DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error)
+	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
+	UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error)
+	// RestoreVolume takes a deleted volume out of the recycle bin.
+	RestoreVolume(context.Context, *VolumeRef) (*Volume, error)
+	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
+	SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error)
+	// DeleteVolumeSnapshot deletes a snapshot.
+	DeleteVolumeSnapshot(context.Context, *VolumeRef) (*Volume, error)
+	// RevertVolume replaces the content of an unclaimed volume with a snapshot.
+	RevertVolume(context.Context, *VolumeRef) (*Volume, error)
+	// BackupVolume creates a backup.
+	BackupVolume(context.Context, *VolumeRef) (*VolumeBackup, error)
+	// ListVolumeBackups lists the backups of a volume, which need not exist.
+	ListVolumeBackups(context.Context, *VolumeRef) (*ListVolumeBackupsResponse, error)
+	// VerifyVolumeBackup reads a backup completely and checks it.
+	VerifyVolumeBackup(context.Context, *VolumeRef) (*VolumeBackup, error)
 	mustEmbedUnimplementedVolumeServiceServer()
 }
 
@@ -124,6 +244,30 @@ func (UnimplementedVolumeServiceServer) CreateVolume(context.Context, *CreateVol
 }
 func (UnimplementedVolumeServiceServer) DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) RestoreVolume(context.Context, *VolumeRef) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error) {
+	return nil, status.Error(codes.Unimplemented, "method SnapshotVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) DeleteVolumeSnapshot(context.Context, *VolumeRef) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteVolumeSnapshot not implemented")
+}
+func (UnimplementedVolumeServiceServer) RevertVolume(context.Context, *VolumeRef) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevertVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) BackupVolume(context.Context, *VolumeRef) (*VolumeBackup, error) {
+	return nil, status.Error(codes.Unimplemented, "method BackupVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) ListVolumeBackups(context.Context, *VolumeRef) (*ListVolumeBackupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListVolumeBackups not implemented")
+}
+func (UnimplementedVolumeServiceServer) VerifyVolumeBackup(context.Context, *VolumeRef) (*VolumeBackup, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyVolumeBackup not implemented")
 }
 func (UnimplementedVolumeServiceServer) mustEmbedUnimplementedVolumeServiceServer() {}
 func (UnimplementedVolumeServiceServer) testEmbeddedByValue()                       {}
@@ -218,6 +362,150 @@ func _VolumeService_DeleteVolume_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _VolumeService_UpdateVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).UpdateVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_UpdateVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).UpdateVolume(ctx, req.(*UpdateVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_RestoreVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).RestoreVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_RestoreVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).RestoreVolume(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_SnapshotVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).SnapshotVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_SnapshotVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).SnapshotVolume(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_DeleteVolumeSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).DeleteVolumeSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_DeleteVolumeSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).DeleteVolumeSnapshot(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_RevertVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).RevertVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_RevertVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).RevertVolume(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_BackupVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).BackupVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_BackupVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).BackupVolume(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_ListVolumeBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).ListVolumeBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_ListVolumeBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).ListVolumeBackups(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_VerifyVolumeBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VolumeRef)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).VerifyVolumeBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_VerifyVolumeBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).VerifyVolumeBackup(ctx, req.(*VolumeRef))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // VolumeService_ServiceDesc is the grpc.ServiceDesc for VolumeService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -240,6 +528,38 @@ var VolumeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteVolume",
 			Handler:    _VolumeService_DeleteVolume_Handler,
+		},
+		{
+			MethodName: "UpdateVolume",
+			Handler:    _VolumeService_UpdateVolume_Handler,
+		},
+		{
+			MethodName: "RestoreVolume",
+			Handler:    _VolumeService_RestoreVolume_Handler,
+		},
+		{
+			MethodName: "SnapshotVolume",
+			Handler:    _VolumeService_SnapshotVolume_Handler,
+		},
+		{
+			MethodName: "DeleteVolumeSnapshot",
+			Handler:    _VolumeService_DeleteVolumeSnapshot_Handler,
+		},
+		{
+			MethodName: "RevertVolume",
+			Handler:    _VolumeService_RevertVolume_Handler,
+		},
+		{
+			MethodName: "BackupVolume",
+			Handler:    _VolumeService_BackupVolume_Handler,
+		},
+		{
+			MethodName: "ListVolumeBackups",
+			Handler:    _VolumeService_ListVolumeBackups_Handler,
+		},
+		{
+			MethodName: "VerifyVolumeBackup",
+			Handler:    _VolumeService_VerifyVolumeBackup_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -25,6 +25,7 @@ const (
 	Privileged
 	SecretRead
 	SecretWrite
+	Network
 
 	ClusterRead
 	ClusterWrite
@@ -42,6 +43,7 @@ const (
 
 var capabilityNames = []string{
 	"read", "logs", "files", "submit", "lifecycle", "storage", "exec", "console", "host-mount", "privileged", "secret-read", "secret-write",
+	"network",
 	"cluster-read", "cluster-write", "node-write", "image-write", "schedule", "admin", "backup",
 }
 
