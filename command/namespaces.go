@@ -69,6 +69,9 @@ func (a *app) namespaceStatus() *cobra.Command {
 			if n.GetWeight() > 1 {
 				a.Printf("weight %d\n", n.GetWeight())
 			}
+			if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
+				a.Printf("has the default quota, from the limit max_share_percent\n")
+			}
 			if n.GetBorrow() {
 				a.Printf("may borrow idle quota\n")
 			}

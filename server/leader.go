@@ -14,6 +14,8 @@ import (
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
 )
@@ -54,6 +56,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"keyring":             untilCancelled(s.keyring.Run),
 		"machines":            untilCancelled(s.api.RunMachines),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
+		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {
 		wg.Go(func() { controller.Supervise(ctx, log, name, run) })

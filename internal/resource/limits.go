@@ -35,6 +35,7 @@ var DefaultLimits = &Kind[*berthv1.Limits]{
 	},
 	Example: &berthv1.Limits{
 		MaxPriority: new(uint32(50)), Preempt: new(false), StaticPorts: []string{"1024-65535"}, MaxMemoryPercent: new(uint32(200)),
+		MaxSharePercent: new(uint32(50)), WholeNode: new(false), MaxPorts: new(uint32(16)), UnsizedVolumes: new(false),
 		MinOomScoreAdj: new(int32(0)), MaxCount: map[string]string{"job": "10000", "volume": "16", "*": "1000"},
 	},
 	Validate: validateLimits, Columns: limitsColumns,
@@ -42,6 +43,7 @@ var DefaultLimits = &Kind[*berthv1.Limits]{
 
 var limitsColumns = []Column[*berthv1.Limits]{
 	{"priority", func(l *berthv1.Limits) string { return optional(l.MaxPriority) }},
+	{"share %", func(l *berthv1.Limits) string { return optional(l.MaxSharePercent) }},
 	{"preempt", func(l *berthv1.Limits) string { return optional(l.Preempt) }},
 	{"pools", func(l *berthv1.Limits) string { return strings.Join(l.GetNodePools(), ",") }},
 	{"drivers", func(l *berthv1.Limits) string { return strings.Join(l.GetDrivers(), ",") }},

@@ -34,8 +34,23 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 	if !allows(l.GetNodePools(), job.GetNodePool()) {
 		refuse("node_pool", "allows only the node pools %s, not %q", strings.Join(l.GetNodePools(), ", "), job.GetNodePool())
 	}
+	tolerates := func(field string, tolerations []*berthv1.Toleration) {
+		for _, t := range tolerations {
+			if !allows(l.GetTolerations(), t.GetKey()) {
+				refuse(field, "allows only tolerations of the taints %s, not %q", strings.Join(l.GetTolerations(), ", "), t.GetKey())
+			}
+		}
+	}
+	tolerates("tolerations", job.GetTolerations())
 	for _, g := range job.GetGroups() {
 		group := "groups[" + g.GetName() + "]"
+		tolerates(group+".tolerations", g.GetTolerations())
+		if l.WholeNode != nil && !l.GetWholeNode() && g.GetWholeNode() && g.MetalTask() == nil {
+			refuse(group+".whole_node", "does not allow reserving whole nodes")
+		}
+		if n := reservedPorts(g); l.MaxPorts != nil && n > l.GetMaxPorts() {
+			refuse(group+".network.ports", "allows at most %d ports for an instance, not %d", l.GetMaxPorts(), n)
+		}
 		if l.HostNetwork != nil && !l.GetHostNetwork() && g.NetworkMode() == "host" {
 			refuse(group+".network.mode", `does not allow the network mode "host"`)
 		}
@@ -63,6 +78,17 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 			}
 		}
 	}
+}
+
+// reservedPorts returns how many of a node's ports an instance of a group reserves.
+func reservedPorts(g *berthv1.Group) (n uint32) {
+	if len(g.GetNetwork().GetAttachments()) > 0 {
+		return 0
+	}
+	for _, p := range g.GetNetwork().GetPorts() {
+		n += max(1, p.GetCount())
+	}
+	return n
 }
 
 // LimitDefaultPriority lowers a canonical job's priority to the limit, if the job that was sent

@@ -45,6 +45,9 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 		if err := invalid(jobspec.Validate(child)); err != nil {
 			return nil, err
 		}
+		if err := s.a.limitShare(ctx, child.GetNamespace()); err != nil {
+			return nil, err
+		}
 		child.SubmitTime = timestamppb.Now()
 		eval := newEvaluation(child, berthv1.Evaluation_job_changed)
 		_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
@@ -126,6 +129,9 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	}
 	child, err := applyLimits(ctx, view, schedule.Forced(job, uuid.NewString()[:8]))
 	if err != nil {
+		return nil, err
+	}
+	if err := s.a.limitShare(ctx, child.GetNamespace()); err != nil {
 		return nil, err
 	}
 	eval := newEvaluation(child, berthv1.Evaluation_requested)

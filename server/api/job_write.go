@@ -83,6 +83,9 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if check && stored.GetSpecRevision() != checkRevision {
 			return nil, revisionConflict(job.GetName(), checkRevision, stored.GetSpecRevision())
 		}
+		if err := s.a.limitShare(ctx, job.GetNamespace()); err != nil {
+			return nil, err
+		}
 		rerun := stored.Failed() && r.scaling == nil
 		if stored != nil && !stored.GetStopped() && !rerun && sameSpec(job, stored) {
 			eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)

@@ -5,9 +5,11 @@ import (
 	"iter"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -22,6 +24,14 @@ func limitsOf(ctx context.Context, view *state.View, namespace string) *berthv1.
 // checkCount refuses one more object of a kind if its namespace has reached the limit.
 func checkCount[T any](ctx context.Context, view *state.View, kind, namespace string, existing iter.Seq[T]) error {
 	return resourcerules.CheckCount(existing, resource.MaxCount(limitsOf(ctx, view, namespace), kind), kind, namespace)
+}
+
+// checkUnsizedVolume refuses a volume without a size if the limits forbid those.
+func checkUnsizedVolume(ctx context.Context, view *state.View, namespace string) error {
+	if l := limitsOf(ctx, view, namespace); l != nil && l.UnsizedVolumes != nil && !l.GetUnsizedVolumes() {
+		return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).WithRemedy("give a size, such as -size 10GiB")
+	}
+	return nil
 }
 
 // applyLimits is the admission step for a namespace's limits. Every call that adds work uses it.
@@ -40,4 +50,13 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 // limitDefaultPriority lowers a default priority that the namespace's limits would refuse.
 func limitDefaultPriority(ctx context.Context, view *state.View, job, sent *berthv1.Job) *berthv1.Job {
 	return resource.LimitDefaultPriority(limitsOf(ctx, view, job.GetNamespace()), job, sent)
+}
+
+// limitShare gives a namespace its default quota before the caller adds work to it.
+func (a *API) limitShare(ctx context.Context, namespace string) (err error) {
+	view := a.store.View()
+	if first := share.First(view, namespace, limitsOf(ctx, view, namespace)); first != nil {
+		_, err = a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} })
+	}
+	return err
 }

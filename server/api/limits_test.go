@@ -35,6 +35,8 @@ func TestLimits(t *testing.T) {
 	c.rest(operator, "PUT", "/v1/resources/default_limits/default", `{"spec": `+protojson.Format(resource.Encode(resource.DefaultLimits.Example))+`}`).contains(t, 200, "")
 	for want, parts := range map[string][3]string{
 		"priority of at most 50":      {`"priority": 51,`, "", plain},
+		"reserving whole nodes":       {"", `"whole_node": true,`, plain},
+		"at most 16 ports":            {"", `"network": {"ports": [{"name": "p", "static": 2000, "count": 17}]},`, plain},
 		"static port 1023":            {"", `"network": {"ports": [{"name": "p", "static": 1023, "count": 2}]},`, plain},
 		"which is 32 MiB":             {"", "", plain + `"resources": {"memory_mib": 16, "memory_max_mib": 33},`},
 		"oom_score_adj of at least 0": {"", "", `"config": {"command": "true", "oom_score_adj": -1},`},
@@ -58,6 +60,9 @@ func TestLimits(t *testing.T) {
 	submit(operator, "a", `"node_pool": "all",`, "", plain).contains(t, 403, "only the node pools lab")
 	limit(`{"host_network": false}`).contains(t, 200, "")
 	submit(developer, "a", "", "", plain).contains(t, 403, `mode "host"`)
+	limit(`{"tolerations": ["gpu"]}`).contains(t, 200, "")
+	submit(developer, "a", `"tolerations": [{"key": "gpu", "operator": "exists"}],`, "", plain).contains(t, 200, "")
+	submit(developer, "a", "", `"tolerations": [{"operator": "exists"}],`, plain).contains(t, 403, "only tolerations of the taints gpu")
 	limit(`{"drivers": ["container"]}`).contains(t, 200, "")
 	submit(developer, "a", "", "", plain).contains(t, 403, "only the drivers container")
 
@@ -138,4 +143,15 @@ func TestSetRecordsOnlyWhatTheCallerMayDelete(t *testing.T) {
 	put("operator", `"namespace//lab", "policy//p"`, "namespace//lab")
 	put("developer:lab", `"namespace//lab", "job/lab/a", "var/lab/a/b", "job/shop/a", "job//a", "limits//lab", "limits/lab/lab", "Limits/lab/lab",
 		"namespace/lab/shop", "policy/lab/p", "reservation/lab/r", "default_limits/lab/default", "apply_set/shop/s"`, "namespace//lab", "job/lab/a", "var/lab/a/b")
+}
+
+func TestVariableInUse(t *testing.T) {
+	c := newSecuredCluster(t)
+	operator := c.token("operator")
+	c.rest(operator, "POST", "/v1/variables", `{"variable": {"name": "db", "items": {"k": "v"}}}`).contains(t, 200, "")
+	c.rest(operator, "POST", "/v1/jobs", `{"job": {"name": "web", "groups": [{"name": "g", "tasks": [{"name": "t", "driver": "exec",
+		"config": {"command": "true"}, "templates": [{"destination": "secrets/x", "data": "{{ (var \"db\").k }}"}]}]}]}}`).contains(t, 200, "")
+	c.rest(operator, "DELETE", "/v1/variables/db?if_unused=true", "").contains(t, 409, "used by job web")
+	c.rest(operator, "DELETE", "/v1/jobs/web", "").contains(t, 200, "")
+	c.rest(operator, "DELETE", "/v1/variables/db?if_unused=true", "").contains(t, 200, "")
 }

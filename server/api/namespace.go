@@ -56,7 +56,7 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 			}
 		}
 	}
-	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.GetQuota(), Used: used.Quota()}, nil
+	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: used.Quota()}, nil
 }
 
 func findNamespace(view *state.View, name string) (*berthv1.Namespace, error) {
@@ -79,7 +79,7 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 			WithRemedy("set a quota, or turn borrowing off")
 	}
 	ns := proto.CloneOf(q.GetNamespace())
-	ns.CreateRevision, ns.ModifyRevision = 0, 0
+	ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = 0, 0, nil
 	if q.GetDryRun() {
 		return ns, nil
 	}

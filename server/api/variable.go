@@ -179,6 +179,11 @@ func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVa
 			return nil, err
 		}
 	}
+	if q.GetIfUnused() {
+		if err := checkVariableUnused(s.a.store.View(), stored); err != nil {
+			return nil, err
+		}
+	}
 	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{
 			Namespace: ns, Name: q.GetName(), Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(),

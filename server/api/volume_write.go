@@ -30,6 +30,9 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 		return nil, err
 	}
 	if view.Volume(q.GetNamespace(), q.GetName(), node.GetId()) == nil {
+		if err := checkUnsizedVolume(ctx, view, q.GetNamespace()); err != nil {
+			return nil, err
+		}
 		if err := checkCount(ctx, view, "volume", q.GetNamespace(), view.Volumes(q.GetNamespace())); err != nil {
 			return nil, err
 		}

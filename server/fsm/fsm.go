@@ -203,6 +203,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.createEvaluations(f.EvaluationsCreated)
 	case *berthv1.LogEntry_NamespaceSet:
 		return a.setNamespace(f.NamespaceSet)
+	case *berthv1.LogEntry_DefaultQuotaSet:
+		return a.setDefaultQuota(f.DefaultQuotaSet)
 	case *berthv1.LogEntry_NamespaceDeleted:
 		return a.deleteNamespace(f.NamespaceDeleted)
 	case *berthv1.LogEntry_SchedulerConfigSet:

@@ -52,7 +52,7 @@ func (g *grants) rebuild(view *state.View) {
 		}
 	}
 	for ns := range view.Namespaces() {
-		g.quotas.Open(ns.GetName(), ns.GetQuota(), g.heldIn(view, ns.GetName()))
+		g.quotas.Open(ns.GetName(), ns.EffectiveQuota(), g.heldIn(view, ns.GetName()))
 		g.quotas.SetBorrowing(ns.GetName(), ns.GetBorrow())
 	}
 }

@@ -166,16 +166,30 @@ func (a *applier) setNamespace(ns *berthv1.Namespace) error {
 		return problem.New(problem.Invalid, "name", "the namespace has no name")
 	}
 	stored := a.Namespace(ns.GetName())
-	a.PutNamespace(cloneWith(ns, func(n *berthv1.Namespace) {
-		n.CreateRevision = a.Revision()
+	a.putNamespace(cloneWith(ns, func(n *berthv1.Namespace) {
+		n.CreateRevision, n.DefaultQuota = a.Revision(), stored.GetDefaultQuota()
 		if stored != nil {
 			n.CreateRevision = stored.GetCreateRevision()
 		}
-		n.ModifyRevision = a.Revision()
 	}))
-	a.grants.quotas.Open(ns.GetName(), ns.GetQuota(), a.grants.heldIn(a, ns.GetName()))
-	a.grants.quotas.SetBorrowing(ns.GetName(), ns.GetBorrow())
 	return nil
+}
+
+func (a *applier) setDefaultQuota(cmd *berthv1.DefaultQuotaSet) error {
+	stored := a.Namespace(cmd.GetNamespace())
+	if stored == nil {
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetNamespace())
+	}
+	a.putNamespace(cloneWith(stored, func(n *berthv1.Namespace) { n.DefaultQuota = cmd.GetQuota() }))
+	return nil
+}
+
+// putNamespace takes ownership of ns, stores it and applies its quota.
+func (a *applier) putNamespace(ns *berthv1.Namespace) {
+	ns.ModifyRevision = a.Revision()
+	a.PutNamespace(ns)
+	a.grants.quotas.Open(ns.GetName(), ns.EffectiveQuota(), a.grants.heldIn(a, ns.GetName()))
+	a.grants.quotas.SetBorrowing(ns.GetName(), ns.GetBorrow())
 }
 
 func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {

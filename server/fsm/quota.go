@@ -45,7 +45,7 @@ func (f *FSM) AuditQuotas() []error {
 	view := f.store.View()
 	var errs []error
 	for ns := range view.Namespaces() {
-		if ns.GetQuota() == nil {
+		if ns.EffectiveQuota() == nil {
 			continue
 		}
 		var used scheduler.Use

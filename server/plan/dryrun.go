@@ -269,7 +269,7 @@ func fleetOf(view *state.View, now time.Time) *scheduler.Fleet {
 	reservations, _ := activeReservations(view, now)
 	fleet.Reserve(reservations)
 	for ns := range view.Namespaces() {
-		fleet.SetQuota(ns.GetName(), ns.GetQuota(), func(func(*berthv1.Alloc) bool) {})
+		fleet.SetQuota(ns.GetName(), ns.EffectiveQuota(), func(func(*berthv1.Alloc) bool) {})
 		fleet.SetBorrowing(ns.GetName(), ns.GetBorrow())
 	}
 	for job := range view.Jobs("", "") {

@@ -88,7 +88,7 @@ func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berth
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.changed)) {
 		ns := l.view.Namespace(name)
-		quota := ns.GetQuota()
+		quota := ns.EffectiveQuota()
 		if quota == nil && ns != nil && q.countAll {
 			quota = &berthv1.Quota{}
 		}

@@ -75,6 +75,6 @@ func (h variables) write(ctx context.Context, c *Change) error {
 }
 
 func (h variables) delete(ctx context.Context, o *Object) error {
-	_, err := h.Variables.DeleteVariable(ctx, &berthv1.DeleteVariableRequest{Namespace: o.Namespace, Name: o.Name})
+	_, err := h.Variables.DeleteVariable(ctx, &berthv1.DeleteVariableRequest{Namespace: o.Namespace, Name: o.Name, IfUnused: true})
 	return err
 }

@@ -46,15 +46,19 @@ type Limits struct {
 	// Largest number of objects, by kind: "job", "variable", "volume" or a kind of resource. "*"
 	// applies to each kind that is not listed.
 	MaxCount map[string]string `protobuf:"bytes,9,rep,name=max_count,json=maxCount,proto3" json:"max_count,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// For a namespace without a quota: the percentage of the cluster's CPU, memory, disk and devices
-	// that it may use.
+	// For a namespace without a quota: the percentage of the CPU, memory, disk and devices of its node
+	// pools that it may use, and of each storage pool.
 	MaxSharePercent *uint32 `protobuf:"varint,10,opt,name=max_share_percent,json=maxSharePercent,proto3,oneof" json:"max_share_percent,omitempty"`
 	// Whether groups may reserve whole nodes.
 	WholeNode *bool `protobuf:"varint,11,opt,name=whole_node,json=wholeNode,proto3,oneof" json:"whole_node,omitempty"`
 	// Keys of the taints that jobs may tolerate, or "none".
-	Tolerations   []string `protobuf:"bytes,12,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tolerations []string `protobuf:"bytes,12,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
+	// Largest number of a node's ports that one instance may reserve.
+	MaxPorts *uint32 `protobuf:"varint,13,opt,name=max_ports,json=maxPorts,proto3,oneof" json:"max_ports,omitempty"`
+	// Whether volumes may be created without a size. Such a volume can fill its node's disk.
+	UnsizedVolumes *bool `protobuf:"varint,14,opt,name=unsized_volumes,json=unsizedVolumes,proto3,oneof" json:"unsized_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -171,11 +175,25 @@ func (x *Limits) GetTolerations() []string {
 	return nil
 }
 
+func (x *Limits) GetMaxPorts() uint32 {
+	if x != nil && x.MaxPorts != nil {
+		return *x.MaxPorts
+	}
+	return 0
+}
+
+func (x *Limits) GetUnsizedVolumes() bool {
+	if x != nil && x.UnsizedVolumes != nil {
+		return *x.UnsizedVolumes
+	}
+	return false
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xd7\x05\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xc9\x06\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -191,7 +209,9 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	" \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x05R\x0fmaxSharePercent\x88\x01\x01\x12\"\n" +
 	"\n" +
 	"whole_node\x18\v \x01(\bH\x06R\twholeNode\x88\x01\x01\x12 \n" +
-	"\vtolerations\x18\f \x03(\tR\vtolerations\x1a;\n" +
+	"\vtolerations\x18\f \x03(\tR\vtolerations\x12 \n" +
+	"\tmax_ports\x18\r \x01(\rH\aR\bmaxPorts\x88\x01\x01\x12,\n" +
+	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -202,7 +222,10 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\x13_max_memory_percentB\x14\n" +
 	"\x12_min_oom_score_adjB\x14\n" +
 	"\x12_max_share_percentB\r\n" +
-	"\v_whole_nodeB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\v_whole_nodeB\f\n" +
+	"\n" +
+	"_max_portsB\x12\n" +
+	"\x10_unsized_volumesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

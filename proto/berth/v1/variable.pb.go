@@ -511,6 +511,8 @@ type DeleteVariableRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Check         bool                   `protobuf:"varint,2,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64                 `protobuf:"varint,3,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
+	// Fail if a job that is not stopped names the variable.
+	IfUnused bool `protobuf:"varint,4,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
 	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -566,6 +568,13 @@ func (x *DeleteVariableRequest) GetCheckRevision() uint64 {
 		return x.CheckRevision
 	}
 	return 0
+}
+
+func (x *DeleteVariableRequest) GetIfUnused() bool {
+	if x != nil {
+		return x.IfUnused
+	}
+	return false
 }
 
 func (x *DeleteVariableRequest) GetNamespace() string {
@@ -665,11 +674,12 @@ const file_berth_v1_variable_proto_rawDesc = "" +
 	"\bvariable\x18\x01 \x01(\v2\x12.berth.v1.VariableR\bvariable\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1d\n" +
-	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\"\x86\x01\n" +
+	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\"\xa3\x01\n" +
 	"\x15DeleteVariableRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
-	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1c\n" +
+	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1b\n" +
+	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\x18\n" +
 	"\x16DeleteVariableResponse2\xad\x03\n" +
 	"\x0fVariableService\x12`\n" +

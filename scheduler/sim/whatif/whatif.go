@@ -216,7 +216,7 @@ func (w *simulation) build() {
 	}
 	w.fleet.Reserve(w.Reservations)
 	for _, ns := range w.Namespaces { // usage is counted as allocations are added
-		w.fleet.SetQuota(ns.GetName(), ns.GetQuota(), func(func(*berthv1.Alloc) bool) {})
+		w.fleet.SetQuota(ns.GetName(), ns.EffectiveQuota(), func(func(*berthv1.Alloc) bool) {})
 		w.fleet.SetBorrowing(ns.GetName(), ns.GetBorrow())
 	}
 	for _, job := range w.Jobs {

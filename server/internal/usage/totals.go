@@ -5,8 +5,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// capacityOf returns the total resources that a node can grant.
-func capacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
+// CapacityOf returns the total resources that a node can grant.
+func CapacityOf(hw *berthv1.Hardware) *berthv1.ResourceTotals {
 	t := &berthv1.ResourceTotals{}
 	for _, cell := range hw.GetCells() {
 		var threads topology.CPUSet

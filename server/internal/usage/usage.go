@@ -60,7 +60,7 @@ func (c *Cache) summarize(view *state.View) map[string]*berthv1.NodeSummary {
 	for n := range view.Nodes("") {
 		hw := n.GetHardware()
 		if capacities[hw] = c.capacities[hw]; capacities[hw] == nil {
-			capacities[hw] = capacityOf(hw)
+			capacities[hw] = CapacityOf(hw)
 		}
 		s := &berthv1.NodeSummary{
 			Id: n.GetId(), Name: n.GetName(), Pool: n.GetPool(), Arch: n.GetArch(), Status: n.GetStatus(), Eligibility: n.GetEligibility(),

@@ -1,0 +1,26 @@
+package api
+
+import (
+	"slices"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/varuse"
+	"github.com/berthd/berth/server/state"
+)
+
+// checkVariableUnused returns an error if a job that may still start tasks names a variable.
+func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
+	for job := range view.Jobs(v.GetNamespace(), "") {
+		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
+			continue
+		}
+		for _, g := range job.GetGroups() {
+			if slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return slices.Contains(varuse.Of(t), v.GetName()) }) {
+				return problem.New(problem.Conflict, "name", "variable %q is used by job %s", v.GetName(), job.GetName()).
+					WithRemedy("stop or change the job first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
+			}
+		}
+	}
+	return nil
+}
