@@ -66,6 +66,8 @@ type Tap struct {
 type Volume struct {
 	// Name is the label of the group's volume block.
 	Name string `json:"name"`
+	// ID identifies one copy of the volume's data. It changes when the volume moves to another pool.
+	ID string `json:"id,omitempty"`
 	// Blockdev is a JSON object with the QEMU block options, without node-name, that open the
 	// guest's view of the disk. It may nest a format on a protocol.
 	Blockdev string `json:"blockdev"`
@@ -75,6 +77,10 @@ type Volume struct {
 	// Shared is set if other nodes reach the same data, so that a live migration need not copy it.
 	Shared   bool `json:"shared,omitempty"`
 	ReadOnly bool `json:"read_only,omitempty"`
+	// Thick is set if all space is allocated, and must stay so.
+	Thick bool `json:"thick,omitempty"`
+	// Blank is set if no VM has used the volume. Prepare then writes the disk's image to it.
+	Blank bool `json:"blank,omitempty"`
 	// IOPS and BandwidthMiB are limits per second. 0: unlimited.
 	IOPS         uint64 `json:"iops,omitempty"`
 	BandwidthMiB uint64 `json:"bandwidth_mib,omitempty"`

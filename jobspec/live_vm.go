@@ -78,6 +78,11 @@ func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 			}
 		}
 	}
+	for _, d := range next.task.VolumeDisks() {
+		if _, attached := old["disk "+d.Name]; d.HasImage && !attached {
+			return fmt.Sprintf("the image of disk %s is written to its volume only when the VM starts", d.Name)
+		}
+	}
 	if kind := m.config.GetMachine(); (kind == "pc" || kind == "microvm") && !sameDevices(m.task, next.task) {
 		return fmt.Sprintf("host devices cannot be hot-plugged on machine type %s", kind)
 	}

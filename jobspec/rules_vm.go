@@ -139,7 +139,9 @@ func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
 		}
 		image = m.config.GetImage()
 	}
-	if image == "" && d.GetSizeMib() == 0 {
+	if d.GetVolume() != "" {
+		m.volumeDisk(d, at)
+	} else if image == "" && d.GetSizeMib() == 0 {
 		m.reject(at+".size_mib", "set size, or image", "disk %q has no size", d.GetName())
 	}
 	if image == "" && d.GetImageFormat() != "" {
@@ -167,6 +169,22 @@ func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
 	}
 	if b := d.GetBus(); d.GetReadOnly() && (b == "sata" || b == "nvme") {
 		m.reject(at+".bus", "use virtio or scsi", "read-only disk %q cannot use the bus %s", d.GetName(), b)
+	}
+}
+
+// volumeDisk rejects the settings that belong to a disk's volume or do not apply to it.
+func (m *vmChecker) volumeDisk(d *berthv1.QemuDisk, at string) {
+	for _, f := range []fieldFlag{
+		{"size_mib", d.GetSizeMib() != 0}, {"storage", d.GetStorage() != ""}, {"clone", d.GetClone() != ""},
+		{"cluster_kib", d.GetClusterKib() != 0}, {"preallocation", d.GetPreallocation() != "" && d.GetPreallocation() != "off"},
+	} {
+		if f.set {
+			m.reject(at+"."+f.field, "remove it; the volume has the size and the pool", "disk %q is a volume and does not support this setting", d.GetName())
+		}
+	}
+	first := slices.IndexFunc(m.config.GetDisks(), func(o *berthv1.QemuDisk) bool { return o.GetVolume() == d.GetVolume() })
+	if other := m.config.GetDisks()[first]; other != d {
+		m.reject(at+".volume", "remove one of the disks", "disk %q already uses volume %q", other.GetName(), syntax.Clip(d.GetVolume()))
 	}
 }
 

@@ -46,6 +46,7 @@ func volumeToWire(v drivers.Volume) *berthv1.DriverVolume {
 	return &berthv1.DriverVolume{
 		Name: v.Name, Blockdev: v.Blockdev, Secrets: v.Secrets, SizeMib: v.SizeMiB,
 		Shared: v.Shared, ReadOnly: v.ReadOnly, Iops: v.IOPS, BandwidthMib: v.BandwidthMiB,
+		Id: v.ID, Thick: v.Thick, Blank: v.Blank,
 	}
 }
 
@@ -53,6 +54,7 @@ func volumeFromWire(v *berthv1.DriverVolume) drivers.Volume {
 	return drivers.Volume{
 		Name: v.GetName(), Blockdev: v.GetBlockdev(), Secrets: v.GetSecrets(), SizeMiB: v.GetSizeMib(),
 		Shared: v.GetShared(), ReadOnly: v.GetReadOnly(), IOPS: v.GetIops(), BandwidthMiB: v.GetBandwidthMib(),
+		ID: v.GetId(), Thick: v.GetThick(), Blank: v.GetBlank(),
 	}
 }
 

@@ -94,6 +94,11 @@ func (t *task) disksToCopy(ctx context.Context, mon *qmp.Monitor, req *drivers.C
 			return nil, err
 		}
 	}
+	for _, v := range r.Machine.Volumes() {
+		if len(disks) == 0 || req.Disk == v.Disk {
+			return nil, errOnlyVolumes(v)
+		}
+	}
 	slices.SortFunc(disks, func(a, b copyDisk) int { return compareDisks(a.kind, b.kind, a.name, b.name) })
 	return selectDisk(disks, req.Disk)
 }

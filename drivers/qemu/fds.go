@@ -54,12 +54,15 @@ type fdPasser struct {
 
 // execute runs a QMP command, replacing the files and taps that it names with descriptors.
 func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
-	if c.Name != "blockdev-add" && c.Name != "netdev_add" {
+	if c.Name != "blockdev-add" && c.Name != "netdev_add" && c.Name != "object-add" {
 		return mon.Run(ctx, c.Name, c.Args, nil)
 	}
 	var args map[string]any
 	if err := json.Unmarshal(c.Args, &args); err != nil {
 		return err
+	}
+	if c.Name == "object-add" {
+		return addObject(ctx, mon, c.Args, args)
 	}
 	h := &fdPasser{mon: mon}
 	defer func() {
@@ -77,6 +80,19 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 		return err
 	}
 	return mon.Run(ctx, c.Name, args, nil)
+}
+
+// addObject adds a QEMU object. It sends a secret's value, because QEMU cannot read the file.
+func addObject(ctx context.Context, mon *qmp.Monitor, encoded json.RawMessage, args map[string]any) error {
+	path, ok := args["file"].(string)
+	if !ok || args["qom-type"] != "secret" {
+		return mon.Run(ctx, "object-add", encoded, nil)
+	}
+	value, err := os.ReadFile(path)
+	if err != nil {
+		return unavailable("reading a volume's key", err)
+	}
+	return mon.Run(ctx, "object-add", map[string]any{"qom-type": "secret", "id": args["id"], "format": "base64", "data": value}, nil)
 }
 
 // passFiles passes the files of a block node and its children. A node inherits direct from its

@@ -33,7 +33,12 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 	}
 	for i, disk := range disks {
 		result := p.Disks[i]
-		in.Disks = append(in.Disks, machine.Disk{Config: disk, Path: result.Path, Format: result.Format, Base: result.Base, Buffered: result.Buffered})
+		if name := disk.GetVolume(); name != "" && (result.Volume == nil || volumeOf(t, name) != nil) {
+			if result, err = volumeDisk(t, disk, i); err != nil {
+				return nil, err
+			}
+		}
+		in.Disks = append(in.Disks, machine.Disk{Config: disk, Path: result.Path, Format: result.Format, Base: result.Base, Buffered: result.Buffered, Volume: result.Volume})
 	}
 	for i, cdrom := range c.GetCdroms() {
 		in.Cdroms = append(in.Cdroms, machine.Cdrom{Config: cdrom, Path: p.Cdroms[i]})

@@ -39,6 +39,9 @@ func identityOf(t *drivers.Task) (*identity, error) {
 		}
 		id.ID = shared.ID
 	}
+	if id.ID == "" && bootsFromVolume(t) { // the volume outlives this file, and the guest must not notice
+		id.ID = t.Dirs.Place
+	}
 	if id.ID == "" {
 		id.ID = t.ID
 	}

@@ -36,6 +36,9 @@ func (t *task) checkMigratable() (*record, error) {
 	if err := checkStateSavable(r); err != nil {
 		return nil, err
 	}
+	if err := checkVolumesMigratable(r.Machine); err != nil {
+		return nil, err
+	}
 	return r, t.checkFilesMigratable(r)
 }
 

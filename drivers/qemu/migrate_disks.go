@@ -20,7 +20,7 @@ import (
 
 // A migration mirrors every local file that the VM owns:
 //
-//   - Writable disks and UEFI variables, into the block nodes that the guest will use.
+//   - Writable disks, volumes in local pools and UEFI variables, into the block nodes that the guest will use.
 //   - Read-only disks, into a second, writable node on the same file. QEMU does not read the guest's
 //     node until the handover, and then reopens it, as it does for a disk on shared storage.
 //   - Idle files, which QEMU does not have open, byte for byte: detached disks with their bases, and
@@ -104,6 +104,7 @@ func mirroredDisks(ctx context.Context, mon *qmp.Monitor, t *drivers.Task, m *ma
 			return nil, err
 		}
 	}
+	all = append(all, mirroredVolumes(m)...)
 	if usesFirmwareVars(m) && storageNameOf(t) == "" {
 		all = append(all, migration.Disk{Export: machine.FirmwareVars, Node: machine.FirmwareVars, Image: machine.FirmwareVars})
 	}

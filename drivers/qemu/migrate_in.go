@@ -96,6 +96,9 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 		return nil, problem.New(problem.Conflict, "config.cpu.model", "the guest uses the host CPU model, and this node has a different CPU").
 			WithRemedy(`use a model that all nodes support, such as cpu { model = "EPYC-v4" }`)
 	}
+	if err := checkSameVolumes(m, desc.Machine); err != nil {
+		return nil, err
+	}
 	if m, err = m.Like(desc.Machine); err != nil {
 		return nil, err
 	}
@@ -123,12 +126,12 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	if err != nil {
 		return nil, err
 	}
-	return vm.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine), AllFiles: true}, disks, desc.Paused)
+	return vm.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine), AllFiles: true}, disks, desc)
 }
 
 // listen makes QEMU accept the VM's disks and memory.
-func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer, disks []migration.Disk, paused bool) (*migration.Offer, error) {
-	shared := storageNameOf(t.spec) != ""
+func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer, disks []migration.Disk, desc *description) (*migration.Offer, error) {
+	paused, shared := desc.Paused, storageNameOf(t.spec) != "" || hasSharedVolume(desc.Machine)
 	// With post-copy, QEMU activates the disks as soon as it has the device state, even if another
 	// host still owns them.
 	o.PostCopy = !paused && !shared && t.config.GetMigration().GetPostCopy() != nil

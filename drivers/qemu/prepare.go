@@ -45,6 +45,8 @@ type preparedDisk struct {
 	Format   string          `json:"format"`
 	Base     []machine.Layer `json:"base,omitempty"`
 	Buffered bool            `json:"buffered,omitempty"`
+	// Volume describes a disk in a pool, for as long as it is attached after it has left the task.
+	Volume *machine.Volume `json:"volume,omitempty"`
 }
 
 // disksOf returns a config's disks, starting with "root" if there is an image.
@@ -99,7 +101,10 @@ type preparer struct {
 	dir, home string
 	// migrating means that the VM still runs on another host, which holds the lease on the shared
 	// disks; those already exist and are not touched.
-	migrating  bool
+	migrating bool
+	// fill allows writing images to blank volumes. Only Prepare sets it, because Volume.Blank is
+	// outdated once the VM has started.
+	fill       bool
 	progress   func(string)
 	vmIdentity *identity
 	result     prepared
@@ -119,7 +124,9 @@ func (d *Driver) Prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if err != nil {
 		return err
 	}
-	_, err = d.newPreparer(t, c, progress).run(ctx)
+	p := d.newPreparer(t, c, progress)
+	p.fill = !stateDir(t.Dirs.State).alive()
+	_, err = p.run(ctx)
 	return err
 }
 

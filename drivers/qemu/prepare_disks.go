@@ -28,6 +28,9 @@ func (p *preparer) prepareDisks(ctx context.Context) error {
 
 // prepareDisk opens the i-th disk, and creates it unless it has existed before.
 func (p *preparer) prepareDisk(ctx context.Context, d *berthv1.QemuDisk, i int) (err error) {
+	if d.GetVolume() != "" {
+		return p.prepareVolume(ctx, d, i)
+	}
 	dir, shared := p.dir, p.c.StorageOf(d) != ""
 	if shared {
 		dir = p.home
@@ -71,11 +74,7 @@ func (p *preparer) createDisk(ctx context.Context, d *berthv1.QemuDisk, i int, d
 	}
 	var base *image.Base
 	if d.GetImage() != "" && !p.migrating {
-		field, format := fmt.Sprintf("disk[%d].image", i), cmp.Or(d.GetImageFormat(), "auto")
-		if d.GetName() == "root" {
-			field, format = "image", cmp.Or(d.GetImageFormat(), p.c.GetImageFormat(), "auto")
-		}
-		b, release, err := p.ensure(ctx, field, image.Source{Ref: d.GetImage(), Checksum: d.GetChecksum(), Signature: d.GetSignature(), Format: format})
+		b, release, err := p.ensureImageOf(ctx, d, i)
 		if err != nil {
 			return err
 		}
@@ -99,4 +98,13 @@ func (p *preparer) createDisk(ctx context.Context, d *berthv1.QemuDisk, i int, d
 	}
 	p.result.Disks = append(p.result.Disks, disk)
 	return nil
+}
+
+// ensureImageOf fetches the image of the i-th disk.
+func (p *preparer) ensureImageOf(ctx context.Context, d *berthv1.QemuDisk, i int) (*image.Base, func(), error) {
+	field, format := fmt.Sprintf("disk[%d].image", i), cmp.Or(d.GetImageFormat(), "auto")
+	if d.GetName() == "root" {
+		field, format = "image", cmp.Or(d.GetImageFormat(), p.c.GetImageFormat(), "auto")
+	}
+	return p.ensure(ctx, field, image.Source{Ref: d.GetImage(), Checksum: d.GetChecksum(), Signature: d.GetSignature(), Format: format})
 }

@@ -99,6 +99,9 @@ func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, p
 	cmd := exec.Command("/bin/sh", line...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = string(dir), log, log, files
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=/", "LC_ALL=C"}
+	if dir := os.Getenv("QEMU_MODULE_DIR"); dir != "" { // block drivers such as rbd are modules
+		cmd.Env = append(cmd.Env, "QEMU_MODULE_DIR="+dir)
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: flags}
 	if err := cmd.Start(); err != nil {
 		return nil, err

@@ -85,6 +85,7 @@ var (
 	_ drivers.Observer      = (*Driver)(nil)
 	_ drivers.Migrator      = (*Driver)(nil)
 	_ drivers.Copier        = (*Driver)(nil)
+	_ drivers.VolumeUser    = (*Driver)(nil)
 )
 
 // New returns a driver without starting anything.
@@ -110,6 +111,7 @@ func (d *Driver) Info() drivers.Info {
 		drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapNetwork,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapMigrate, drivers.CapCopy,
+		drivers.CapVolumes,
 	}}
 }
 

@@ -142,6 +142,13 @@ func (s *supervisor) handleEvent(e qmp.Event) {
 	case "GUEST_PANICKED":
 		s.t.watchers.emit("the guest's kernel panicked")
 	case "BLOCK_IO_ERROR":
+		if text := s.t.volumeError(e); text != "" {
+			if text != s.volumeError || time.Since(s.resumed) > resumeInterval { // not for each failed retry
+				s.t.watchers.setState(stateFailing, text)
+			}
+			s.volumeError, s.resumed = text, time.Now()
+			return
+		}
 		text := fmt.Sprintf("I/O error on disk %s: %s", e.Text("device"), e.Text("reason"))
 		if e.Data["nospace"] == true {
 			text = "the host's disk is full"

@@ -86,6 +86,9 @@ func (t *task) stageRestore(ctx context.Context, layers []drivers.DiskLayers) ([
 // restoreTarget returns the disk that a disk in a backup replaces. A disk that was detached is
 // restored even if the VM no longer has it, in the given format.
 func (t *task) restoreTarget(m *machine.Machine, disk drivers.DiskLayers, format string) (machine.AttachedDisk, error) {
+	if p := m.Part(machine.DiskID(disk.Disk)); p != nil && p.Volume != nil && disk.Kind != drivers.FileDetached {
+		return machine.AttachedDisk{}, errOnlyVolumes(p.Volume)
+	}
 	candidates := m.Disks()
 	if disk.Kind == drivers.FileDetached {
 		for _, dir := range diskDirs(t.spec) {

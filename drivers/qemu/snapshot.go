@@ -3,6 +3,7 @@ package qemu
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/berthd/berth/drivers"
@@ -81,6 +82,11 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 		Name: req.Name, Description: req.Description, At: time.Now(), Memory: req.Memory, Consistent: req.Consistent,
 	}, Type: r.Machine.Type, Disks: snapshot.Names(disks)}
 	if req.Memory {
+		// The saved page cache would not match a volume that has changed since.
+		if i := slices.IndexFunc(r.Machine.Volumes(), func(v *machine.AttachedVolume) bool { return !v.ReadOnly }); i >= 0 {
+			return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).
+				WithRemedy("take a snapshot without memory, and one of the volume")
+		}
 		if err := checkStateSavable(r); err != nil {
 			return nil, err
 		}
@@ -170,6 +176,9 @@ func snapshotDisks(m *machine.Machine) ([]snapshot.Disk, error) {
 		}
 	}
 	disks := qcow2Disks(m, false)
+	if volumes := m.Volumes(); len(disks) == 0 && len(volumes) > 0 {
+		return nil, errOnlyVolumes(volumes[0])
+	}
 	if len(disks) == 0 {
 		return nil, problem.New(problem.Unsupported, "config.disk", "the VM has no disk that can hold a snapshot").
 			WithRemedy("add a qcow2 disk")

@@ -24,6 +24,8 @@ const (
 	resumeBytes = 64 << 20
 	// resumeInterval limits the attempts on a file system that reports space but refuses writes.
 	resumeInterval = 5 * time.Second
+	// retryWait is how long the retried I/O of a volume gets to fail again.
+	retryWait = time.Second
 )
 
 func freeBytes(dir string) (uint64, error) {
@@ -115,5 +117,9 @@ func (s *supervisor) resumeWithSpace(ctx context.Context) error {
 		}
 	}
 	s.resumed = time.Now()
-	return s.mon.Continue(ctx)
+	if err := s.mon.Continue(ctx); err != nil || len(r.Machine.Volumes()) == 0 {
+		return err
+	}
+	sleep(ctx, retryWait) // a VM whose volume still fails is not reported as running
+	return nil
 }

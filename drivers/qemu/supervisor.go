@@ -27,6 +27,8 @@ type supervisor struct {
 	checkCh    chan struct{} // signals that the VM should be checked again
 	inPostCopy bool          // waiting for post-copy memory; used only by run
 	resumed    time.Time     // the last attempt to resume after a full disk; used only by run
+	// volumeError is the last reported I/O error of a volume; used only by run.
+	volumeError string
 }
 
 // supervise starts the supervisor. The task must not have one.

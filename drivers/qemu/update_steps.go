@@ -47,9 +47,11 @@ func (u *updater) applySteps(ctx context.Context) error {
 		var qmpErr *qmp.Error
 		switch {
 		case err == nil:
+			if p := u.r.Machine.Part(s.Part.ID); s.Do != machine.Grow || p == nil || p.Bytes != s.Part.Bytes {
+				u.t.watchers.emit(formatDone(s))
+			}
 			u.r.Machine.Take(s)
 			u.r.Plugging = nil
-			u.t.watchers.emit(formatDone(s))
 		case ctx.Err() != nil || s.Part.Granted() || !errors.As(err, &qmpErr) && !problem.Is(err, problem.Conflict):
 			return err
 		default:
@@ -125,6 +127,11 @@ func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 			return err
 		}
 		if !slices.Contains(present, s.Part.ID) {
+			if v := s.Part.Volume; v != nil {
+				if err := closeOtherCopies(ctx, u.mon, v); err != nil {
+					return err
+				}
+			}
 			return runCommands(ctx, u.mon, s.After)
 		}
 		if u.r.Paused {
@@ -143,7 +150,11 @@ func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 
 // grow enlarges a disk. It never shrinks one.
 func (u *updater) grow(ctx context.Context, s *machine.Step) error {
-	if sizes, err := nodeSizes(ctx, u.mon); err != nil || sizes[s.Part.ID] >= s.Part.Bytes {
+	node := s.Part.ID
+	if v := s.Part.Volume; v != nil {
+		node = v.Node()
+	}
+	if sizes, err := nodeSizes(ctx, u.mon); err != nil || sizes[node] >= s.Part.Bytes {
 		return err
 	}
 	return runCommands(ctx, u.mon, s.Commands)

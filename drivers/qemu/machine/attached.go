@@ -28,7 +28,7 @@ type imageNode struct {
 	Backing  *imageNode
 }
 
-// Disks returns the VM's disks in the order in which they were attached.
+// Disks returns the VM's own disks, without its Volumes, in the order in which they were attached.
 func (m *Machine) Disks() (all []AttachedDisk) {
 	for _, p := range m.Parts {
 		if d, ok := p.disk(); ok {
@@ -83,7 +83,7 @@ func (m *Machine) Layout() Layout {
 				items = append(items, string(p.value(a, 0)))
 			}
 		}
-		if d, _ := p.disk(); d.ReadOnly {
+		if d, _ := p.disk(); d.ReadOnly || p.Volume != nil && p.Volume.ReadOnly {
 			items = append(items, "read-only")
 		}
 		layout[p.ID] = digest(items)

@@ -130,6 +130,9 @@ func (m *Machine) place(p *Part, want *Machine) error {
 
 // adjust returns the steps that turn the existing part n into w, keeping its address.
 func adjust(n *Part, w Part) (steps []Step) {
+	if n.Volume != nil && w.Volume != nil {
+		w = n.withVolumeSettings(&w)
+	}
 	w.Bus, w.Unit, w.Node = n.Bus, n.Unit, n.Node
 	grown := w.Bytes > n.Bytes
 	var commands []Command

@@ -44,12 +44,19 @@ func check(in *Input) error {
 }
 
 func checkDisks(in *Input) error {
-	seen := make(map[string]bool)
+	seen, volumes := make(map[string]bool), make(map[string]bool)
 	for i, d := range in.Disks {
 		name := d.Config.GetName()
 		field := fmt.Sprintf("disk[%d]", i)
 		if err := checkName(field, name, maxSerialLength, seen); err != nil {
 			return err
+		}
+		if v := d.Volume; v != nil {
+			if volumes[v.ID] {
+				return invalid(field+".volume", "volume %q is used by two disks", v.Name)
+			}
+			volumes[v.ID] = true
+			continue
 		}
 		for _, l := range append([]Layer{{d.Path, d.Format}}, d.Base...) {
 			if l.Format != "raw" && l.Format != "qcow2" {

@@ -73,7 +73,7 @@ func (b *builder) controller(bus string, sata, scsi int) error {
 func sataID(n int) string { return fmt.Sprintf("sata%d", n/sataDisks) }
 
 func (b *builder) nvme(d *Disk, p props, i int) error {
-	if b.board.microvm() || d.Config.GetReadOnly() {
+	if b.board.microvm() || d.readOnly() {
 		return b.unsupportedBus(d, i, "nvme")
 	}
 	p = append(props{{"driver", "nvme"}}, p...).with("serial", d.Config.GetName())
@@ -81,7 +81,7 @@ func (b *builder) nvme(d *Disk, p props, i int) error {
 }
 
 func (b *builder) sata(d *Disk, p props, n, i int) error {
-	if b.board.microvm() || d.Config.GetReadOnly() {
+	if b.board.microvm() || d.readOnly() {
 		return b.unsupportedBus(d, i, "sata")
 	}
 	p = append(props{{"driver", "ide-hd"}}, p...).with("serial", d.Config.GetName()).
@@ -103,7 +103,7 @@ func (b *builder) scsi(d *Disk, p props, n, i int) error {
 
 func (b *builder) unsupportedBus(d *Disk, i int, bus string) error {
 	field := fmt.Sprintf("disk[%d].bus", i)
-	if d.Config.GetReadOnly() {
+	if d.readOnly() {
 		return invalid(field, "read-only disk %q is not supported on the %s bus", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
 	}
 	return invalid(field, "machine type %s has no %s bus", b.board.kind, bus).WithRemedy("use virtio or scsi")
@@ -111,6 +111,8 @@ func (b *builder) unsupportedBus(d *Disk, i int, bus string) error {
 
 // blockProps adds the properties of all disks except NVMe.
 func (b *builder) blockProps(d *Disk, p props) props {
+	// A pool can be full, unreachable or fenced. A paused guest survives that, unlike one that gets errors.
+	p = p.withIf(d.Volume != nil, "werror", "stop").withIf(d.Volume != nil, "rerror", "stop")
 	return p.withIf(d.Config.GetCache() == "writethrough", "write-cache", "off")
 }
 
@@ -133,11 +135,11 @@ func (b *builder) iothreads() {
 
 // diskNodes emits a disk's block nodes from the bottom up: file, format, throttle.
 func (b *builder) diskNodes(d *Disk) {
-	id := DiskID(d.Config.GetName())
-	discard := "unmap"
-	if d.Config.Discard != nil && !d.Config.GetDiscard() {
-		discard = "ignore"
+	if d.Volume != nil {
+		b.volumeNodes(d)
+		return
 	}
+	id, discard := DiskID(d.Config.GetName()), discardOf(d)
 	image := props{{"node-name", id}, {"driver", d.Format}, {"read-only", d.Config.GetReadOnly()}, {"discard", discard}}.
 		with("cache", cacheOf(d)).
 		with("file", props{
@@ -152,12 +154,24 @@ func (b *builder) diskNodes(d *Disk) {
 		image = image.with("l2-cache-size", l2CacheBytes).with("backing", layers(d.Base))
 	}
 	b.blockdev(image)
-	// Zero means unlimited.
-	limits := props{{"iops-total", d.Config.GetIops()}, {"bps-total", d.Config.GetBandwidthMib() << 20}}
+	b.throttle(d, id, d.Config.GetIops(), d.Config.GetBandwidthMib())
+}
+
+func discardOf(d *Disk) string {
+	if d.Config.Discard != nil && !d.Config.GetDiscard() || d.Volume != nil && d.Volume.Thick {
+		return "ignore"
+	}
+	return "unmap"
+}
+
+// throttle emits a disk's top node, above the node below. A limit of zero means unlimited.
+func (b *builder) throttle(d *Disk, below string, iops, bandwidthMiB uint64) {
+	id := DiskID(d.Config.GetName())
+	limits := props{{"iops-total", iops}, {"bps-total", bandwidthMiB << 20}}
 	b.object(props{{"qom-type", "throttle-group"}, {"id", NodeOf(id)}, {"limits", limits}})
 	// Writes and discards reach the lower nodes only if this node allows them.
 	b.blockdev(props{
-		{"node-name", NodeOf(id)}, {"driver", "throttle"}, {"read-only", d.Config.GetReadOnly()}, {"discard", discard}, {"throttle-group", NodeOf(id)}, {"file", id},
+		{"node-name", NodeOf(id)}, {"driver", "throttle"}, {"read-only", d.readOnly()}, {"discard", discardOf(d)}, {"throttle-group", NodeOf(id)}, {"file", below},
 	})
 }
 

@@ -87,6 +87,8 @@ type Disk struct {
 	Base []Layer
 	// Buffered means that the file system does not support direct I/O (tmpfs).
 	Buffered bool
+	// Volume, if not nil, replaces Path, Format and Base.
+	Volume *Volume
 }
 
 // Layer is a read-only image.

@@ -68,6 +68,7 @@ func (m *Machine) useLocalBackend(p *Part) error {
 		p.Args = local.Args
 		return nil
 	}
+	p.Volume = local.Volume
 	p.Args = append(slices.DeleteFunc(slices.Clone(local.Args), isDevice),
 		slices.DeleteFunc(p.Args, func(a Arg) bool { return !isDevice(a) })...)
 	return nil

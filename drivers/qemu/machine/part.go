@@ -22,6 +22,8 @@ type Part struct {
 	Boot int `json:"boot,omitempty"`
 	// Bytes is a disk's minimum size; 0 means the image's size.
 	Bytes uint64 `json:"bytes,omitempty"`
+	// Volume is set for a disk in a storage pool.
+	Volume *AttachedVolume `json:"volume,omitempty"`
 	// Down means that an interface's link is down.
 	Down bool `json:"down,omitempty"`
 	// Args create the backends and then the device. A multi-function part has one device per

@@ -73,6 +73,12 @@ func (qemuTraits) disks(t *Task) (all []PersistentDisk) {
 	for _, v := range values(config, "disks", "disk") {
 		block := v.GetStructValue()
 		d := PersistentDisk{t.GetName(), text(block, "name"), text(block, "image"), text(block, "checksum"), storageOf(storage, text(block, "storage"))}
+		if text(block, "volume") != "" { // the pool keeps it
+			if d.SameName(root) {
+				root.Image = ""
+			}
+			continue
+		}
 		if d.SameName(root) && d.Image == "" {
 			d.Image, d.Checksum = root.Image, cmp.Or(d.Checksum, root.Checksum)
 		}
@@ -109,4 +115,27 @@ func NewestOrphan(disks []*RetainedDisk, a *Alloc, lineage []string) (newest *Re
 		}
 	}
 	return newest
+}
+
+// VolumeDisk is a disk of a VM that is in a storage pool.
+type VolumeDisk struct {
+	// Name is the disk's name. Volume is the label of the group's volume block.
+	Name, Volume string
+	// HasImage reports whether the VM writes an image to the volume if that is blank.
+	HasImage bool
+}
+
+// VolumeDisks returns the task's disks that are in storage pools.
+func (x *Task) VolumeDisks() (all []VolumeDisk) {
+	if _, ok := x.traits().(qemuTraits); !ok {
+		return nil
+	}
+	for _, v := range values(x.GetConfig(), "disks", "disk") {
+		block := v.GetStructValue()
+		if d := (VolumeDisk{Name: text(block, "name"), Volume: text(block, "volume")}); d.Volume != "" {
+			d.HasImage = text(block, "image") != "" || d.Name == "root" && text(x.GetConfig(), "image") != ""
+			all = append(all, d)
+		}
+	}
+	return all
 }

@@ -1171,6 +1171,9 @@ type DriverVolume struct {
 	ReadOnly      bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Iops          uint64                 `protobuf:"varint,7,opt,name=iops,proto3" json:"iops,omitempty"`
 	BandwidthMib  uint64                 `protobuf:"varint,8,opt,name=bandwidth_mib,json=bandwidthMib,proto3" json:"bandwidth_mib,omitempty"`
+	Id            string                 `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
+	Thick         bool                   `protobuf:"varint,10,opt,name=thick,proto3" json:"thick,omitempty"`
+	Blank         bool                   `protobuf:"varint,11,opt,name=blank,proto3" json:"blank,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1259,6 +1262,27 @@ func (x *DriverVolume) GetBandwidthMib() uint64 {
 		return x.BandwidthMib
 	}
 	return 0
+}
+
+func (x *DriverVolume) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *DriverVolume) GetThick() bool {
+	if x != nil {
+		return x.Thick
+	}
+	return false
+}
+
+func (x *DriverVolume) GetBlank() bool {
+	if x != nil {
+		return x.Blank
+	}
+	return false
 }
 
 // DriverMount is drivers.Mount.
@@ -3823,7 +3847,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x03mac\x18\x03 \x01(\tR\x03mac\x12\x10\n" +
 	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12\x1f\n" +
 	"\vno_offloads\x18\x05 \x01(\bR\n" +
-	"noOffloads\"\xc2\x02\n" +
+	"noOffloads\"\xfe\x02\n" +
 	"\fDriverVolume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bblockdev\x18\x02 \x01(\tR\bblockdev\x12=\n" +
@@ -3832,7 +3856,11 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x06shared\x18\x05 \x01(\bR\x06shared\x12\x1b\n" +
 	"\tread_only\x18\x06 \x01(\bR\breadOnly\x12\x12\n" +
 	"\x04iops\x18\a \x01(\x04R\x04iops\x12#\n" +
-	"\rbandwidth_mib\x18\b \x01(\x04R\fbandwidthMib\x1a:\n" +
+	"\rbandwidth_mib\x18\b \x01(\x04R\fbandwidthMib\x12\x0e\n" +
+	"\x02id\x18\t \x01(\tR\x02id\x12\x14\n" +
+	"\x05thick\x18\n" +
+	" \x01(\bR\x05thick\x12\x14\n" +
+	"\x05blank\x18\v \x01(\bR\x05blank\x1a:\n" +
 	"\fSecretsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +

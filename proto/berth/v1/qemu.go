@@ -42,6 +42,7 @@ const (
 	qemuPerDiskMiB         = 8   // mostly the metadata tables of a large qcow2 image
 	qemuPageTableRatio     = 256 // MiB of guest memory per MiB of page tables
 	qemuTPMMiB             = 16  // swtpm
+	qemuPerVolumeMiB       = 32  // a Ceph client, or the buffers of a move
 	qemuRoundMiB           = 4
 	translationMiB         = 128
 	fallbackTranslationMiB = 32
@@ -83,6 +84,7 @@ func qemuOverheadMiB(x *Task, guest uint64) uint64 {
 	vcpus = max(vcpus, number(cpu, "count"), number(cpu, "max"))
 	disks := max(uint64(len(values(config, "disks", "disk"))), 1)
 	overhead := qemuBaseMiB + vcpus*qemuPerVCPUMiB + disks*qemuPerDiskMiB + guest/qemuPageTableRatio
+	overhead += uint64(len(x.VolumeDisks())) * qemuPerVolumeMiB
 	if text(config, "accel") == "tcg" {
 		overhead += translationMiB
 	}

@@ -5,8 +5,13 @@ import "slices"
 // LocalStorage selects the node's own storage for a disk of a VM that uses shared storage.
 const LocalStorage = "local"
 
-// StorageOf returns the shared storage that holds a disk, or "" for a local disk.
-func (x *QemuConfig) StorageOf(d *QemuDisk) string { return storageOf(x.GetStorage(), d.GetStorage()) }
+// StorageOf returns the shared storage that holds a disk, or "" for a local disk or a volume.
+func (x *QemuConfig) StorageOf(d *QemuDisk) string {
+	if d.GetVolume() != "" {
+		return ""
+	}
+	return storageOf(x.GetStorage(), d.GetStorage())
+}
 
 func storageOf(storage, disk string) string {
 	if disk != "" {

@@ -920,6 +920,8 @@ type VolumeState struct {
 	SizeMib uint64 `protobuf:"varint,3,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
 	// The backend's own references, such as a WWID or a CSI volume ID.
 	Handle map[string]string `protobuf:"bytes,4,rep,name=handle,proto3" json:"handle,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The disk has no content yet, so a VM may write its image to it.
+	Blank bool `protobuf:"varint,30,opt,name=blank,proto3" json:"blank,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -994,6 +996,13 @@ func (x *VolumeState) GetHandle() map[string]string {
 		return x.Handle
 	}
 	return nil
+}
+
+func (x *VolumeState) GetBlank() bool {
+	if x != nil {
+		return x.Blank
+	}
+	return false
 }
 
 func (x *VolumeState) GetSnapshots() []*VolumeSnapshot {
@@ -1375,12 +1384,13 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\"\xa6\x04\n" +
+	"namespaces\"\xbc\x04\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
 	"\bsize_mib\x18\x03 \x01(\x04R\asizeMib\x129\n" +
-	"\x06handle\x18\x04 \x03(\v2!.berth.v1.VolumeState.HandleEntryR\x06handle\x126\n" +
+	"\x06handle\x18\x04 \x03(\v2!.berth.v1.VolumeState.HandleEntryR\x06handle\x12\x14\n" +
+	"\x05blank\x18\x1e \x01(\bR\x05blank\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +

@@ -35,7 +35,12 @@ const (
 	// Apply the spec's size and I/O limits.
 	VolumeOrder_update VolumeOrder_Action = 3
 	// Report the volume's usage.
-	VolumeOrder_stat            VolumeOrder_Action = 4
+	VolumeOrder_stat VolumeOrder_Action = 4
+	// Copy source, which a running VM has open, to the volume. The answer means that both are
+	// equal, and that later writes go to both.
+	VolumeOrder_mirror VolumeOrder_Action = 30
+	// Make the VM that has the volume open use only this copy of it.
+	VolumeOrder_pivot           VolumeOrder_Action = 31
 	VolumeOrder_snapshot        VolumeOrder_Action = 5
 	VolumeOrder_delete_snapshot VolumeOrder_Action = 6
 	VolumeOrder_revert          VolumeOrder_Action = 7
@@ -61,6 +66,8 @@ var (
 		2:  "destroy",
 		3:  "update",
 		4:  "stat",
+		30: "mirror",
+		31: "pivot",
 		5:  "snapshot",
 		6:  "delete_snapshot",
 		7:  "revert",
@@ -78,6 +85,8 @@ var (
 		"destroy":         2,
 		"update":          3,
 		"stat":            4,
+		"mirror":          30,
+		"pivot":           31,
 		"snapshot":        5,
 		"delete_snapshot": 6,
 		"revert":          7,
@@ -432,6 +441,8 @@ type OpenVolumeRequest struct {
 	AllocId string                 `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	// Name of the volume in the allocation's namespace.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Keep VolumeState.blank, because the caller is about to write an image to the volume.
+	Fill bool `protobuf:"varint,30,opt,name=fill,proto3" json:"fill,omitempty"`
 	// As VolumeWriter.clients. The agent repeats the call when it learns them.
 	Clients       []string `protobuf:"bytes,4,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -487,6 +498,13 @@ func (x *OpenVolumeRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *OpenVolumeRequest) GetFill() bool {
+	if x != nil {
+		return x.Fill
+	}
+	return false
 }
 
 func (x *OpenVolumeRequest) GetClients() []string {
@@ -602,7 +620,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\x9b\x05\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xb2\x05\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -613,7 +631,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd1\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x01\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -621,7 +639,10 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\adestroy\x10\x02\x12\n" +
 	"\n" +
 	"\x06update\x10\x03\x12\b\n" +
-	"\x04stat\x10\x04\x12\f\n" +
+	"\x04stat\x10\x04\x12\n" +
+	"\n" +
+	"\x06mirror\x10\x1e\x12\t\n" +
+	"\x05pivot\x10\x1f\x12\f\n" +
 	"\bsnapshot\x10\x05\x12\x13\n" +
 	"\x0fdelete_snapshot\x10\x06\x12\n" +
 	"\n" +
@@ -644,11 +665,12 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\aclients\x18\x06 \x03(\tR\aclients\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"u\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x01\n" +
 	"\x11OpenVolumeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
+	"\x04fill\x18\x1e \x01(\bR\x04fill\x12\x18\n" +
 	"\aclients\x18\x04 \x03(\tR\aclients\"\x15\n" +
 	"\x13CloseVolumeResponse\">\n" +
 	"\x0fOpenPoolRequest\x12\x17\n" +
