@@ -26,6 +26,17 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Group.checkpoint": true, // tasks get only kill_signal
 	"berth.v1.Task.lifecycle":   true, // the task is a main task
 	"berth.v1.Task.identity":    true, // no identity token
+
+	"berth.v1.VolumeRequest.per_instance": true, // the volume must exist
+	"berth.v1.VolumeSpec.snapshot":        true, // no scheduled snapshots
+	"berth.v1.VolumeSpec.backup":          true, // no scheduled backups
+	"berth.v1.VolumeManifest.snapshot":    true,
+	"berth.v1.VolumeManifest.backup":      true,
+	"berth.v1.StoragePool.local":          true, // the pool has another type
+	"berth.v1.StoragePool.rbd":            true,
+	"berth.v1.StoragePool.filesystem":     true,
+	"berth.v1.StoragePool.lun":            true,
+	"berth.v1.StoragePool.csi":            true,
 }
 
 // Canonicalize returns a copy of a valid job with defaults applied and aliases resolved. This form

@@ -587,7 +587,7 @@ var File_berth_v1_internal_proto protoreflect.FileDescriptor
 
 const file_berth_v1_internal_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\"V\n" +
+	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
 	"\x13RegisterNodeRequest\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
@@ -619,14 +619,16 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xdb\x04\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xf5\x05\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
 	"\fReportAllocs\x12\x1d.berth.v1.ReportAllocsRequest\x1a\x1e.berth.v1.ReportAllocsResponse\x12G\n" +
 	"\n" +
 	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12U\n" +
-	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12G\n" +
+	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12F\n" +
+	"\x0fAddVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12P\n" +
+	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12G\n" +
 	"\n" +
 	"LocateNode\x12\x1b.berth.v1.LocateNodeRequest\x1a\x1c.berth.v1.LocateNodeResponse\x129\n" +
 	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12@\n" +
@@ -659,10 +661,13 @@ var file_berth_v1_internal_proto_goTypes = []any{
 	(*LocateNodeResponse)(nil),      // 10: berth.v1.LocateNodeResponse
 	(*Node)(nil),                    // 11: berth.v1.Node
 	(*AnnounceRestartRequest)(nil),  // 12: berth.v1.AnnounceRestartRequest
-	(*StreamFrame)(nil),             // 13: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),       // 14: berth.v1.FetchImageRequest
-	(*AnnounceRestartResponse)(nil), // 15: berth.v1.AnnounceRestartResponse
-	(*ImageChunk)(nil),              // 16: berth.v1.ImageChunk
+	(*OpenVolumeRequest)(nil),       // 13: berth.v1.OpenVolumeRequest
+	(*StreamFrame)(nil),             // 14: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),       // 15: berth.v1.FetchImageRequest
+	(*AnnounceRestartResponse)(nil), // 16: berth.v1.AnnounceRestartResponse
+	(*VolumeAccess)(nil),            // 17: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),     // 18: berth.v1.CloseVolumeResponse
+	(*ImageChunk)(nil),              // 19: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	11, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -674,19 +679,23 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	5,  // 6: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
 	7,  // 7: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
 	12, // 8: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
-	9,  // 9: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	13, // 10: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	14, // 11: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 12: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 13: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 14: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 15: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	15, // 16: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	10, // 17: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	13, // 18: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	16, // 19: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	12, // [12:20] is the sub-list for method output_type
-	4,  // [4:12] is the sub-list for method input_type
+	13, // 9: berth.v1.InternalService.AddVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
+	13, // 10: berth.v1.InternalService.RemoveVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
+	9,  // 11: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	14, // 12: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	15, // 13: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 14: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 15: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 16: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 17: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	16, // 18: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	17, // 19: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	18, // 20: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	10, // 21: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	14, // 22: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	19, // 23: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	14, // [14:24] is the sub-list for method output_type
+	4,  // [4:14] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
 	4,  // [4:4] is the sub-list for extension extendee
 	0,  // [0:4] is the sub-list for field type_name
@@ -700,6 +709,7 @@ func file_berth_v1_internal_proto_init() {
 	file_berth_v1_image_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_session_proto_init()
+	file_berth_v1_volume_order_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -21,14 +21,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	InternalService_RegisterNode_FullMethodName   = "/berth.v1.InternalService/RegisterNode"
-	InternalService_ClaimNode_FullMethodName      = "/berth.v1.InternalService/ClaimNode"
-	InternalService_ReportAllocs_FullMethodName   = "/berth.v1.InternalService/ReportAllocs"
-	InternalService_TouchNodes_FullMethodName     = "/berth.v1.InternalService/TouchNodes"
-	InternalService_MarkRestarting_FullMethodName = "/berth.v1.InternalService/MarkRestarting"
-	InternalService_LocateNode_FullMethodName     = "/berth.v1.InternalService/LocateNode"
-	InternalService_Relay_FullMethodName          = "/berth.v1.InternalService/Relay"
-	InternalService_SendImage_FullMethodName      = "/berth.v1.InternalService/SendImage"
+	InternalService_RegisterNode_FullMethodName       = "/berth.v1.InternalService/RegisterNode"
+	InternalService_ClaimNode_FullMethodName          = "/berth.v1.InternalService/ClaimNode"
+	InternalService_ReportAllocs_FullMethodName       = "/berth.v1.InternalService/ReportAllocs"
+	InternalService_TouchNodes_FullMethodName         = "/berth.v1.InternalService/TouchNodes"
+	InternalService_MarkRestarting_FullMethodName     = "/berth.v1.InternalService/MarkRestarting"
+	InternalService_AddVolumeWriter_FullMethodName    = "/berth.v1.InternalService/AddVolumeWriter"
+	InternalService_RemoveVolumeWriter_FullMethodName = "/berth.v1.InternalService/RemoveVolumeWriter"
+	InternalService_LocateNode_FullMethodName         = "/berth.v1.InternalService/LocateNode"
+	InternalService_Relay_FullMethodName              = "/berth.v1.InternalService/Relay"
+	InternalService_SendImage_FullMethodName          = "/berth.v1.InternalService/SendImage"
 )
 
 // InternalServiceClient is the client API for InternalService service.
@@ -47,6 +49,10 @@ type InternalServiceClient interface {
 	TouchNodes(ctx context.Context, in *TouchNodesRequest, opts ...grpc.CallOption) (*TouchNodesResponse, error)
 	// MarkRestarting commits an agent's AnnounceRestart; leader only.
 	MarkRestarting(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
+	// AddVolumeWriter commits an agent's OpenVolume; leader only.
+	AddVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
+	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
+	RemoveVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -113,6 +119,26 @@ func (c *internalServiceClient) MarkRestarting(ctx context.Context, in *Announce
 	return out, nil
 }
 
+func (c *internalServiceClient) AddVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VolumeAccess)
+	err := c.cc.Invoke(ctx, InternalService_AddVolumeWriter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) RemoveVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CloseVolumeResponse)
+	err := c.cc.Invoke(ctx, InternalService_RemoveVolumeWriter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *internalServiceClient) LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(LocateNodeResponse)
@@ -171,6 +197,10 @@ type InternalServiceServer interface {
 	TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error)
 	// MarkRestarting commits an agent's AnnounceRestart; leader only.
 	MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
+	// AddVolumeWriter commits an agent's OpenVolume; leader only.
+	AddVolumeWriter(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
+	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
+	RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -201,6 +231,12 @@ func (UnimplementedInternalServiceServer) TouchNodes(context.Context, *TouchNode
 }
 func (UnimplementedInternalServiceServer) MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MarkRestarting not implemented")
+}
+func (UnimplementedInternalServiceServer) AddVolumeWriter(context.Context, *OpenVolumeRequest) (*VolumeAccess, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddVolumeWriter not implemented")
+}
+func (UnimplementedInternalServiceServer) RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveVolumeWriter not implemented")
 }
 func (UnimplementedInternalServiceServer) LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LocateNode not implemented")
@@ -322,6 +358,42 @@ func _InternalService_MarkRestarting_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InternalService_AddVolumeWriter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).AddVolumeWriter(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_AddVolumeWriter_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).AddVolumeWriter(ctx, req.(*OpenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InternalService_RemoveVolumeWriter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).RemoveVolumeWriter(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_RemoveVolumeWriter_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).RemoveVolumeWriter(ctx, req.(*OpenVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InternalService_LocateNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LocateNodeRequest)
 	if err := dec(in); err != nil {
@@ -384,6 +456,14 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "MarkRestarting",
 			Handler:    _InternalService_MarkRestarting_Handler,
+		},
+		{
+			MethodName: "AddVolumeWriter",
+			Handler:    _InternalService_AddVolumeWriter_Handler,
+		},
+		{
+			MethodName: "RemoveVolumeWriter",
+			Handler:    _InternalService_RemoveVolumeWriter_Handler,
 		},
 		{
 			MethodName: "LocateNode",

@@ -461,7 +461,8 @@ func (x *VariableManifest) GetKeep() []string {
 	return nil
 }
 
-// VolumeManifest is a named volume. It cannot be changed, only deleted.
+// VolumeManifest is a named volume. Without a size or initial content, it is a directory on a node,
+// which cannot be changed, only deleted.
 type VolumeManifest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name or ID of the node; optional in a cluster with one node.
@@ -469,7 +470,31 @@ type VolumeManifest struct {
 	// Owner of a new volume, as "UID:GID".
 	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Permissions of a new volume, in octal. Default: "0777", or "0700" with an owner.
-	Mode          string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
+	Mode string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
+	// Storage pool of a volume with a size. Default: "local". A change moves the volume.
+	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
+	// A volume can grow, but not shrink. Default: the size of the initial content.
+	SizeMib uint64 `protobuf:"varint,5,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
+	// "filesystem" for tasks, or "disk" for VMs. Default: "disk" with an image, otherwise "filesystem".
+	Content string `protobuf:"bytes,6,opt,name=content,proto3" json:"content,omitempty"`
+	// Allocate all space at creation.
+	Thick bool `protobuf:"varint,7,opt,name=thick,proto3" json:"thick,omitempty"`
+	// Encrypt with a key of the volume's own.
+	Encrypted bool `protobuf:"varint,8,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// Initial content: a volume of the namespace, as "VOLUME" or "VOLUME@SNAPSHOT".
+	Clone string `protobuf:"bytes,9,opt,name=clone,proto3" json:"clone,omitempty"`
+	// Initial content of a disk: the name of a cluster image.
+	Image string `protobuf:"bytes,10,opt,name=image,proto3" json:"image,omitempty"`
+	// Initial content: a backup, as "VOLUME" for the newest or "VOLUME@BACKUP".
+	Restore string `protobuf:"bytes,11,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Maximum operations per second. 0: unlimited.
+	Iops uint64 `protobuf:"varint,12,opt,name=iops,proto3" json:"iops,omitempty"`
+	// Maximum bytes per second. 0: unlimited.
+	BandwidthMib uint64          `protobuf:"varint,13,opt,name=bandwidth_mib,json=bandwidthMib,proto3" json:"bandwidth_mib,omitempty"`
+	Snapshot     *SnapshotPolicy `protobuf:"bytes,14,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Backup       *BackupPolicy   `protobuf:"bytes,15,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Let a drain move the volume to another node, if its pool is local.
+	Follow        bool `protobuf:"varint,16,opt,name=follow,proto3" json:"follow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,6 +548,97 @@ func (x *VolumeManifest) GetMode() string {
 		return x.Mode
 	}
 	return ""
+}
+
+func (x *VolumeManifest) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *VolumeManifest) GetSizeMib() uint64 {
+	if x != nil {
+		return x.SizeMib
+	}
+	return 0
+}
+
+func (x *VolumeManifest) GetContent() string {
+	if x != nil {
+		return x.Content
+	}
+	return ""
+}
+
+func (x *VolumeManifest) GetThick() bool {
+	if x != nil {
+		return x.Thick
+	}
+	return false
+}
+
+func (x *VolumeManifest) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
+func (x *VolumeManifest) GetClone() string {
+	if x != nil {
+		return x.Clone
+	}
+	return ""
+}
+
+func (x *VolumeManifest) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *VolumeManifest) GetRestore() string {
+	if x != nil {
+		return x.Restore
+	}
+	return ""
+}
+
+func (x *VolumeManifest) GetIops() uint64 {
+	if x != nil {
+		return x.Iops
+	}
+	return 0
+}
+
+func (x *VolumeManifest) GetBandwidthMib() uint64 {
+	if x != nil {
+		return x.BandwidthMib
+	}
+	return 0
+}
+
+func (x *VolumeManifest) GetSnapshot() *SnapshotPolicy {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *VolumeManifest) GetBackup() *BackupPolicy {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *VolumeManifest) GetFollow() bool {
+	if x != nil {
+		return x.Follow
+	}
+	return false
 }
 
 // MachineManifest is a bare-metal machine.
@@ -664,7 +780,7 @@ var File_berth_v1_manifest_proto protoreflect.FileDescriptor
 
 const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/manifest.proto\x12\bberth.v1\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/spec.proto\"\xba\x02\n" +
+	"\x17berth/v1/manifest.proto\x12\bberth.v1\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\xba\x02\n" +
 	"\x11NamespaceManifest\x12 \n" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x129\n" +
 	"\x04meta\x18\x02 \x03(\v2%.berth.v1.NamespaceManifest.MetaEntryR\x04meta\x12-\n" +
@@ -715,11 +831,28 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"N\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x04\n" +
 	"\x0eVolumeManifest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x12\n" +
-	"\x04mode\x18\x03 \x01(\tR\x04mode\"~\n" +
+	"\x04mode\x18\x03 \x01(\tR\x04mode\x12\x12\n" +
+	"\x04pool\x18\x04 \x01(\tR\x04pool\x12'\n" +
+	"\bsize_mib\x18\x05 \x01(\x04B\f\xea\xe0\x18\b\n" +
+	"\x04size\x10\x01R\asizeMib\x120\n" +
+	"\acontent\x18\x06 \x01(\tB\x16\xea\xe0\x18\x122\n" +
+	"filesystem2\x04diskR\acontent\x12\x14\n" +
+	"\x05thick\x18\a \x01(\bR\x05thick\x12\x1c\n" +
+	"\tencrypted\x18\b \x01(\bR\tencrypted\x12\x14\n" +
+	"\x05clone\x18\t \x01(\tR\x05clone\x12\x14\n" +
+	"\x05image\x18\n" +
+	" \x01(\tR\x05image\x12\x18\n" +
+	"\arestore\x18\v \x01(\tR\arestore\x12\x12\n" +
+	"\x04iops\x18\f \x01(\x04R\x04iops\x126\n" +
+	"\rbandwidth_mib\x18\r \x01(\x04B\x11\xea\xe0\x18\r\n" +
+	"\tbandwidth\x10\x01R\fbandwidthMib\x124\n" +
+	"\bsnapshot\x18\x0e \x01(\v2\x18.berth.v1.SnapshotPolicyR\bsnapshot\x12.\n" +
+	"\x06backup\x18\x0f \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x16\n" +
+	"\x06follow\x18\x10 \x01(\bR\x06follow\"~\n" +
 	"\x0fMachineManifest\x129\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.berth.v1.MachineSpecB\x06\xea\xe0\x18\x02 \x01R\bsettings\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x14\n" +
@@ -759,8 +892,10 @@ var file_berth_v1_manifest_proto_goTypes = []any{
 	nil,                           // 9: berth.v1.NamespaceManifest.MetaEntry
 	nil,                           // 10: berth.v1.QuotaManifest.DevicesEntry
 	nil,                           // 11: berth.v1.VariableManifest.ItemsEntry
-	(*MachineSpec)(nil),           // 12: berth.v1.MachineSpec
-	(SchedulerConfig_Strategy)(0), // 13: berth.v1.SchedulerConfig.Strategy
+	(*SnapshotPolicy)(nil),        // 12: berth.v1.SnapshotPolicy
+	(*BackupPolicy)(nil),          // 13: berth.v1.BackupPolicy
+	(*MachineSpec)(nil),           // 14: berth.v1.MachineSpec
+	(SchedulerConfig_Strategy)(0), // 15: berth.v1.SchedulerConfig.Strategy
 }
 var file_berth_v1_manifest_proto_depIdxs = []int32{
 	9,  // 0: berth.v1.NamespaceManifest.meta:type_name -> berth.v1.NamespaceManifest.MetaEntry
@@ -768,13 +903,15 @@ var file_berth_v1_manifest_proto_depIdxs = []int32{
 	10, // 2: berth.v1.QuotaManifest.devices:type_name -> berth.v1.QuotaManifest.DevicesEntry
 	3,  // 3: berth.v1.PolicyManifest.rules:type_name -> berth.v1.PolicyRuleManifest
 	11, // 4: berth.v1.VariableManifest.items:type_name -> berth.v1.VariableManifest.ItemsEntry
-	12, // 5: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
-	13, // 6: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	12, // 5: berth.v1.VolumeManifest.snapshot:type_name -> berth.v1.SnapshotPolicy
+	13, // 6: berth.v1.VolumeManifest.backup:type_name -> berth.v1.BackupPolicy
+	14, // 7: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
+	15, // 8: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_manifest_proto_init() }
@@ -785,6 +922,7 @@ func file_berth_v1_manifest_proto_init() {
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_storage_proto_init()
 	file_berth_v1_manifest_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

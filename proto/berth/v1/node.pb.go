@@ -221,7 +221,9 @@ type Node struct {
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Storage pools that the node uses.
-	StoragePools  []*NodePool `protobuf:"bytes,70,rep,name=storage_pools,json=storagePools,proto3" json:"storage_pools,omitempty"`
+	StoragePools []*NodePool `protobuf:"bytes,70,rep,name=storage_pools,json=storagePools,proto3" json:"storage_pools,omitempty"`
+	// Total size of the node's volumes in the pool "local". Servers set it, and deduct it from the disk.
+	VolumeMib     uint64 `protobuf:"varint,71,opt,name=volume_mib,json=volumeMib,proto3" json:"volume_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +459,13 @@ func (x *Node) GetStoragePools() []*NodePool {
 		return x.StoragePools
 	}
 	return nil
+}
+
+func (x *Node) GetVolumeMib() uint64 {
+	if x != nil {
+		return x.VolumeMib
+	}
+	return 0
 }
 
 // HostPort is a port that a program on the host uses.
@@ -1923,7 +1932,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x80\v\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\v\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1958,7 +1967,9 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\rfeature_level\x18\x1e \x01(\rR\ffeatureLevel\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x127\n" +
-	"\rstorage_pools\x18F \x03(\v2\x12.berth.v1.NodePoolR\fstoragePools\x1a=\n" +
+	"\rstorage_pools\x18F \x03(\v2\x12.berth.v1.NodePoolR\fstoragePools\x12\x1d\n" +
+	"\n" +
+	"volume_mib\x18G \x01(\x04R\tvolumeMib\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +

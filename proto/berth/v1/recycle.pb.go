@@ -51,8 +51,11 @@ type RetainedDisk struct {
 	// Allocation that received a copy, which makes this one outdated.
 	CopiedTo string `protobuf:"bytes,13,opt,name=copied_to,json=copiedTo,proto3" json:"copied_to,omitempty"`
 	// Set by the servers.
-	NodeId        string `protobuf:"bytes,14,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	NodeName      string `protobuf:"bytes,15,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	NodeId   string `protobuf:"bytes,14,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeName string `protobuf:"bytes,15,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	// Set for a deleted volume: its name and its pool.
+	Volume        string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
+	Pool          string `protobuf:"bytes,17,opt,name=pool,proto3" json:"pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -188,6 +191,20 @@ func (x *RetainedDisk) GetNodeId() string {
 func (x *RetainedDisk) GetNodeName() string {
 	if x != nil {
 		return x.NodeName
+	}
+	return ""
+}
+
+func (x *RetainedDisk) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *RetainedDisk) GetPool() string {
+	if x != nil {
+		return x.Pool
 	}
 	return ""
 }
@@ -655,7 +672,7 @@ var File_berth_v1_recycle_proto protoreflect.FileDescriptor
 
 const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb9\x03\n" +
+	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe5\x03\n" +
 	"\fRetainedDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -674,7 +691,9 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\borphaned\x18\f \x01(\bR\borphaned\x12\x1b\n" +
 	"\tcopied_to\x18\r \x01(\tR\bcopiedTo\x12\x17\n" +
 	"\anode_id\x18\x0e \x01(\tR\x06nodeId\x12\x1b\n" +
-	"\tnode_name\x18\x0f \x01(\tR\bnodeName\"Q\n" +
+	"\tnode_name\x18\x0f \x01(\tR\bnodeName\x12\x16\n" +
+	"\x06volume\x18\x10 \x01(\tR\x06volume\x12\x12\n" +
+	"\x04pool\x18\x11 \x01(\tR\x04pool\"Q\n" +
 	"\x18ListRetainedDisksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xaf\x01\n" +

@@ -24,6 +24,110 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type VolumeOperation_Action int32
+
+const (
+	VolumeOperation_update          VolumeOperation_Action = 0
+	VolumeOperation_snapshot        VolumeOperation_Action = 1
+	VolumeOperation_delete_snapshot VolumeOperation_Action = 2
+	VolumeOperation_revert          VolumeOperation_Action = 3
+)
+
+// Enum value maps for VolumeOperation_Action.
+var (
+	VolumeOperation_Action_name = map[int32]string{
+		0: "update",
+		1: "snapshot",
+		2: "delete_snapshot",
+		3: "revert",
+	}
+	VolumeOperation_Action_value = map[string]int32{
+		"update":          0,
+		"snapshot":        1,
+		"delete_snapshot": 2,
+		"revert":          3,
+	}
+)
+
+func (x VolumeOperation_Action) Enum() *VolumeOperation_Action {
+	p := new(VolumeOperation_Action)
+	*p = x
+	return p
+}
+
+func (x VolumeOperation_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VolumeOperation_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_storage_proto_enumTypes[0].Descriptor()
+}
+
+func (VolumeOperation_Action) Type() protoreflect.EnumType {
+	return &file_berth_v1_storage_proto_enumTypes[0]
+}
+
+func (x VolumeOperation_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VolumeOperation_Action.Descriptor instead.
+func (VolumeOperation_Action) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13, 0}
+}
+
+type VolumeCopy_Method int32
+
+const (
+	// Agents copy the data while the volume is closed.
+	VolumeCopy_offline VolumeCopy_Method = 0
+	// The live migration of a VM copies the data.
+	VolumeCopy_migration VolumeCopy_Method = 1
+	// A running VM mirrors the data to another pool.
+	VolumeCopy_mirror VolumeCopy_Method = 2
+)
+
+// Enum value maps for VolumeCopy_Method.
+var (
+	VolumeCopy_Method_name = map[int32]string{
+		0: "offline",
+		1: "migration",
+		2: "mirror",
+	}
+	VolumeCopy_Method_value = map[string]int32{
+		"offline":   0,
+		"migration": 1,
+		"mirror":    2,
+	}
+)
+
+func (x VolumeCopy_Method) Enum() *VolumeCopy_Method {
+	p := new(VolumeCopy_Method)
+	*p = x
+	return p
+}
+
+func (x VolumeCopy_Method) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VolumeCopy_Method) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_storage_proto_enumTypes[1].Descriptor()
+}
+
+func (VolumeCopy_Method) Type() protoreflect.EnumType {
+	return &file_berth_v1_storage_proto_enumTypes[1]
+}
+
+func (x VolumeCopy_Method) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VolumeCopy_Method.Descriptor instead.
+func (VolumeCopy_Method) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14, 0}
+}
+
 // StoragePool is storage in which volumes are created. It has exactly one of the blocks local,
 // rbd, filesystem, lun and csi. The pool "local" exists on every node without being declared.
 type StoragePool struct {
@@ -500,7 +604,9 @@ type NodePool struct {
 	// Why the node cannot use the pool. Empty: it can.
 	Problem string `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
 	// 0: unknown.
-	CapacityMib   uint64 `protobuf:"varint,3,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
+	CapacityMib uint64 `protobuf:"varint,3,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
+	// The node can cut off another node's writer at the storage.
+	Fences        bool `protobuf:"varint,20,opt,name=fences,proto3" json:"fences,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -554,6 +660,13 @@ func (x *NodePool) GetCapacityMib() uint64 {
 		return x.CapacityMib
 	}
 	return 0
+}
+
+func (x *NodePool) GetFences() bool {
+	if x != nil {
+		return x.Fences
+	}
+	return false
 }
 
 // VolumeSpec is the desired state of a volume in a pool.
@@ -935,7 +1048,23 @@ type VolumeState struct {
 	SnapshotError string `protobuf:"bytes,10,opt,name=snapshot_error,json=snapshotError,proto3" json:"snapshot_error,omitempty"`
 	BackupError   string `protobuf:"bytes,11,opt,name=backup_error,json=backupError,proto3" json:"backup_error,omitempty"`
 	// Space in use. Only reads of the API set it.
-	UsedMib       uint64 `protobuf:"varint,12,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
+	UsedMib uint64 `protobuf:"varint,12,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
+	// When a volume in the recycle bin is destroyed. Absent: only on request.
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	// The change that a node is performing. The leader repeats it until the node answers.
+	Operation *VolumeOperation `protobuf:"bytes,21,opt,name=operation,proto3" json:"operation,omitempty"`
+	// The size or the I/O limits have changed, and no node has applied that yet.
+	Outdated bool `protobuf:"varint,22,opt,name=outdated,proto3" json:"outdated,omitempty"`
+	// The copy that an unfinished move is filling.
+	Move *VolumeCopy `protobuf:"bytes,23,opt,name=move,proto3" json:"move,omitempty"`
+	// Copies that moves have left behind. They are being destroyed.
+	Leftovers []*VolumeCopy `protobuf:"bytes,24,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
+	// Nodes on which the volume has been claimed. Their allocations are searched for claims.
+	ClaimNodes []string `protobuf:"bytes,25,rep,name=claim_nodes,json=claimNodes,proto3" json:"claim_nodes,omitempty"`
+	// When the last scheduled snapshot was requested.
+	SnapshotTime *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=snapshot_time,json=snapshotTime,proto3" json:"snapshot_time,omitempty"`
+	// When the next scheduled backup is due. Only reads of the API set it.
+	BackupDueTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=backup_due_time,json=backupDueTime,proto3" json:"backup_due_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1061,6 +1190,213 @@ func (x *VolumeState) GetUsedMib() uint64 {
 	return 0
 }
 
+func (x *VolumeState) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+func (x *VolumeState) GetOperation() *VolumeOperation {
+	if x != nil {
+		return x.Operation
+	}
+	return nil
+}
+
+func (x *VolumeState) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
+}
+
+func (x *VolumeState) GetMove() *VolumeCopy {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *VolumeState) GetLeftovers() []*VolumeCopy {
+	if x != nil {
+		return x.Leftovers
+	}
+	return nil
+}
+
+func (x *VolumeState) GetClaimNodes() []string {
+	if x != nil {
+		return x.ClaimNodes
+	}
+	return nil
+}
+
+func (x *VolumeState) GetSnapshotTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SnapshotTime
+	}
+	return nil
+}
+
+func (x *VolumeState) GetBackupDueTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BackupDueTime
+	}
+	return nil
+}
+
+// VolumeOperation is an unfinished change of a volume's data.
+type VolumeOperation struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Action VolumeOperation_Action `protobuf:"varint,1,opt,name=action,proto3,enum=berth.v1.VolumeOperation_Action" json:"action,omitempty"`
+	// Name of the snapshot.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The node that performs it. No other node can open the volume meanwhile.
+	NodeId        string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Scheduled     bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeOperation) Reset() {
+	*x = VolumeOperation{}
+	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeOperation) ProtoMessage() {}
+
+func (x *VolumeOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeOperation.ProtoReflect.Descriptor instead.
+func (*VolumeOperation) Descriptor() ([]byte, []int) {
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *VolumeOperation) GetAction() VolumeOperation_Action {
+	if x != nil {
+		return x.Action
+	}
+	return VolumeOperation_update
+}
+
+func (x *VolumeOperation) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeOperation) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *VolumeOperation) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+// VolumeCopy is a volume's data in another pool or on another node.
+type VolumeCopy struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Method VolumeCopy_Method      `protobuf:"varint,1,opt,name=method,proto3,enum=berth.v1.VolumeCopy_Method" json:"method,omitempty"`
+	Pool   string                 `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Empty for a shared pool.
+	NodeId string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// As VolumeState.handle.
+	Handle map[string]string `protobuf:"bytes,4,rep,name=handle,proto3" json:"handle,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The migration's incoming allocation, or the allocation that mirrors.
+	AllocId       string `protobuf:"bytes,5,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeCopy) Reset() {
+	*x = VolumeCopy{}
+	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeCopy) ProtoMessage() {}
+
+func (x *VolumeCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeCopy.ProtoReflect.Descriptor instead.
+func (*VolumeCopy) Descriptor() ([]byte, []int) {
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *VolumeCopy) GetMethod() VolumeCopy_Method {
+	if x != nil {
+		return x.Method
+	}
+	return VolumeCopy_offline
+}
+
+func (x *VolumeCopy) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *VolumeCopy) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *VolumeCopy) GetHandle() map[string]string {
+	if x != nil {
+		return x.Handle
+	}
+	return nil
+}
+
+func (x *VolumeCopy) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
 // VolumeWriter is a node that has opened a volume for writing.
 type VolumeWriter struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1069,14 +1405,18 @@ type VolumeWriter struct {
 	// The backend's identities of the node's clients, such as Ceph client addresses.
 	Clients []string `protobuf:"bytes,3,rep,name=clients,proto3" json:"clients,omitempty"`
 	// When the writer was last fenced. Absent: it is not fenced.
-	FenceTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=fence_time,json=fenceTime,proto3" json:"fence_time,omitempty"`
+	FenceTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=fence_time,json=fenceTime,proto3" json:"fence_time,omitempty"`
+	// The allocation has a read-only claim.
+	ReadOnly bool `protobuf:"varint,20,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	// The node has closed the volume, and the fence is about to be lifted.
+	Closed        bool `protobuf:"varint,21,opt,name=closed,proto3" json:"closed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeWriter) Reset() {
 	*x = VolumeWriter{}
-	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	mi := &file_berth_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1428,7 @@ func (x *VolumeWriter) String() string {
 func (*VolumeWriter) ProtoMessage() {}
 
 func (x *VolumeWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[13]
+	mi := &file_berth_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1441,7 @@ func (x *VolumeWriter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeWriter.ProtoReflect.Descriptor instead.
 func (*VolumeWriter) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VolumeWriter) GetNodeId() string {
@@ -1132,6 +1472,20 @@ func (x *VolumeWriter) GetFenceTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *VolumeWriter) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *VolumeWriter) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
 // VolumeSnapshot is a volume's content at one time.
 type VolumeSnapshot struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1147,7 +1501,7 @@ type VolumeSnapshot struct {
 
 func (x *VolumeSnapshot) Reset() {
 	*x = VolumeSnapshot{}
-	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	mi := &file_berth_v1_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1513,7 @@ func (x *VolumeSnapshot) String() string {
 func (*VolumeSnapshot) ProtoMessage() {}
 
 func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[14]
+	mi := &file_berth_v1_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1526,7 @@ func (x *VolumeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSnapshot.ProtoReflect.Descriptor instead.
 func (*VolumeSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VolumeSnapshot) GetName() string {
@@ -1228,7 +1582,7 @@ type VolumeBackup struct {
 
 func (x *VolumeBackup) Reset() {
 	*x = VolumeBackup{}
-	mi := &file_berth_v1_storage_proto_msgTypes[15]
+	mi := &file_berth_v1_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1240,7 +1594,7 @@ func (x *VolumeBackup) String() string {
 func (*VolumeBackup) ProtoMessage() {}
 
 func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_storage_proto_msgTypes[15]
+	mi := &file_berth_v1_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1253,7 +1607,7 @@ func (x *VolumeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeBackup.ProtoReflect.Descriptor instead.
 func (*VolumeBackup) Descriptor() ([]byte, []int) {
-	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VolumeBackup) GetId() string {
@@ -1346,11 +1700,12 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x11StoragePoolStatus\x12!\n" +
 	"\fcapacity_mib\x18\x01 \x01(\x04R\vcapacityMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12'\n" +
-	"\x0fprovisioned_mib\x18\x03 \x01(\x04R\x0eprovisionedMib\"[\n" +
+	"\x0fprovisioned_mib\x18\x03 \x01(\x04R\x0eprovisionedMib\"s\n" +
 	"\bNodePool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12!\n" +
-	"\fcapacity_mib\x18\x03 \x01(\x04R\vcapacityMib\"\xe9\x03\n" +
+	"\fcapacity_mib\x18\x03 \x01(\x04R\vcapacityMib\x12\x16\n" +
+	"\x06fences\x18\x14 \x01(\bR\x06fences\"\xe9\x03\n" +
 	"\n" +
 	"VolumeSpec\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12'\n" +
@@ -1384,7 +1739,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\"\xbc\x04\n" +
+	"namespaces\"\xd2\a\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -1402,16 +1757,55 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0esnapshot_error\x18\n" +
 	" \x01(\tR\rsnapshotError\x12!\n" +
 	"\fbackup_error\x18\v \x01(\tR\vbackupError\x12\x19\n" +
-	"\bused_mib\x18\f \x01(\x04R\ausedMib\x1a9\n" +
+	"\bused_mib\x18\f \x01(\x04R\ausedMib\x12;\n" +
+	"\vexpire_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime\x127\n" +
+	"\toperation\x18\x15 \x01(\v2\x19.berth.v1.VolumeOperationR\toperation\x12\x1a\n" +
+	"\boutdated\x18\x16 \x01(\bR\boutdated\x12(\n" +
+	"\x04move\x18\x17 \x01(\v2\x14.berth.v1.VolumeCopyR\x04move\x122\n" +
+	"\tleftovers\x18\x18 \x03(\v2\x14.berth.v1.VolumeCopyR\tleftovers\x12\x1f\n" +
+	"\vclaim_nodes\x18\x19 \x03(\tR\n" +
+	"claimNodes\x12?\n" +
+	"\rsnapshot_time\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\fsnapshotTime\x12B\n" +
+	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdb\x01\n" +
+	"\x0fVolumeOperation\x128\n" +
+	"\x06action\x18\x01 \x01(\x0e2 .berth.v1.VolumeOperation.ActionR\x06action\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
+	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x1c\n" +
+	"\tscheduled\x18\x04 \x01(\bR\tscheduled\"C\n" +
+	"\x06Action\x12\n" +
+	"\n" +
+	"\x06update\x10\x00\x12\f\n" +
+	"\bsnapshot\x10\x01\x12\x13\n" +
+	"\x0fdelete_snapshot\x10\x02\x12\n" +
+	"\n" +
+	"\x06revert\x10\x03\"\xb0\x02\n" +
+	"\n" +
+	"VolumeCopy\x123\n" +
+	"\x06method\x18\x01 \x01(\x0e2\x1b.berth.v1.VolumeCopy.MethodR\x06method\x12\x12\n" +
+	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x17\n" +
+	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x128\n" +
+	"\x06handle\x18\x04 \x03(\v2 .berth.v1.VolumeCopy.HandleEntryR\x06handle\x12\x19\n" +
+	"\balloc_id\x18\x05 \x01(\tR\aallocId\x1a9\n" +
+	"\vHandleEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"0\n" +
+	"\x06Method\x12\v\n" +
+	"\aoffline\x10\x00\x12\r\n" +
+	"\tmigration\x10\x01\x12\n" +
+	"\n" +
+	"\x06mirror\x10\x02\"\xcc\x01\n" +
 	"\fVolumeWriter\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x18\n" +
 	"\aclients\x18\x03 \x03(\tR\aclients\x129\n" +
 	"\n" +
-	"fence_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\"\xb2\x01\n" +
+	"fence_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12\x1b\n" +
+	"\tread_only\x18\x14 \x01(\bR\breadOnly\x12\x16\n" +
+	"\x06closed\x18\x15 \x01(\bR\x06closed\"\xb2\x01\n" +
 	"\x0eVolumeSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -1440,52 +1834,67 @@ func file_berth_v1_storage_proto_rawDescGZIP() []byte {
 	return file_berth_v1_storage_proto_rawDescData
 }
 
-var file_berth_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_berth_v1_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_berth_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_berth_v1_storage_proto_goTypes = []any{
-	(*StoragePool)(nil),           // 0: berth.v1.StoragePool
-	(*LocalPool)(nil),             // 1: berth.v1.LocalPool
-	(*RBDPool)(nil),               // 2: berth.v1.RBDPool
-	(*FilesystemPool)(nil),        // 3: berth.v1.FilesystemPool
-	(*LUNPool)(nil),               // 4: berth.v1.LUNPool
-	(*CSIPool)(nil),               // 5: berth.v1.CSIPool
-	(*StoragePoolStatus)(nil),     // 6: berth.v1.StoragePoolStatus
-	(*NodePool)(nil),              // 7: berth.v1.NodePool
-	(*VolumeSpec)(nil),            // 8: berth.v1.VolumeSpec
-	(*SnapshotPolicy)(nil),        // 9: berth.v1.SnapshotPolicy
-	(*BackupPolicy)(nil),          // 10: berth.v1.BackupPolicy
-	(*BackupTarget)(nil),          // 11: berth.v1.BackupTarget
-	(*VolumeState)(nil),           // 12: berth.v1.VolumeState
-	(*VolumeWriter)(nil),          // 13: berth.v1.VolumeWriter
-	(*VolumeSnapshot)(nil),        // 14: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),          // 15: berth.v1.VolumeBackup
-	nil,                           // 16: berth.v1.CSIPool.ParametersEntry
-	nil,                           // 17: berth.v1.VolumeState.HandleEntry
-	(*Constraint)(nil),            // 18: berth.v1.Constraint
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(VolumeOperation_Action)(0),   // 0: berth.v1.VolumeOperation.Action
+	(VolumeCopy_Method)(0),        // 1: berth.v1.VolumeCopy.Method
+	(*StoragePool)(nil),           // 2: berth.v1.StoragePool
+	(*LocalPool)(nil),             // 3: berth.v1.LocalPool
+	(*RBDPool)(nil),               // 4: berth.v1.RBDPool
+	(*FilesystemPool)(nil),        // 5: berth.v1.FilesystemPool
+	(*LUNPool)(nil),               // 6: berth.v1.LUNPool
+	(*CSIPool)(nil),               // 7: berth.v1.CSIPool
+	(*StoragePoolStatus)(nil),     // 8: berth.v1.StoragePoolStatus
+	(*NodePool)(nil),              // 9: berth.v1.NodePool
+	(*VolumeSpec)(nil),            // 10: berth.v1.VolumeSpec
+	(*SnapshotPolicy)(nil),        // 11: berth.v1.SnapshotPolicy
+	(*BackupPolicy)(nil),          // 12: berth.v1.BackupPolicy
+	(*BackupTarget)(nil),          // 13: berth.v1.BackupTarget
+	(*VolumeState)(nil),           // 14: berth.v1.VolumeState
+	(*VolumeOperation)(nil),       // 15: berth.v1.VolumeOperation
+	(*VolumeCopy)(nil),            // 16: berth.v1.VolumeCopy
+	(*VolumeWriter)(nil),          // 17: berth.v1.VolumeWriter
+	(*VolumeSnapshot)(nil),        // 18: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),          // 19: berth.v1.VolumeBackup
+	nil,                           // 20: berth.v1.CSIPool.ParametersEntry
+	nil,                           // 21: berth.v1.VolumeState.HandleEntry
+	nil,                           // 22: berth.v1.VolumeCopy.HandleEntry
+	(*Constraint)(nil),            // 23: berth.v1.Constraint
+	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
 }
 var file_berth_v1_storage_proto_depIdxs = []int32{
-	1,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
-	2,  // 1: berth.v1.StoragePool.rbd:type_name -> berth.v1.RBDPool
-	3,  // 2: berth.v1.StoragePool.filesystem:type_name -> berth.v1.FilesystemPool
-	4,  // 3: berth.v1.StoragePool.lun:type_name -> berth.v1.LUNPool
-	5,  // 4: berth.v1.StoragePool.csi:type_name -> berth.v1.CSIPool
-	18, // 5: berth.v1.StoragePool.constraints:type_name -> berth.v1.Constraint
-	16, // 6: berth.v1.CSIPool.parameters:type_name -> berth.v1.CSIPool.ParametersEntry
-	9,  // 7: berth.v1.VolumeSpec.snapshot:type_name -> berth.v1.SnapshotPolicy
-	10, // 8: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
-	17, // 9: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
-	14, // 10: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
-	13, // 11: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
-	19, // 12: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
-	15, // 13: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
-	19, // 14: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	19, // 15: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	19, // 16: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	3,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
+	4,  // 1: berth.v1.StoragePool.rbd:type_name -> berth.v1.RBDPool
+	5,  // 2: berth.v1.StoragePool.filesystem:type_name -> berth.v1.FilesystemPool
+	6,  // 3: berth.v1.StoragePool.lun:type_name -> berth.v1.LUNPool
+	7,  // 4: berth.v1.StoragePool.csi:type_name -> berth.v1.CSIPool
+	23, // 5: berth.v1.StoragePool.constraints:type_name -> berth.v1.Constraint
+	20, // 6: berth.v1.CSIPool.parameters:type_name -> berth.v1.CSIPool.ParametersEntry
+	11, // 7: berth.v1.VolumeSpec.snapshot:type_name -> berth.v1.SnapshotPolicy
+	12, // 8: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
+	21, // 9: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
+	18, // 10: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 11: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
+	24, // 12: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
+	19, // 13: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
+	24, // 14: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
+	15, // 15: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
+	16, // 16: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
+	16, // 17: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
+	24, // 18: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
+	24, // 19: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
+	0,  // 20: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	1,  // 21: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	22, // 22: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	24, // 23: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	24, // 24: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	24, // 25: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	26, // [26:26] is the sub-list for method output_type
+	26, // [26:26] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }
@@ -1500,13 +1909,14 @@ func file_berth_v1_storage_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_storage_proto_rawDesc), len(file_berth_v1_storage_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   18,
+			NumEnums:      2,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_storage_proto_goTypes,
 		DependencyIndexes: file_berth_v1_storage_proto_depIdxs,
+		EnumInfos:         file_berth_v1_storage_proto_enumTypes,
 		MessageInfos:      file_berth_v1_storage_proto_msgTypes,
 	}.Build()
 	File_berth_v1_storage_proto = out.File

@@ -457,7 +457,9 @@ type ListVolumesRequest struct {
 	// Items per page; 0 means 1000, at most 10000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// next_page_token of the previous page.
-	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// List the volumes in the recycle bin instead.
+	Deleted       bool `protobuf:"varint,1,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,6 +555,13 @@ func (x *ListVolumesRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *ListVolumesRequest) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
 }
 
 // ListVolumesResponse is a page of volumes.
@@ -1022,7 +1031,9 @@ type UpdateVolumeRequest struct {
 	// Validate and authorize, but write nothing.
 	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Namespace; empty means "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Refuse the change unless the volume's settings equal these. Absent: no check.
+	Previous      *VolumeSpec `protobuf:"bytes,4,opt,name=previous,proto3" json:"previous,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1090,6 +1101,13 @@ func (x *UpdateVolumeRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *UpdateVolumeRequest) GetPrevious() *VolumeSpec {
+	if x != nil {
+		return x.Previous
+	}
+	return nil
 }
 
 // VolumeRef names a volume in a pool, or one of its snapshots or backups.
@@ -1271,6 +1289,221 @@ func (x *PoolVolumeChanged) GetRemove() bool {
 	return false
 }
 
+// ListPoolsRequest selects storage pools.
+type ListPoolsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Only this pool.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPoolsRequest) Reset() {
+	*x = ListPoolsRequest{}
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPoolsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPoolsRequest) ProtoMessage() {}
+
+func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
+func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListPoolsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// ListPoolsResponse lists pools by name and node.
+type ListPoolsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pools         []*PoolUsage           `protobuf:"bytes,1,rep,name=pools,proto3" json:"pools,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPoolsResponse) Reset() {
+	*x = ListPoolsResponse{}
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPoolsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPoolsResponse) ProtoMessage() {}
+
+func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
+func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ListPoolsResponse) GetPools() []*PoolUsage {
+	if x != nil {
+		return x.Pools
+	}
+	return nil
+}
+
+// PoolUsage is the state of a shared pool, or of a local pool on one node.
+type PoolUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// "local", "rbd", "filesystem", "lun" or "csi".
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// Empty for a shared pool.
+	NodeName string `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	// 0: unknown.
+	CapacityMib uint64 `protobuf:"varint,4,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
+	UsedMib     uint64 `protobuf:"varint,5,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
+	// Total size of the volumes, including those in the recycle bin.
+	ProvisionedMib    uint64 `protobuf:"varint,6,opt,name=provisioned_mib,json=provisionedMib,proto3" json:"provisioned_mib,omitempty"`
+	OvercommitPercent uint32 `protobuf:"varint,7,opt,name=overcommit_percent,json=overcommitPercent,proto3" json:"overcommit_percent,omitempty"`
+	// Number of nodes that can use the pool.
+	Nodes uint32 `protobuf:"varint,8,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	// Why a node cannot use the pool.
+	Problem string `protobuf:"bytes,9,opt,name=problem,proto3" json:"problem,omitempty"`
+	// IDs of volumes in the pool that the cluster has no record of. They are never deleted.
+	UnknownIds    []string `protobuf:"bytes,10,rep,name=unknown_ids,json=unknownIds,proto3" json:"unknown_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PoolUsage) Reset() {
+	*x = PoolUsage{}
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PoolUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PoolUsage) ProtoMessage() {}
+
+func (x *PoolUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PoolUsage.ProtoReflect.Descriptor instead.
+func (*PoolUsage) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PoolUsage) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PoolUsage) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *PoolUsage) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
+	}
+	return ""
+}
+
+func (x *PoolUsage) GetCapacityMib() uint64 {
+	if x != nil {
+		return x.CapacityMib
+	}
+	return 0
+}
+
+func (x *PoolUsage) GetUsedMib() uint64 {
+	if x != nil {
+		return x.UsedMib
+	}
+	return 0
+}
+
+func (x *PoolUsage) GetProvisionedMib() uint64 {
+	if x != nil {
+		return x.ProvisionedMib
+	}
+	return 0
+}
+
+func (x *PoolUsage) GetOvercommitPercent() uint32 {
+	if x != nil {
+		return x.OvercommitPercent
+	}
+	return 0
+}
+
+func (x *PoolUsage) GetNodes() uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+func (x *PoolUsage) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *PoolUsage) GetUnknownIds() []string {
+	if x != nil {
+		return x.UnknownIds
+	}
+	return nil
+}
+
 var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
@@ -1309,7 +1542,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
 	"alloc_name\x18\x02 \x01(\tR\tallocName\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x16\n" +
-	"\x06access\x18\x04 \x01(\tR\x06access\"\x99\x02\n" +
+	"\x06access\x18\x04 \x01(\tR\x06access\"\xb9\x02\n" +
 	"\x12ListVolumesRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -1322,7 +1555,8 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x06filter\x18p \x01(\tR\x06filter\x12\x1b\n" +
 	"\tpage_size\x18q \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18r \x01(\tR\tpageToken\"i\n" +
+	"page_token\x18r \x01(\tR\tpageToken\x12\x1e\n" +
+	"\adeleted\x18\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\adeleted\"i\n" +
 	"\x13ListVolumesResponse\x12*\n" +
 	"\avolumes\x18\x01 \x03(\v2\x10.berth.v1.VolumeR\avolumes\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xd3\x01\n" +
@@ -1365,13 +1599,14 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x06delete\x10\x01\x12\t\n" +
 	"\x05abort\x10\x02\x12\n" +
 	"\n" +
-	"\x06detach\x10\x03\"\xa4\x01\n" +
+	"\x06detach\x10\x03\"\xd6\x01\n" +
 	"\x13UpdateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x17\n" +
 	"\adry_run\x18\x14 \x01(\bR\x06dryRun\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"i\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x120\n" +
+	"\bprevious\x18\x04 \x01(\v2\x14.berth.v1.VolumeSpecR\bprevious\"i\n" +
 	"\tVolumeRef\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04item\x18\x02 \x01(\tR\x04item\x12\x16\n" +
@@ -1382,12 +1617,31 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x11PoolVolumeChanged\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12%\n" +
 	"\x0echeck_revision\x18\x02 \x01(\x04R\rcheckRevision\x12\x16\n" +
-	"\x06remove\x18\x03 \x01(\bR\x06remove2\xdd\t\n" +
+	"\x06remove\x18\x03 \x01(\bR\x06remove\"&\n" +
+	"\x10ListPoolsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\">\n" +
+	"\x11ListPoolsResponse\x12)\n" +
+	"\x05pools\x18\x01 \x03(\v2\x13.berth.v1.PoolUsageR\x05pools\"\xb7\x02\n" +
+	"\tPoolUsage\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\x12\x1b\n" +
+	"\tnode_name\x18\x03 \x01(\tR\bnodeName\x12!\n" +
+	"\fcapacity_mib\x18\x04 \x01(\x04R\vcapacityMib\x12\x19\n" +
+	"\bused_mib\x18\x05 \x01(\x04R\ausedMib\x12'\n" +
+	"\x0fprovisioned_mib\x18\x06 \x01(\x04R\x0eprovisionedMib\x12-\n" +
+	"\x12overcommit_percent\x18\a \x01(\rR\x11overcommitPercent\x12\x14\n" +
+	"\x05nodes\x18\b \x01(\rR\x05nodes\x12\x18\n" +
+	"\aproblem\x18\t \x01(\tR\aproblem\x12\x1f\n" +
+	"\vunknown_ids\x18\n" +
+	" \x03(\tR\n" +
+	"unknownIds2\xbe\n" +
+	"\n" +
 	"\rVolumeService\x12_\n" +
 	"\vListVolumes\x12\x1c.berth.v1.ListVolumesRequest\x1a\x1d.berth.v1.ListVolumesResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/volumes\x12U\n" +
 	"\tGetVolume\x12\x1a.berth.v1.GetVolumeRequest\x1a\x10.berth.v1.Volume\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/volumes/{name}\x12W\n" +
 	"\fCreateVolume\x12\x1d.berth.v1.CreateVolumeRequest\x1a\x10.berth.v1.Volume\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/volumes\x12i\n" +
-	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}\x12^\n" +
+	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}\x12_\n" +
+	"\tListPools\x12\x1a.berth.v1.ListPoolsRequest\x1a\x1b.berth.v1.ListPoolsResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/storage-pools\x12^\n" +
 	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12]\n" +
 	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12h\n" +
 	"\x0eSnapshotVolume\x12\x13.berth.v1.VolumeRef\x1a\x18.berth.v1.VolumeSnapshot\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/volumes/{name}/snapshots\x12j\n" +
@@ -1410,7 +1664,7 @@ func file_berth_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_berth_v1_volume_proto_goTypes = []any{
 	(Volume_Status)(0),                // 0: berth.v1.Volume.Status
 	(VolumeChanged_Action)(0),         // 1: berth.v1.VolumeChanged.Action
@@ -1428,58 +1682,65 @@ var file_berth_v1_volume_proto_goTypes = []any{
 	(*VolumeRef)(nil),                 // 13: berth.v1.VolumeRef
 	(*ListVolumeBackupsResponse)(nil), // 14: berth.v1.ListVolumeBackupsResponse
 	(*PoolVolumeChanged)(nil),         // 15: berth.v1.PoolVolumeChanged
-	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
-	(*VolumeSpec)(nil),                // 17: berth.v1.VolumeSpec
-	(*VolumeState)(nil),               // 18: berth.v1.VolumeState
-	(*durationpb.Duration)(nil),       // 19: google.protobuf.Duration
-	(*VolumeBackup)(nil),              // 20: berth.v1.VolumeBackup
-	(*VolumeSnapshot)(nil),            // 21: berth.v1.VolumeSnapshot
+	(*ListPoolsRequest)(nil),          // 16: berth.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),         // 17: berth.v1.ListPoolsResponse
+	(*PoolUsage)(nil),                 // 18: berth.v1.PoolUsage
+	(*timestamppb.Timestamp)(nil),     // 19: google.protobuf.Timestamp
+	(*VolumeSpec)(nil),                // 20: berth.v1.VolumeSpec
+	(*VolumeState)(nil),               // 21: berth.v1.VolumeState
+	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
+	(*VolumeBackup)(nil),              // 23: berth.v1.VolumeBackup
+	(*VolumeSnapshot)(nil),            // 24: berth.v1.VolumeSnapshot
 }
 var file_berth_v1_volume_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Volume.status:type_name -> berth.v1.Volume.Status
-	16, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
+	19, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
 	4,  // 2: berth.v1.Volume.claims:type_name -> berth.v1.VolumeClaim
 	3,  // 3: berth.v1.Volume.intent:type_name -> berth.v1.VolumeIntent
-	17, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
-	18, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
-	19, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
+	20, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
+	21, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
+	22, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 7: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
-	19, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
-	17, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	22, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
+	20, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
 	1,  // 10: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
 	3,  // 11: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
-	17, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
-	20, // 13: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
-	2,  // 14: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
-	5,  // 15: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
-	7,  // 16: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
-	8,  // 17: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
-	9,  // 18: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
-	12, // 19: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
-	13, // 20: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
-	13, // 21: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
-	13, // 22: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
-	13, // 23: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
-	13, // 24: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
-	13, // 25: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
-	13, // 26: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
-	6,  // 27: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 28: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 29: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 30: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	2,  // 31: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
-	2,  // 32: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
-	21, // 33: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
-	2,  // 34: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
-	2,  // 35: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
-	20, // 36: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
-	14, // 37: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
-	20, // 38: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
-	27, // [27:39] is the sub-list for method output_type
-	15, // [15:27] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	20, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	20, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
+	23, // 14: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
+	2,  // 15: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
+	18, // 16: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
+	5,  // 17: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
+	7,  // 18: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
+	8,  // 19: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
+	9,  // 20: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
+	16, // 21: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
+	12, // 22: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
+	13, // 23: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
+	13, // 24: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	13, // 25: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	13, // 26: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	13, // 27: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	13, // 28: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	13, // 29: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 30: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 31: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 32: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 33: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	17, // 34: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
+	2,  // 35: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	2,  // 36: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	24, // 37: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 38: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 39: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	23, // 40: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	14, // 41: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	23, // 42: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	30, // [30:43] is the sub-list for method output_type
+	17, // [17:30] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_proto_init() }
@@ -1495,7 +1756,7 @@ func file_berth_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_proto_rawDesc), len(file_berth_v1_volume_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   14,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

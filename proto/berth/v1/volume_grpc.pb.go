@@ -23,6 +23,7 @@ const (
 	VolumeService_GetVolume_FullMethodName            = "/berth.v1.VolumeService/GetVolume"
 	VolumeService_CreateVolume_FullMethodName         = "/berth.v1.VolumeService/CreateVolume"
 	VolumeService_DeleteVolume_FullMethodName         = "/berth.v1.VolumeService/DeleteVolume"
+	VolumeService_ListPools_FullMethodName            = "/berth.v1.VolumeService/ListPools"
 	VolumeService_UpdateVolume_FullMethodName         = "/berth.v1.VolumeService/UpdateVolume"
 	VolumeService_RestoreVolume_FullMethodName        = "/berth.v1.VolumeService/RestoreVolume"
 	VolumeService_SnapshotVolume_FullMethodName       = "/berth.v1.VolumeService/SnapshotVolume"
@@ -47,6 +48,8 @@ type VolumeServiceClient interface {
 	CreateVolume(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
 	DeleteVolume(ctx context.Context, in *DeleteVolumeRequest, opts ...grpc.CallOption) (*DeleteVolumeResponse, error)
+	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
+	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(ctx context.Context, in *UpdateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
@@ -107,6 +110,16 @@ func (c *volumeServiceClient) DeleteVolume(ctx context.Context, in *DeleteVolume
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteVolumeResponse)
 	err := c.cc.Invoke(ctx, VolumeService_DeleteVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListPoolsResponse)
+	err := c.cc.Invoke(ctx, VolumeService_ListPools_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -207,6 +220,8 @@ type VolumeServiceServer interface {
 	CreateVolume(context.Context, *CreateVolumeRequest) (*Volume, error)
 	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
 	DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error)
+	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
+	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
@@ -244,6 +259,9 @@ func (UnimplementedVolumeServiceServer) CreateVolume(context.Context, *CreateVol
 }
 func (UnimplementedVolumeServiceServer) DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListPools not implemented")
 }
 func (UnimplementedVolumeServiceServer) UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateVolume not implemented")
@@ -358,6 +376,24 @@ func _VolumeService_DeleteVolume_Handler(srv interface{}, ctx context.Context, d
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(VolumeServiceServer).DeleteVolume(ctx, req.(*DeleteVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_ListPools_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListPoolsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).ListPools(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_ListPools_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).ListPools(ctx, req.(*ListPoolsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -528,6 +564,10 @@ var VolumeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteVolume",
 			Handler:    _VolumeService_DeleteVolume_Handler,
+		},
+		{
+			MethodName: "ListPools",
+			Handler:    _VolumeService_ListPools_Handler,
 		},
 		{
 			MethodName: "UpdateVolume",

@@ -357,7 +357,9 @@ type VolumeResult struct {
 	Snapshot *VolumeSnapshot   `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Backups  []*VolumeBackup   `protobuf:"bytes,5,rep,name=backups,proto3" json:"backups,omitempty"`
 	// For fence: the clients that were cut off.
-	Clients       []string `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
+	Clients []string `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
+	// For probe: the VolumeState.id of every volume that the pool holds.
+	VolumeIds     []string `protobuf:"bytes,20,rep,name=volume_ids,json=volumeIds,proto3" json:"volume_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -430,6 +432,13 @@ func (x *VolumeResult) GetBackups() []*VolumeBackup {
 func (x *VolumeResult) GetClients() []string {
 	if x != nil {
 		return x.Clients
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetVolumeIds() []string {
+	if x != nil {
+		return x.VolumeIds
 	}
 	return nil
 }
@@ -655,14 +664,16 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\flist_backups\x10\v\x12\x11\n" +
 	"\rverify_backup\x10\f\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
-	"\areceive\x10\x0e\"\xbd\x02\n" +
+	"\areceive\x10\x0e\"\xdc\x02\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
 	"\x06handle\x18\x03 \x03(\v2\".berth.v1.VolumeResult.HandleEntryR\x06handle\x124\n" +
 	"\bsnapshot\x18\x04 \x01(\v2\x18.berth.v1.VolumeSnapshotR\bsnapshot\x120\n" +
 	"\abackups\x18\x05 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\x12\x18\n" +
-	"\aclients\x18\x06 \x03(\tR\aclients\x1a9\n" +
+	"\aclients\x18\x06 \x03(\tR\aclients\x12\x1d\n" +
+	"\n" +
+	"volume_ids\x18\x14 \x03(\tR\tvolumeIds\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x01\n" +
