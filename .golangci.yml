@@ -176,6 +176,7 @@ linters:
             - github.com/berthd/berth/internal/invisible
             - github.com/berthd/berth/internal/placeholder
             - github.com/berthd/berth/internal/resource
+            - github.com/berthd/berth/internal/tenantnet
             - github.com/berthd/berth/jobspec
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

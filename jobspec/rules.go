@@ -97,6 +97,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.restart(g.GetRestart(), path+".restart")
 	c.reschedule(g.GetReschedule(), path+".reschedule")
 	c.network(g, path)
+	c.attachments(job, g, path)
 	c.groupPolicies(job, g, path)
 	c.groupTraining(job, g, path)
 	c.services(job, g, path)

@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	networkMode    = regexp.MustCompile(`^(host|bridge|none|cni/[A-Za-z0-9][\w.-]*)$`)
+	networkMode    = regexp.MustCompile(`^(host|bridge|none|tenant|cni/[A-Za-z0-9][\w.-]*)$`)
 	resolverOption = regexp.MustCompile(`^[a-z0-9_-]+(:[0-9]+)?$`)
 )
 
@@ -22,7 +22,7 @@ func (c *checker) network(g *berthv1.Group, path string) {
 	c.ports(g, at)
 	c.nameResolution(n, at)
 	if !networkMode.MatchString(mode) {
-		c.add(at+".mode", `use "host", "bridge", "none" or "cni/NAME"`, "unknown network mode %q", syntax.Clip(mode))
+		c.add(at+".mode", `use "host", "bridge", "none", "tenant" or "cni/NAME"`, "unknown network mode %q", syntax.Clip(mode))
 		return
 	}
 	const useBridge = `set mode = "bridge" in the group's network`
@@ -49,9 +49,12 @@ func (c *checker) network(g *berthv1.Group, path string) {
 // guestNetwork checks that the group's network and the NICs of its VM t agree.
 func (c *checker) guestNetwork(g *berthv1.Group, t *berthv1.Task, networkPath, configPath string) {
 	n, bridged := g.GetNetwork(), g.NetworkMode() == berthv1.NetworkBridge
+	c.tenantNICs(g, t, configPath)
 	switch {
 	case !bridged && t.GroupNICs() > 0:
 		c.unnamedBridges(t, configPath)
+	case g.NetworkMode() == berthv1.NetworkTenant:
+		c.tenantGuest(g, t, networkPath, configPath)
 	case !bridged && g.ConfiguresNetwork():
 		c.add(networkPath, `use mode "bridge", or mode "host" without hostname, dns and extra_hosts`, "VM %q cannot use this network", t.GetName())
 	case !bridged:

@@ -45,7 +45,7 @@ func (c *checker) portRange(g *berthv1.Group, p *berthv1.Port, path string) {
 	switch {
 	case count > 1 && uint64(first)+uint64(count)-1 > math.MaxUint16:
 		c.add(path, "", "%d ports starting at %d exceed port 65535", count, first)
-	case count <= maxSingleMappings || !g.MapsPorts():
+	case count <= maxSingleMappings || !g.MapsPorts() || g.NetworkMode() == berthv1.NetworkTenant:
 	case g.NetworkMode() != berthv1.NetworkBridge:
 		c.add(path, `use network mode "bridge"`, "a CNI network or a VM interface in mode \"user\" maps at most %d ports per range", maxSingleMappings)
 	case p.GetTo() != 0 && p.GetTo() != p.GetStatic():

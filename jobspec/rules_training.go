@@ -127,7 +127,7 @@ func (c *checker) exitCodes(p *berthv1.ReschedulePolicy, path string) {
 }
 
 func trainingWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {
-	if mode := g.NetworkMode(); g.GetGangPreset() != "" && mode != berthv1.NetworkHost {
+	if mode := g.NetworkMode(); g.GetGangPreset() != "" && mode != berthv1.NetworkHost && mode != berthv1.NetworkTenant {
 		warn(`%s: %s connects members on arbitrary ports, which network mode %q does not publish; use mode = "host"`, where, g.GetGangPreset(), mode)
 	}
 	declared := slices.ContainsFunc(g.GetNetwork().GetPorts(), func(p *berthv1.Port) bool { return p.GetName() == berthv1.RendezvousPort })

@@ -210,7 +210,9 @@ func (m *vmChecker) nics() {
 		}
 		bridged := n.GetMode() == "bridge"
 		for _, f := range []fieldFlag{{"bridge", n.GetBridge() != ""}, {"queues", n.GetQueues() != 0}, {"rate_mbit", n.GetRateMbit() != 0}} {
-			if f.set && !bridged {
+			if f.set && n.GetNetwork() != "" && f.field != "queues" {
+				m.reject(at+"."+f.field, "set limits in the attach block", "%s does not apply to a nic with a network", f.field)
+			} else if f.set && !bridged && n.GetNetwork() == "" {
 				m.reject(at+"."+f.field, `set mode = "bridge"`, `%s requires mode "bridge"`, f.field)
 			}
 		}

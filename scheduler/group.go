@@ -65,13 +65,18 @@ type target struct {
 // Compile prepares a group for placement. An error names the invalid part of the spec. The API
 // rejects invalid jobs before they reach the scheduler.
 func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
+	return CompileOnNetworks(job, group, nil)
+}
+
+// CompileOnNetworks is like Compile for a group whose nodes must be connected to physical networks.
+func CompileOnNetworks(job *berthv1.Job, group *berthv1.Group, physical []string) (*Group, error) {
 	g := &Group{
 		Key:      GroupKey{job.GetNamespace(), job.GetName(), group.GetName()},
 		Priority: job.GetPriority(), Count: GroupCount(group), Gang: group.GetGang() || job.GetGang(),
 		avoidSelf: job.GetType() == berthv1.Job_service,
 		job:       job, spec: group,
 	}
-	g.placementGroups = placementGroupsOf(job, group)
+	g.placementGroups, g.checks.physical = placementGroupsOf(job, group), physical
 	for _, sibling := range job.GetGroups() {
 		g.siblings = append(g.siblings, GroupKey{job.GetNamespace(), job.GetName(), sibling.GetName()})
 	}
@@ -110,7 +115,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		drivers[t.GetDriver()] = true
 		constraints = slices.Concat(constraints, t.GetConstraints(), t.ImpliedConstraints())
 	}
-	g.checks = newStaticChecks(job, drivers)
+	g.checks = newStaticChecks(job, drivers, g.checks.physical)
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = berthv1.RequirementOf(group)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {

@@ -24,6 +24,7 @@ type staticChecks struct {
 	drivers       []string
 	volumes       []*berthv1.VolumeGrant
 	network       string   // network mode; empty for host networking
+	physical      []string // physical networks of the attachments
 	hostAddresses []string // addresses on which ports are published
 	constraints   []constraint.Check
 	affinities    []affinity
@@ -40,8 +41,8 @@ type affinity struct {
 	weight int32
 }
 
-func newStaticChecks(job *berthv1.Job, drivers map[string]bool) staticChecks {
-	s := staticChecks{pool: job.GetNodePool(), archs: slices.Sorted(slices.Values(job.GetArch())), reservation: newReservationClaim(job)}
+func newStaticChecks(job *berthv1.Job, drivers map[string]bool, physical []string) staticChecks {
+	s := staticChecks{physical: physical, pool: job.GetNodePool(), archs: slices.Sorted(slices.Values(job.GetArch())), reservation: newReservationClaim(job)}
 	if s.pool == "" {
 		s.pool = defaultPool
 	}
@@ -67,7 +68,7 @@ func (s *staticChecks) computeKey() {
 		fmt.Fprintf(&b, " machine=%q", s.machine.Key())
 	}
 	if s.network != "" {
-		fmt.Fprintf(&b, " network=%q", s.network)
+		fmt.Fprintf(&b, " network=%q %q", s.network, s.physical)
 	}
 	for _, address := range s.hostAddresses {
 		fmt.Fprintf(&b, " address=%q", address)
@@ -114,7 +115,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	if why := s.machine.Refuses(n); why != "" && !yield("machine", why) {
 		return
 	}
-	if why := networkFailure(n, s.network); why != "" && !yield("network", why) {
+	if why := networkFailure(n, s.network, s.physical); why != "" && !yield("network", why) {
 		return
 	}
 	for _, address := range s.hostAddresses {
@@ -163,9 +164,12 @@ func poolOf(n *berthv1.Node) string {
 	return n.GetPool()
 }
 
-func networkFailure(n *berthv1.Node, mode string) string {
-	if mode == "" {
+func networkFailure(n *berthv1.Node, mode string, physical []string) string {
+	switch mode {
+	case "":
 		return ""
+	case berthv1.NetworkTenant:
+		return tenantFailure(n.GetAttributes(), physical)
 	}
 	switch status := n.GetAttributes()[berthv1.NetworkAttribute(mode)]; status {
 	case berthv1.NetworkReady:
@@ -175,6 +179,22 @@ func networkFailure(n *berthv1.Node, mode string) string {
 	default:
 		return fmt.Sprintf("network %s is unavailable: %.160s", mode, status)
 	}
+}
+
+func tenantFailure(attributes map[string]string, physical []string) string {
+	if attributes[berthv1.AttributeOVNDatapath] == "" {
+		return strings.TrimSuffix(fmt.Sprintf("node does not run OVN: %.160s", attributes[berthv1.AttributeOVNProblem]), ": ")
+	}
+	for _, name := range physical {
+		switch attributes[berthv1.AttributeOVNPhysical+name] {
+		case "up":
+		case "":
+			return "node is not connected to the physical network " + name
+		default:
+			return "node's link to the physical network " + name + " is down"
+		}
+	}
+	return ""
 }
 
 func driverFailure(n *berthv1.Node, name string) string {

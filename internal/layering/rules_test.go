@@ -35,7 +35,7 @@ var rules = []rule{
 		why: "topology is plain values that the scheduler, the FSM and the agent share"},
 	{from: []string{"diskimage"}, forbid: []string{"module"}, except: []string{"proto", "problem"},
 		why: "servers and drivers share the image checks, which depend only on the contents"},
-	{from: []string{"jobspec"}, forbid: []string{"module"}, except: []string{"internal/envfile", "internal/invisible", "internal/placeholder", "internal/resource", "proto", "problem"},
+	{from: []string{"jobspec"}, forbid: []string{"module"}, except: []string{"internal/envfile", "internal/invisible", "internal/placeholder", "internal/resource", "internal/tenantnet", "proto", "problem"},
 		why: "parsing a spec must not depend on a cluster"},
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, dry runs and simulations"},

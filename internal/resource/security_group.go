@@ -7,6 +7,7 @@ var SecurityGroup = &Kind[*berthv1.SecurityGroup]{
 	Info: Info{
 		Name: "security_group", Description: "Stateful rules that allow traffic.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"security_group"},
+		UsedBy: attached((*berthv1.NetworkAttach).GetSecurityGroups),
 	},
 	Example: &berthv1.SecurityGroup{Ingress: []*berthv1.SecurityRule{{Ports: []string{"443/tcp"}}}},
 }

@@ -85,7 +85,7 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 
 var (
 	resourceName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
-	workloadName = regexp.MustCompile(`^([A-Za-z0-9_-]{1,128})(?:\.([A-Za-z0-9_-]{1,128})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
+	workloadName = regexp.MustCompile(`^([A-Za-z0-9][\w.-]{0,125}?)(?:\.([\w-]{1,63})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
 )
 
 // IsName reports whether text can be the name of a resource, a namespace or a service.
@@ -119,7 +119,8 @@ func ParsePeer(text string) (p Peer, err error) {
 
 // Target selects workloads or an address. Either Job or Address is set.
 type Target struct {
-	// Group is empty for all groups of the job.
+	// Job and Group are the parts before and after the last dot. Both names may contain dots
+	// themselves, so compare them with Matches.
 	Job, Group string
 	// Index is valid if Instance is set.
 	Index    uint32
@@ -142,7 +143,11 @@ func ParseTarget(text string) (Target, error) {
 
 // Matches reports whether the target selects an instance.
 func (t Target) Matches(job, group string, index uint32) bool {
-	return t.Job == job && (t.Group == "" || t.Group == group) && (!t.Instance || t.Index == index)
+	name := strings.TrimSuffix(t.Job+"."+t.Group, ".")
+	if t.Instance {
+		return name == job+"."+group && t.Index == index
+	}
+	return name == job || name == job+"."+group
 }
 
 // ParseRouterPeer parses an element of Router.peers, "NAME" or "NAMESPACE/NAME", of a router in the

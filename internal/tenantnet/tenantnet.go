@@ -15,12 +15,12 @@ import (
 const (
 	// AttrDatapath is "kernel" or "userspace" on a node that can run attachments. The node's ID is
 	// the name of its chassis.
-	AttrDatapath = "ovn.datapath"
+	AttrDatapath = berthv1.AttributeOVNDatapath
 	// AttrProblem is the reason why a node has no AttrDatapath although tenant networks are enabled.
-	AttrProblem = "ovn.problem"
+	AttrProblem = berthv1.AttributeOVNProblem
 	// AttrPhysical, followed by the name of a physical network, is "up" or "down" on a node that is
 	// connected to that network.
-	AttrPhysical = "ovn.physical."
+	AttrPhysical = berthv1.AttributeOVNPhysical
 )
 
 // Overhead of Geneve with OVN's options on an IPv4 underlay.

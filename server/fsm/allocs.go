@@ -111,9 +111,12 @@ func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 // placeAtomically places all of the allocations or none.
 func (a *applier) placeAtomically(allocs []*berthv1.Alloc) {
 	var reserved []*berthv1.Alloc
-	seen := map[string]bool{}
+	seen, addresses := map[string]bool{}, gangAddresses{}
 	for _, alloc := range allocs {
-		err := a.reserve(alloc)
+		err := addresses.add(alloc)
+		if err == nil {
+			err = a.reserve(alloc)
+		}
 		switch {
 		case err != nil:
 			a.refuse(alloc, err)
@@ -163,6 +166,9 @@ func (a *applier) reserve(alloc *berthv1.Alloc) error {
 		return err
 	}
 	if err := a.checkVolumes(node.GetId(), alloc.GetAssignment().GetVolumes()); err != nil {
+		return err
+	}
+	if err := a.checkAttachments(job.GroupNamed(alloc.GetGroup()), alloc, alloc.GetAssignment().GetAttachments()); err != nil {
 		return err
 	}
 	alloc.NodeName = node.GetName()

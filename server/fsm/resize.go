@@ -15,7 +15,11 @@ func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if !stored.Wanted() || stored.Terminal() {
 		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the allocation has terminated or is stopping")
 	}
-	if _, err := a.placeableJob(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion()); err != nil {
+	job, err := a.placeableJob(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion())
+	if err != nil {
+		return err
+	}
+	if err := a.checkAttachments(job.GroupNamed(stored.GetGroup()), stored, c.GetAssignment().GetAttachments()); err != nil {
 		return err
 	}
 	return a.grants.swap(stored, c.GetAssignment())

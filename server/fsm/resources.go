@@ -36,6 +36,9 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 			return nil
 		}
 		next.DeleteTime = a.timestamp
+		if next.GetKind() == resource.Network.Name {
+			a.DeletePorts(next.GetNamespace(), next.GetName()) // only stopped jobs have any
+		}
 	case *berthv1.ResourceChanged_Finalized:
 		next.Finalizers = slices.DeleteFunc(next.Finalizers, func(name string) bool { return name == change.Finalized })
 	}

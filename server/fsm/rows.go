@@ -47,6 +47,7 @@ type rowPlacer struct {
 	cohort rows.Cohort
 	writer *state.Cohort
 	job    *berthv1.Job
+	group  *berthv1.Group
 	err    error // why the whole cohort cannot be placed
 	nodes  []*placerNode
 	grants []placerGrant
@@ -67,10 +68,11 @@ type placerNode struct {
 
 type placerGrant struct {
 	topology.Grant
-	number int
-	claims []*berthv1.VolumeGrant
-	use    scheduler.Use // only if the namespace has a quota
-	err    error
+	number      int
+	attachments []*berthv1.AttachmentGrant
+	claims      []*berthv1.VolumeGrant
+	use         scheduler.Use // only if the namespace has a quota
+	err         error
 }
 
 // placeRows places rows that have already been validated.
@@ -101,6 +103,7 @@ func (p *rowPlacer) Cohort(c rows.Cohort) {
 	p.closeCohort()
 	p.cohort, p.grants = c, p.grants[:0]
 	p.job, p.err = p.placeableJob(c.Namespace, c.Job, c.JobVersion)
+	p.group = p.job.GroupNamed(c.Group)
 	p.writer = p.NewCohort(c, p.timestamp)
 }
 
@@ -134,6 +137,7 @@ func (p *rowPlacer) Grant(a *berthv1.Assignment, wire string) {
 	}
 	g := &p.grants[len(p.grants)-1]
 	g.number, g.claims = p.writer.Grant(a, wire), a.GetVolumes()
+	g.attachments = a.GetAttachments()
 	if p.applier.grants.quotas.Counts(p.cohort.Namespace) {
 		g.use = scheduler.UseOf(a)
 	}
@@ -152,7 +156,15 @@ func (p *rowPlacer) Run(ids *rows.IDs, row, node, grant int, first uint32, count
 // Row implements rows.Placements.
 func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.Alloc) {
 	n, g := p.nodes[node], &p.grants[grant]
-	err := p.reserve(n, g)
+	var err error
+	if p.err == nil && len(g.attachments)+len(p.group.GetNetwork().GetAttachments()) > 0 {
+		c := &p.cohort
+		alloc := &berthv1.Alloc{Namespace: c.Namespace, Job: c.Job, Group: c.Group, Index: index, PreviousAlloc: extra.GetPreviousAlloc()}
+		err = p.checkAttachments(p.group, alloc, g.attachments)
+	}
+	if err == nil {
+		err = p.reserve(n, g)
+	}
 	if err == nil && !p.writer.Place(id, &n.OnNode, index, g.number, extra) {
 		n.usage.Remove(&g.Grant)
 		err = errAllocExists(id.String())
@@ -171,7 +183,7 @@ func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv
 	}
 }
 
-// reserve runs the checks of applier.reserve in the same order. On success, the grant is taken but
+// reserve runs the checks of applier.reserve in the same order, except for attachments. On success, the grant is taken but
 // the quota is not yet charged.
 func (p *rowPlacer) reserve(n *placerNode, g *placerGrant) error {
 	if p.err != nil {

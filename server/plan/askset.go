@@ -31,6 +31,8 @@ type askSet struct {
 	preferred string
 	// overQuota is set if only the namespace's quota blocks the remaining instances.
 	overQuota bool
+	// unaddressed is set if the instances wait for addresses, so that no node change helps.
+	unaddressed bool
 }
 
 func (s *askSet) name() string { return s.asks[0].Group.GetName() }

@@ -22,6 +22,8 @@ type entry struct {
 	rows      *rows.PlacementWriter // nil if nothing is placed
 	completed bool                  // committed, although the view may not show it yet
 	gang      *stagedGang           // set if the entry is one part of a gang
+	// addresses are the attachments that the entry grants.
+	addresses []addressGrant
 	// request is the caller that waits for the entry, or nil.
 	request *request
 	// registers is the job registration that the entry also carries, or nil.
@@ -186,6 +188,9 @@ func (l *Loop) finishProposal(p *proposal) {
 	entries, last := []*entry{p.entry}, true
 	if g := p.entry.gang; g != nil {
 		entries, last = g.entries, l.finishPart(g, p)
+	}
+	for i := 0; last && i < len(entries); i++ {
+		l.settled = append(l.settled, entries[i].addresses...)
 	}
 	failed := p.err != nil
 	switch {

@@ -83,7 +83,7 @@ func (l *Loop) enqueueAsks(j *job, sets []*askSet, served map[*askSet]int) (wait
 		l.lastSeq++
 		j.seq, j.queueTime = l.lastSeq, j.work.now
 	}
-	inert := l.paused || slices.ContainsFunc(sets, func(u *askSet) bool { return u.compileErr != nil })
+	inert := l.paused || slices.ContainsFunc(sets, func(u *askSet) bool { return u.compileErr != nil || u.unaddressed })
 	var asks []*scheduler.Ask
 	var need scheduler.Use
 	if !inert {

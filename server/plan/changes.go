@@ -113,6 +113,9 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		after, _ := c.Item().(*berthv1.Job)
 		l.applyJobChange(before, after, now)
 		l.wakeDependents(cmp.Or(after, before), now)
+		l.applyNetworkChange(c, now)
+	case state.TablePorts, state.TableResources:
+		l.applyNetworkChange(c, now)
 	case state.TableEvaluations:
 		if e, ok := c.Item().(*berthv1.Evaluation); ok && e != nil {
 			l.trackEvaluation(e, now)

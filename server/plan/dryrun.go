@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/berthd/berth/internal/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/ipam"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -55,7 +57,7 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, now time.Time) {
 // not nil, it is called before placement.
 func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(*reconcile.Input), prepare func(*dryRun, []*askSet) error) ([]*berthv1.GroupOutcome, error) {
 	fleet := fleetOf(view, now)
-	j := &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
+	j := detachedJob(view, spec)
 	next := nextVersion(spec, view.Job(spec.GetNamespace(), spec.GetName()))
 	for _, g := range next.GetGroups() {
 		if _, err := j.compile(next, g); err != nil {
@@ -74,7 +76,7 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
 	sets := groupAsks(result.Asks, compiler(j, next))
-	if len(sets) == 0 {
+	if sets = d.withholdUnaddressed(view, sets); len(sets) == 0 {
 		return result.Groups, nil
 	}
 	if prepare != nil && sets[0].compileErr == nil {
@@ -103,13 +105,13 @@ func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string
 	stored := view.Job(spec.GetNamespace(), spec.GetName())
 	next := nextVersion(spec, stored)
 	if len(next.GetDependsOn()) > 0 && !next.IsParent() {
-		j := &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
+		j := detachedJob(view, spec)
 		return reconcile.DescribeDependencies(input(view, scheduler.NewFleet(), j, next, now))
 	}
 	if next == stored || spec.GetType() != berthv1.Job_service && spec.GetType() != berthv1.Job_system {
 		return nil
 	}
-	fleet, j := fleetOf(view, now), &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
+	fleet, j := fleetOf(view, now), detachedJob(view, spec)
 	return reconcile.Describe(input(view, fleet, j, next, now), resizer(j, next, func() *scheduler.Fleet { return fleet }))
 }
 
@@ -118,7 +120,7 @@ func addTotals(view *state.View, fleet *scheduler.Fleet, next *berthv1.Job, now 
 	if next.GetType() != berthv1.Job_service && next.GetType() != berthv1.Job_system || next == view.Job(next.GetNamespace(), next.GetName()) {
 		return
 	}
-	j := &job{key: jobKey{next.GetNamespace(), next.GetName()}}
+	j := detachedJob(view, next)
 	scratch := sync.OnceValue(func() *scheduler.Fleet { return fleetOf(view, now) }) // resizing changes the fleet
 	for group, totals := range reconcile.Totals(input(view, fleet, j, next, now), resizer(j, next, scratch)) {
 		outcomes[group].Totals = totals
@@ -135,6 +137,29 @@ func resizer(j *job, next *berthv1.Job, fleet func() *scheduler.Fleet) func(*ber
 		}
 		return err
 	}
+}
+
+// withholdUnaddressed explains the asks that would get no addresses, and returns the others.
+func (d *dryRun) withholdUnaddressed(view *state.View, sets []*askSet) (rest []*askSet) {
+	addresses := ipam.New(func() string { return "" })
+	for _, set := range sets {
+		if set.resizes {
+			rest = append(rest, set)
+			continue
+		}
+		t := tryAddresses(addresses, view, d.spec, set.asks, set.remaining, nil)
+		if len(t.blocked) == 0 {
+			rest = append(rest, set)
+			continue
+		}
+		d.outcomes[set.name()].Explanation = explainRefusals(t.refusals)
+		if asks := slices.Concat(t.ready, t.stopFirst, t.waiting); d.spec.GetGang() {
+			return nil
+		} else if len(asks) > 0 && !set.asks[0].Group.GetGang() {
+			rest = append(rest, set.with(asks))
+		}
+	}
+	return rest
 }
 
 // resize resizes the allocations that fit their nodes, and returns the other asks.

@@ -111,6 +111,9 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			}
 			continue
 		}
+		if l.withholdUnaddressed(j, slice-n) {
+			continue
+		}
 		if set.stopsFirst && set.compileErr == nil && !l.paused {
 			n += l.stopAhead(j, b, set)
 			w.asks = w.asks[1:]

@@ -158,6 +158,7 @@ func (c *planExecutor) countInGang(set *askSet, fitted []tentative) (n int) {
 
 // try adds a set of placements to the fleet, and records a conflict for each that does not fit.
 func (c *planExecutor) try(positions []int) (fitted []tentative) {
+	addresses := c.l.addresses.Trial()
 	for _, at := range positions {
 		p := c.r.plan.Placements[at]
 		set, i := c.o.find(p)
@@ -175,6 +176,12 @@ func (c *planExecutor) try(positions []int) (fitted []tentative) {
 			x = conflict(berthv1.PlanConflict_paused, problem.Conflict, "placements", "the scheduler is paused")
 		case c.r.plan.Revision > c.l.view.Revision():
 			x = conflict(berthv1.PlanConflict_stale_revision, problem.Conflict, "revision", "the state is at revision %d: a snapshot was restored", c.l.view.Revision())
+		default:
+			r := addressRequest(c.o.spec, &set.asks[i])
+			r.Index = p.GetIndex()
+			if err := c.l.checkAddresses(addresses, r); err != nil {
+				x = &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(err).Proto()}
+			}
 		}
 		if x != nil {
 			c.setConflict(at, x)
@@ -248,10 +255,10 @@ func (c *planExecutor) propose(b *batch, fitted []tentative, atomic bool) {
 		// Earlier placements may have split the asks.
 		p := c.r.plan.Placements[t.at]
 		set, i := c.o.find(p)
-		id := c.l.propose(c.j, b, set.pull(i, t.index), t.p).String()
-		c.r.outcome.allocs[id] = t.at
+		id := c.l.propose(c.j, b, set.pull(i, t.index), t.p)
+		c.r.outcome.allocs[id.String()] = t.at
 		c.out.Placements[t.at].Result = &berthv1.PlacementResult_Committed{Committed: &berthv1.CommittedPlacement{
-			AllocId: id, NodeId: t.p.NodeID, NodeName: t.p.NodeName, Assignment: t.p.Assignment}}
+			AllocId: id.String(), NodeId: t.p.NodeID, NodeName: t.p.NodeName, Assignment: c.l.pending[id].assignment}}
 		if o := c.j.work.outcomes[p.GetGroup()]; o != nil {
 			o.Placed++
 		}

@@ -9,6 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
 )
 
 type jobKey struct{ namespace, name string }
@@ -16,6 +17,7 @@ type jobKey struct{ namespace, name string }
 // job is the loop's own state for a job.
 type job struct {
 	key      jobKey
+	view     func() *state.View // the state that groups are compiled against
 	priority uint32
 	allocs   int // number of allocations in the state
 	// evals are the pending evaluations, oldest first. blockedEval is the blocked or failed
@@ -86,7 +88,7 @@ func (j *job) compileAs(spec *berthv1.Job, group *berthv1.Group, ranked bool) (*
 	if g := j.groups[key]; g != nil {
 		return g, nil
 	}
-	g, err := compileGroup(spec, group, ranked)
+	g, err := compileGroup(j.view(), spec, group, ranked)
 	if err == nil {
 		j.groups[key] = g
 	}
@@ -97,7 +99,7 @@ func (j *job) compileAs(spec *berthv1.Job, group *berthv1.Group, ranked bool) (*
 func compiler(j *job, spec *berthv1.Job) func(*reconcile.Ask) (*scheduler.Group, error) {
 	return func(a *reconcile.Ask) (*scheduler.Group, error) {
 		if a.Job != nil {
-			return compileGroup(a.Job, a.Group, a.Attempt > 0)
+			return compileGroup(j.view(), a.Job, a.Group, a.Attempt > 0)
 		}
 		return j.compileAs(spec, a.Group, a.Attempt > 0)
 	}
@@ -108,10 +110,17 @@ func (l *Loop) job(namespace, name string) *job {
 	key := jobKey{namespace, name}
 	j := l.jobs[key]
 	if j == nil {
-		j = &job{key: key}
+		j = &job{key: key, view: l.currentView}
 		l.jobs[key] = j
 	}
 	return j
+}
+
+func (l *Loop) currentView() *state.View { return l.view }
+
+// detachedJob returns the state of a job for a dry run.
+func detachedJob(view *state.View, spec *berthv1.Job) *job {
+	return &job{key: jobKey{spec.GetNamespace(), spec.GetName()}, view: func() *state.View { return view }}
 }
 
 // schedule schedules an evaluation no later than at.

@@ -20,6 +20,7 @@ func (l *Loop) load(view *state.View) {
 	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
 	l.system, l.demand = map[*job]struct{}{}, demand{}
 	l.queueState, l.quotas = newQueueState(), newQuotas()
+	l.addressState = newAddressState(l.cfg.NewID) // the FSM refuses an address that is still in flight
 	clear(l.explanations)
 	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
 	l.occupancy.resizing = l.resizing

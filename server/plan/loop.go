@@ -123,6 +123,7 @@ type Loop struct {
 
 	recovery
 	queueState
+	addressState
 	// occupancy lists the candidates for preemption.
 	occupancy *occupancy
 	// explanations caches recent explanations.
@@ -284,6 +285,7 @@ func (l *Loop) catchUp(now time.Time) {
 		}
 	}
 	l.applyChanges(now)
+	l.settleAddresses(now)
 	l.paceOutage(now)
 	if !l.reserveAt.IsZero() && !now.Before(l.reserveAt) {
 		l.reserve(now)

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/ipam"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
@@ -49,6 +50,14 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	if restart {
 		err = l.restartObstacle(a)
 	}
+	// A successor that needs the same addresses shares their ports until a has exited.
+	addresses := ipam.Request{Job: spec, Group: g, Index: a.GetIndex()}
+	if !restart || spec.KeepsAddresses(g) {
+		addresses.Keep = a.GetAssignment()
+	}
+	if err == nil {
+		err = l.checkAddresses(l.addresses.Trial(), addresses)
+	}
 	var p scheduler.Placement
 	if err == nil {
 		p, err = l.placeMove(j, spec, g, a, r.move.node)
@@ -56,6 +65,9 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	if err != nil {
 		r.answer(err)
 		return
+	}
+	if hasAttachments(g) {
+		p.Assignment, _ = l.grantAddresses(p.Assignment, addresses)
 	}
 	b.flush()
 	first := len(b.full)

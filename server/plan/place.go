@@ -174,7 +174,11 @@ func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 
 // propose adds a placement to the batch and returns the new allocation's ID.
 func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placement) rows.ID {
+	if hasAttachments(ask.Group) && p.Assignment.GetAttachments() == nil {
+		p.Assignment, _ = l.grantAddresses(p.Assignment, addressRequest(j.work.spec, &ask)) // a trial has succeeded
+	}
 	a := b.place(j, ask, p)
+	a.entry.holdAddresses(j.key.namespace, p.Assignment)
 	l.pending[a.id] = a
 	j.work.placed++
 	if ask.Replaces {

@@ -6,15 +6,16 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/state"
 )
 
 // compileGroup compiles a group for placement, with the rendezvous port if ranked is set. An
 // external scheduler writes its own grants, so its jobs get only the ports that they declare.
-func compileGroup(spec *berthv1.Job, group *berthv1.Group, ranked bool) (*scheduler.Group, error) {
+func compileGroup(view *state.View, spec *berthv1.Job, group *berthv1.Group, ranked bool) (*scheduler.Group, error) {
 	if ranked && !IsExternal(spec) {
 		group = spec.WithRendezvousPort(group)
 	}
-	return scheduler.Compile(spec, group)
+	return scheduler.CompileOnNetworks(spec, group, physicalNetworks(view, spec.GetNamespace(), group))
 }
 
 // sortByTopology orders a gang's placements by group, zone, rack and node. Indexes are assigned in

@@ -29,6 +29,8 @@ const (
 	// registerSize is the maximum size in bytes of the job, and separately of its grants, so that
 	// both fit in one entry.
 	registerSize = maxPlan / 4
+	// maxAttachmentSize and maxPortSize bound the bytes that a tenant network adds to a grant.
+	maxAttachmentSize, maxPortSize = 640, 180
 )
 
 // errRegisterSeparately means that the job must be registered without placements.
@@ -118,7 +120,7 @@ func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time
 
 // fitsNow reports whether all of a job's asks fit now.
 func (l *Loop) fitsNow(j *job) bool {
-	w, n := j.work, 0
+	w, n, size, addresses := j.work, 0, 0, l.addresses.Trial()
 	asks := make([]*scheduler.Ask, len(w.asks))
 	for i, set := range w.asks {
 		if set.compileErr != nil {
@@ -127,6 +129,12 @@ func (l *Loop) fitsNow(j *job) bool {
 		if hold, blocks := l.heldQuota(j, w.asks[i:i+1]); blocks || hold.isHead {
 			return false
 		}
+		if g := set.asks[0].Group; hasAttachments(g) {
+			if t := tryAddresses(addresses, l.view, w.spec, set.asks, set.remaining, nil); !t.allReady() {
+				return false
+			}
+			size += set.remaining * (maxAttachmentSize*len(g.GetNetwork().GetAttachments()) + maxPortSize*len(g.GetNetwork().GetPorts()))
+		}
 		asks[i] = set.ask(set.remaining, true)
 		n += set.remaining
 	}
@@ -134,7 +142,6 @@ func (l *Loop) fitsNow(j *job) bool {
 		return false
 	}
 	placements, unplaced := l.place(j, false, asks...)
-	size := 0
 	for _, p := range placements {
 		size += proto.Size(p.Assignment)
 		l.fleet.Undo(w.asks[p.Ask].group, p)

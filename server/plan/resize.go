@@ -37,16 +37,25 @@ func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 		if l.resizing[current.GetId()] != nil {
 			continue
 		}
+		addresses := addressRequest(j.work.spec, &ask)
+		if addresses.Keep = current.GetAssignment(); hasAttachments(ask.Group) && l.checkAddresses(l.addresses.Trial(), addresses) != nil {
+			rest = append(rest, ask) // its replacement explains the missing address
+			continue
+		}
 		to, err := l.fleet.Resize(set.group, current)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
+		}
+		if hasAttachments(ask.Group) {
+			to, _ = l.grantAddresses(to, addresses)
 		}
 		change := &berthv1.AllocChange{AllocId: current.GetId(), JobVersion: j.work.spec.GetVersion()}
 		if !proto.Equal(to, current.GetAssignment()) {
 			change.Assignment = to
 		}
 		e := b.addChange(j, change)
+		e.holdAddresses(j.key.namespace, to)
 		if change.Assignment != nil {
 			l.resizing[current.GetId()] = &resize{e, to}
 			l.occupancy.invalidate(current.GetNodeId())

@@ -153,6 +153,7 @@ func (tx *Tx) recordAllocChange(before, after *AllocRow) {
 	c.key, c.item, c.before = "", nil, nil
 	tx.store.watchers.markAlloc(row)
 	tx.syncServices(before, after)
+	tx.syncPorts(before, after)
 }
 
 // markRevised records an allocation's change on its job and node, for Revised.

@@ -53,6 +53,7 @@ func (t *tables) ScheduledJobs() iter.Seq[*berthv1.Job] {
 // indexJob replaces a job in the dependency, parent and child indexes. Either job may be nil.
 func (tx *Tx) indexJob(before, after *berthv1.Job) {
 	tx.indexDependencies(before, after)
+	tx.syncJobPorts(before, after)
 	if before.GetParent() != "" {
 		jobsByParent.in(tx.tables).Delete(before)
 		if before.GetDispatchToken() != "" {

@@ -29,6 +29,7 @@ const (
 	TableMachines
 	TableFencing
 	TableResources
+	TablePorts
 	tableCount
 )
 
@@ -44,4 +45,5 @@ var registry = []*schema{
 	machineSchema, fencingSchema,
 	resourceSchema,
 	conductorsSchema,
+	portSchema,
 }

@@ -2928,7 +2928,8 @@ type Network struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "host": the node's network. "bridge": a network namespace on the node's bridge, with mapped
 	// ports. "none": a namespace with loopback only. "cni/NAME": a namespace on the CNI network
-	// NAME. Default: "bridge" for a group with containers, otherwise "host".
+	// NAME. "tenant": the networks of the attach blocks. Default: "tenant" with an attach block,
+	// "bridge" for a group with containers, otherwise "host".
 	Mode  string  `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
 	Ports []*Port `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
 	// Hostname of the tasks; may contain ${...}. Default: the node's in host mode, otherwise
@@ -3224,6 +3225,7 @@ type Port struct {
 	// Fixed port on the node. 0: assign one from the node's dynamic range.
 	Static uint32 `protobuf:"varint,2,opt,name=static,proto3" json:"static,omitempty"`
 	// Port inside the group's network namespace, or inside a VM whose interface has mode "user".
+	// On a tenant network it is required, and no port of the node is used.
 	To uint32 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
 	// "tcp" or "udp". Default: both.
 	Protocol string `protobuf:"bytes,4,opt,name=protocol,proto3" json:"protocol,omitempty"`

@@ -1860,6 +1860,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Machine
 	//	*SnapshotRecord_FencingPolicy
 	//	*SnapshotRecord_Resource
+	//	*SnapshotRecord_NetworkPort
 	//	*SnapshotRecord_End
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -2146,6 +2147,15 @@ func (x *SnapshotRecord) GetResource() *Resource {
 	return nil
 }
 
+func (x *SnapshotRecord) GetNetworkPort() *NetworkPort {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_NetworkPort); ok {
+			return x.NetworkPort
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_End); ok {
@@ -2269,6 +2279,10 @@ type SnapshotRecord_Resource struct {
 	Resource *Resource `protobuf:"bytes,70,opt,name=resource,proto3,oneof"`
 }
 
+type SnapshotRecord_NetworkPort struct {
+	NetworkPort *NetworkPort `protobuf:"bytes,75,opt,name=network_port,json=networkPort,proto3,oneof"`
+}
+
 type SnapshotRecord_End struct {
 	End *SnapshotEnd `protobuf:"bytes,100,opt,name=end,proto3,oneof"`
 }
@@ -2326,6 +2340,8 @@ func (*SnapshotRecord_Machine) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_FencingPolicy) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Resource) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_NetworkPort) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
@@ -2387,7 +2403,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x86\x12\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x86\x12\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2523,7 +2539,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xbf\v\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xfb\v\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2561,7 +2577,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12-\n" +
 	"\amachine\x18< \x01(\v2\x11.berth.v1.MachineH\x00R\amachine\x12@\n" +
 	"\x0efencing_policy\x18= \x01(\v2\x17.berth.v1.FencingPolicyH\x00R\rfencingPolicy\x120\n" +
-	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceH\x00R\bresource\x12)\n" +
+	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceH\x00R\bresource\x12:\n" +
+	"\fnetwork_port\x18K \x01(\v2\x15.berth.v1.NetworkPortH\x00R\vnetworkPort\x12)\n" +
 	"\x03end\x18d \x01(\v2\x15.berth.v1.SnapshotEndH\x00R\x03endB\b\n" +
 	"\x06record\";\n" +
 	"\vSnapshotEnd\x12\x18\n" +
@@ -2646,6 +2663,7 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*Machine)(nil),               // 61: berth.v1.Machine
 	(*FencingPolicy)(nil),         // 62: berth.v1.FencingPolicy
 	(*Resource)(nil),              // 63: berth.v1.Resource
+	(*NetworkPort)(nil),           // 64: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2728,12 +2746,13 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	61, // 77: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
 	62, // 78: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
 	63, // 79: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	20, // 80: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	81, // [81:81] is the sub-list for method output_type
-	81, // [81:81] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	64, // 80: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	20, // 81: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	82, // [82:82] is the sub-list for method output_type
+	82, // [82:82] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2752,6 +2771,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
+	file_berth_v1_port_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
@@ -2820,6 +2840,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Machine)(nil),
 		(*SnapshotRecord_FencingPolicy)(nil),
 		(*SnapshotRecord_Resource)(nil),
+		(*SnapshotRecord_NetworkPort)(nil),
 		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}

@@ -12,6 +12,7 @@ const (
 	NetworkHost   = "host"
 	NetworkBridge = "bridge"
 	NetworkNone   = "none"
+	NetworkTenant = "tenant"
 	// NetworkCNIPrefix is followed by the name of a CNI network.
 	NetworkCNIPrefix = "cni/"
 )
@@ -58,11 +59,19 @@ func (x *Task) GroupNICs() int {
 // HasNetworkStack reports whether the task, like a VM, cannot join a network namespace.
 func (x *Task) HasNetworkStack() bool { return hasTraits[guestTraits](x) }
 
+// HotplugsNICs reports whether the task is a VM whose machine type accepts new NICs while it runs.
+func (x *Task) HotplugsNICs() bool {
+	machine := text(x.GetConfig(), "machine")
+	return x.HasNetworkStack() && machine != "pc" && machine != "microvm"
+}
+
 // NetworkMode returns the group's network mode, with the default applied.
 func (g *Group) NetworkMode() string {
 	switch {
 	case g.GetNetwork().GetMode() != "":
 		return g.GetNetwork().GetMode()
+	case len(g.GetNetwork().GetAttachments()) > 0:
+		return NetworkTenant
 	case g.GetNetwork() == nil, slices.ContainsFunc(g.GetTasks(), (*Task).HasNetworkStack):
 		return NetworkHost
 	case slices.ContainsFunc(g.GetTasks(), hasTraits[bridgeTraits]):

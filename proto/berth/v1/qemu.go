@@ -99,7 +99,7 @@ func (qemuTraits) forwardsPorts(x *Task) bool {
 	nics := values(x.GetConfig(), "nics", "nic")
 	return len(nics) == 0 || slices.ContainsFunc(nics, func(v *structpb.Value) bool {
 		mode := text(v.GetStructValue(), "mode")
-		return mode == "" || mode == "user"
+		return (mode == "" || mode == "user") && text(v.GetStructValue(), "network") == ""
 	})
 }
 

@@ -486,7 +486,9 @@ type ResourceSpecSet struct {
 	// Empty for a kind without controllers.
 	Finalizers []string `protobuf:"bytes,3,rep,name=finalizers,proto3" json:"finalizers,omitempty"`
 	// A new resource is refused if its namespace has this many of the kind.
-	MaxCount      *uint32 `protobuf:"varint,4,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
+	MaxCount *uint32 `protobuf:"varint,4,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
+	// The caller lacks the capability cluster-write.
+	ByTenant      bool `protobuf:"varint,5,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -547,6 +549,13 @@ func (x *ResourceSpecSet) GetMaxCount() uint32 {
 		return *x.MaxCount
 	}
 	return 0
+}
+
+func (x *ResourceSpecSet) GetByTenant() bool {
+	if x != nil {
+		return x.ByTenant
+	}
+	return false
 }
 
 // ResourceKind describes a kind.
@@ -1374,7 +1383,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x06status\x18\x05 \x01(\v2\x18.berth.v1.ResourceStatusH\x00R\x06status\x12\x18\n" +
 	"\x06delete\x18\x06 \x01(\bH\x00R\x06delete\x12\x1e\n" +
 	"\tfinalized\x18\a \x01(\tH\x00R\tfinalizedB\b\n" +
-	"\x06change\"\xc5\x01\n" +
+	"\x06change\"\xe2\x01\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +
 	"\n" +
@@ -1383,7 +1392,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
 	"finalizers\x18\x03 \x03(\tR\n" +
 	"finalizers\x12 \n" +
-	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01B\f\n" +
+	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01\x12\x1b\n" +
+	"\tby_tenant\x18\x05 \x01(\bR\bbyTenantB\f\n" +
 	"\n" +
 	"_max_count\"\xd4\x02\n" +
 	"\fResourceKind\x12\x12\n" +

@@ -49,6 +49,9 @@ func GrantInto(g *topology.Grant, a *berthv1.Assignment) error {
 			g.Devices = append(g.Devices, topology.DeviceGrant{ID: d.GetId(), ShareMilli: d.GetShareMilli()})
 		}
 	}
+	if len(a.GetAttachments()) > 0 {
+		return nil // the ports are on a tenant network
+	}
 	for _, p := range a.GetPorts() {
 		if p.GetPort() == 0 || uint64(p.GetPort())+uint64(max(p.GetCount(), 1))-1 > 65535 {
 			return invalid("ports", "port %q: invalid port number %d", p.GetName(), p.GetPort())

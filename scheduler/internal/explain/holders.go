@@ -62,7 +62,7 @@ func amountHeld(m *topology.Machine, s *berthv1.Shortfall, a *berthv1.Assignment
 	}
 	if slices.ContainsFunc(a.GetVolumes(), func(v *berthv1.VolumeGrant) bool {
 		return v.GetAccess() != berthv1.AccessReadOnly && v.Describe()+volumeInUse == s.GetText()
-	}) || slices.ContainsFunc(a.GetPorts(), func(p *berthv1.PortGrant) bool {
+	}) || len(a.GetAttachments()) == 0 && slices.ContainsFunc(a.GetPorts(), func(p *berthv1.PortGrant) bool {
 		return s.GetPort() != nil && s.GetPort().Range().Conflicts(p.Range())
 	}) {
 		return 1

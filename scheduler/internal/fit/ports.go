@@ -58,6 +58,9 @@ func (p *PortNeed) ToGrant(port uint32, address string) *berthv1.PortGrant {
 
 func (req *Request) compilePorts(group *berthv1.Group) {
 	mode, forwards := group.NetworkMode(), group.MapsPorts()
+	if mode == berthv1.NetworkTenant {
+		return // no port of the node is used
+	}
 	for _, p := range group.GetNetwork().GetPorts() {
 		need := PortNeed{name: p.GetName(), Static: p.GetStatic(), Range: topology.PortRange(p.Range())}
 		need.onNodeAddress = p.GetHostAddress() == berthv1.HostAddressNode

@@ -27,6 +27,9 @@ func Resize(req *Request, u *topology.Usage, n *berthv1.Node, old *berthv1.Assig
 	if err != nil {
 		return nil, err
 	}
+	if len(old.GetAttachments()) > 0 {
+		to.Ports = nil // the caller grants the attachments and their ports
+	}
 	if to, err = req.Verify(u.Machine(), n, to); err != nil {
 		return nil, err
 	}

@@ -124,7 +124,7 @@ func (f *finder) collectJob(j *berthv1.Job) {
 			used[a.GetJobVersion()] = true
 		}
 	}
-	if j.GetStatus() == berthv1.Job_dead && allCollectable && f.jobExpired(j, newest) && !f.hasDependents(j) {
+	if j.GetStatus() == berthv1.Job_dead && allCollectable && f.jobExpired(j, newest) && !f.hasDependents(j) && !f.reservesAddresses(j) {
 		f.out.Allocs = append(f.out.Allocs, terminal...)
 		f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), SpecRevision: j.GetSpecRevision()})
 		if f.dead == nil {

@@ -20,3 +20,11 @@ func (f *finder) hasDependents(j *berthv1.Job) bool {
 	}
 	return false
 }
+
+// reservesAddresses reports whether a stopped job keeps addresses for its persistent instances.
+func (f *finder) reservesAddresses(j *berthv1.Job) bool {
+	for range f.view.PortsOfJob(j.GetNamespace(), j.GetName()) {
+		return true
+	}
+	return false
+}

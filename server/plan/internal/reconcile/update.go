@@ -102,6 +102,7 @@ func (r *reconciler) step(g *group, version uint64) step {
 //     select the node, which must pass the new ones.
 //   - The group's count, max_parallel, gang settings, scaling bounds and disruption budget, and its
 //     update, checkpoint, reschedule, restart and disconnect policies.
+//   - The security groups, allowed addresses, limits and DSCP values of attachments, which OVN applies.
 //   - Services and checks, which the agent adopts while the tasks run.
 //   - A task's restart policy, kill signal and kill timeout, which the agent reads when it needs
 //     them. The kill timeout of a stateful group with on_disconnect.stop_after is an exception,
@@ -117,14 +118,14 @@ func compare(oldJob, newJob *berthv1.Job, old, next *berthv1.Group) step {
 	if proto.Equal(before, after) {
 		return step{update: inPlace}
 	}
-	restarts := ignoreRestarts(newJob, before, after)
+	restarts := append(ignoreRestarts(newJob, before, after), ignoreHotplug(before, after)...)
 	running := proto.CloneOf(before)
 	if !proto.Equal(withoutLimits(before), withoutLimits(after)) {
 		return step{update: replaced}
 	}
 	s := step{update: resized, changes: restarts}
 	for i, t := range next.GetTasks() {
-		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(next.GetNetwork().GetPorts()) > 0)
+		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(next.GetNetwork().GetPorts()) > 0 && next.NetworkMode() != berthv1.NetworkTenant)
 		s.changes = append(s.changes, changes...)
 		if obstacle != "" {
 			s.update = replaced
@@ -159,6 +160,9 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
+	for _, a := range c.GetNetwork().GetAttachments() {
+		a.SecurityGroups, a.AllowedAddresses, a.IngressMbit, a.EgressMbit, a.Dscp = nil, nil, 0, 0, nil
+	}
 	for _, t := range c.GetTasks() {
 		t.Constraints, t.Restart, t.KillSignal = nil, nil, ""
 		if fence == nil {
