@@ -1,0 +1,162 @@
+// Package storage is the contract between the agent and the backends of storage pools.
+//
+// A backend stores raw block images and knows nothing about their content. Package stack adds
+// encryption, I/O limits and a filesystem, and package manager serves the leader's orders and the
+// volume hook. Package storagetest is the suite that every backend passes.
+//
+// The agent may crash at any point and repeat a call, so every method is idempotent. A backend
+// value is created for each operation, and keeps no state outside the pool, Pool.Dir and Use.Dir.
+// Its methods may hang with the storage: the manager abandons them, and never holds a shared lock
+// across a call.
+package storage
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Pool is the argument of a backend's constructor.
+type Pool struct {
+	Name        string
+	Spec        *berthv1.StoragePool
+	Credentials map[string]string
+	// Dir is the pool's directory for secrets and mount points. It is memory-backed, survives an
+	// agent restart but not a reboot, and may not exist yet. The manager unmounts everything below it
+	// when the node stops using the pool.
+	Dir              string
+	NodeID, NodeName string
+	Log              *slog.Logger
+}
+
+// Image identifies the data of a volume.
+type Image struct {
+	// ID consists of letters, digits, "-" and "_".
+	ID string
+	// Stage is set while a Stager's image is incomplete. It differs for each attempt.
+	Stage string
+	// Label is the volume's name, as "NAMESPACE/NAME", for operators.
+	Label string
+	// Bytes is the desired size, a multiple of 1 MiB. It includes the encryption header.
+	Bytes int64
+	Thick bool
+	// Handle is the result of Create.
+	Handle map[string]string
+}
+
+// Snapshot identifies a snapshot of an image. The zero value is the image's current content.
+type Snapshot struct{ Name, Handle string }
+
+// Usage is the size and the allocated space of a pool or an image, in bytes. 0 means unknown.
+type Usage struct{ Bytes, Used int64 }
+
+// Capabilities are the properties of a backend. Optional operations are separate interfaces.
+type Capabilities struct {
+	// Shared is set if other nodes reach the same images.
+	Shared bool
+	// Zeroed is set if a new image reads as zeros.
+	Zeroed bool
+}
+
+// Use describes one attachment of an image. Detach and Check get the same value as Attach.
+type Use struct {
+	// Dir is an existing directory like Pool.Dir that belongs to this attachment.
+	Dir      string
+	ReadOnly bool
+	// Snapshot is attached instead of the current content. It implies ReadOnly.
+	Snapshot Snapshot
+	// Exclusive is set if no other node may write to the image. It is unset for the target of a live
+	// migration, and for a disk that several VMs share.
+	Exclusive bool
+	// VM is set if QEMU opens the image, so that Device.Path is not needed.
+	VM bool
+}
+
+// Device is an attached image. It must survive a JSON round trip.
+type Device struct {
+	// Path is a regular file or a block device. If it is empty, only QEMU can open the image, and
+	// qemu-storage-daemon exports it to the host.
+	Path string
+	// Blockdev holds QEMU's options for the protocol node. Default: derived from Path.
+	Blockdev map[string]any
+	// Secrets maps the IDs of the secret objects in Blockdev to files with their raw values. The IDs
+	// must be unique among the disks of a VM.
+	Secrets map[string]string
+}
+
+// Backend stores the images of one pool.
+type Backend interface {
+	Capabilities() Capabilities
+	// Probe verifies that the pool is usable, and returns its capacity.
+	Probe(ctx context.Context) (Usage, error)
+	// Create allocates an image and returns its handle, which may be nil. It writes no content.
+	Create(ctx context.Context, img Image) (handle map[string]string, err error)
+	// Stat returns an error of kind problem.NotFound if the image does not exist.
+	Stat(ctx context.Context, img Image) (Usage, error)
+	// Grow extends an image, which may be attached, to at least img.Bytes. It never shrinks one.
+	Grow(ctx context.Context, img Image) error
+	// Destroy deletes an image and its snapshots. A missing image is not an error.
+	Destroy(ctx context.Context, img Image) error
+	// Attach makes an image accessible on this node until Detach, even if the agent exits.
+	Attach(ctx context.Context, img Image, use Use) (Device, error)
+	// Detach undoes Attach, which may have failed or never run.
+	Detach(ctx context.Context, img Image, use Use) error
+}
+
+// Stager is a Backend that creates images atomically. Create removes the leftovers of earlier
+// attempts, and Stat with an empty Stage finds only committed images. With any other backend, the
+// manager refuses to write to a new image that has a signature.
+type Stager interface {
+	// Commit completes a detached image. It fails if the ID has already been committed.
+	Commit(ctx context.Context, img Image) error
+}
+
+// Lister is a Backend that can enumerate its images.
+type Lister interface {
+	// List returns the IDs of the complete images.
+	List(ctx context.Context) ([]string, error)
+}
+
+// Snapshotter is a Backend with snapshots.
+type Snapshotter interface {
+	// Snapshot takes a snapshot, unless one of that name exists.
+	Snapshot(ctx context.Context, img Image, name string) (handle string, err error)
+	// DeleteSnapshot succeeds if the snapshot does not exist. Clones keep their content.
+	DeleteSnapshot(ctx context.Context, img Image, s Snapshot) error
+	// Revert replaces the content of a detached image. The image keeps the size img.Bytes.
+	Revert(ctx context.Context, img Image, s Snapshot) error
+}
+
+// Cloner is a Backend that copies images within the pool.
+type Cloner interface {
+	// Clone is like Create, but the image starts with the source's content. If it returns
+	// errors.ErrUnsupported, the manager copies the data.
+	Clone(ctx context.Context, img, source Image, s Snapshot) (handle map[string]string, err error)
+}
+
+// Fencer is a Backend that can cut off another node.
+type Fencer interface {
+	// Fence returns once w can no longer write, with the clients that it cut off. If w has a fence
+	// time, the call renews that fence. others are the volume's remaining writers.
+	Fence(ctx context.Context, img Image, w *berthv1.VolumeWriter, others []*berthv1.VolumeWriter) (clients []string, err error)
+	// Unfence removes the fence of a writer that has closed the image.
+	Unfence(ctx context.Context, img Image, w *berthv1.VolumeWriter) error
+}
+
+// ClientLister is a Fencer that fences individual clients, which the servers must therefore record.
+type ClientLister interface {
+	// Clients returns the clients on all nodes that have the image open for writing.
+	Clients(ctx context.Context, img Image) ([]string, error)
+}
+
+// Checker is a Backend whose attachments can be lost.
+type Checker interface {
+	// Check returns an error that wraps ErrLost if the attachment of these allocations will never
+	// work again. Any other error means that its state is unknown.
+	Check(ctx context.Context, img Image, use Use, allocs []string) error
+}
+
+// ErrLost marks an attachment that was fenced or has failed permanently.
+var ErrLost = errors.New("access was lost")
