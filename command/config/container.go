@@ -8,8 +8,9 @@ type Container struct {
 	Private           bool              `cfg:"private" doc:"Run a private containerd below data_dir instead of connecting to socket. Default: false, except with -dev when no containerd is running."`
 	Snapshotter       string            `cfg:"snapshotter" check:"name" doc:"containerd snapshotter. Default overlayfs."`
 	Runtimes          map[string]string `cfg:"runtimes" doc:"Runtimes in addition to runc, runsc and kata, each a containerd runtime type or the path of a runc-compatible binary: { crun = \"/usr/bin/crun\" }."`
-	AllowPrivileged   bool              `cfg:"allow_privileged" doc:"Allow privileged containers, any capability and any seccomp setting."`
+	AllowPrivileged   bool              `cfg:"allow_privileged" doc:"Allow privileged containers, any capability, any seccomp setting and the host's PID and IPC namespaces."`
 	AllowCapabilities []string          `cfg:"allow_capabilities" doc:"Linux capabilities that jobs may request with cap_add, in addition to the default set."`
+	AllowDevices      []string          `cfg:"allow_devices" check:"path" doc:"Host devices, or directories of devices, that containers may list in devices. Default: none."`
 	HostPaths         []string          `cfg:"host_paths" check:"path" doc:"Host files and directories that containers may bind-mount. Default: none."`
 	ImageDirs         []string          `cfg:"image_dirs" check:"path" doc:"Directories from which jobs may load image archives. Default: none; with -dev: all."`
 	DockerConfig      string            `cfg:"docker_config" check:"path" doc:"Directory that contains Docker's config.json, for registry credentials and credential helpers. Default: $DOCKER_CONFIG or ~/.docker."`

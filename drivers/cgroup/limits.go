@@ -15,6 +15,8 @@ type Limits struct {
 	CPUMilli uint64
 	// CPUHard also enforces CPUMilli as a quota.
 	CPUHard bool
+	// CPUMaxMilli is a quota that is independent of the weight. It overrides CPUHard.
+	CPUMaxMilli uint64
 	// CPUs and Mems are the CPUs and NUMA nodes that the group may use, in list format.
 	CPUs, Mems string
 	// MemoryBytes is the limit at which the kernel kills processes. Swap is disabled.
@@ -83,7 +85,7 @@ func (s *setter) cpu(l Limits) {
 		return
 	}
 	const period = 100_000 // microseconds
-	quota, unlimited := number(l.CPUMilli*period/1000), !l.CPUHard
+	quota, unlimited := number(l.QuotaMilli()*period/1000), l.QuotaMilli() == 0
 	if v2 {
 		s.put(file, number(clamp(l.CPUMilli/10, 1, 10_000)))
 		if unlimited {
@@ -169,3 +171,15 @@ func sizeName(kib uint64) string {
 func clamp(v, low, high uint64) uint64 { return min(max(v, low), high) }
 
 func number(n uint64) string { return strconv.FormatUint(n, 10) }
+
+// QuotaMilli returns the CPU quota in millicores, or 0 if there is none.
+func (l Limits) QuotaMilli() uint64 {
+	const minQuota = 10 // the kernel refuses less than 1 ms per period
+	switch {
+	case l.CPUMaxMilli > 0:
+		return max(l.CPUMaxMilli, minQuota)
+	case l.CPUHard:
+		return l.CPUMilli
+	}
+	return 0
+}

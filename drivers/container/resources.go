@@ -40,6 +40,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 		return err
 	}
 	limits := grant.Limits(t, config.GetCpuHardLimit())
+	limits.CPUMaxMilli = uint64(config.GetCpuMaxMilli())
 	if err = c.group.Set(limits); err == nil && c.record.Sandboxed {
 		err = d.resizeSandbox(ctx, c, limits)
 	}
@@ -68,9 +69,9 @@ func (d *Driver) resizeSandbox(ctx context.Context, c *task, limits cgroup.Limit
 // guest. It is not called for runc, so runc leaves the cgroup as the driver configured it.
 func sizeSandbox(r *specs.LinuxResources, l cgroup.Limits) {
 	r.CPU = &specs.LinuxCPU{Cpus: l.CPUs, Mems: l.Mems}
-	if l.CPUHard {
+	if quota := l.QuotaMilli(); quota > 0 {
 		const period = 100_000 // microseconds
-		r.CPU.Period, r.CPU.Quota = new(uint64(period)), new(int64(l.CPUMilli*period/1000))
+		r.CPU.Period, r.CPU.Quota = new(uint64(period)), new(int64(quota*period/1000))
 	}
 	if l.MemoryBytes > 0 {
 		r.Memory = &specs.LinuxMemory{Limit: new(int64(l.MemoryBytes))}

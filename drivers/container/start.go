@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
@@ -139,9 +140,11 @@ func (l *launch) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		created, err := l.client.TaskService().Create(ctx, &tasks.CreateTaskRequest{
-			ContainerID: c.id, Rootfs: mount.ToProto(mounts), Stdout: c.logger.stdout, Stderr: c.logger.stderr,
-		})
+		request := &tasks.CreateTaskRequest{ContainerID: c.id, Rootfs: mount.ToProto(mounts)}
+		if err := l.setStreams(request); err != nil {
+			return err
+		}
+		created, err := l.client.TaskService().Create(ctx, request)
 		if err != nil {
 			return err
 		}
@@ -159,12 +162,27 @@ func (l *launch) run(ctx context.Context) error {
 	})
 }
 
+// setStreams selects the container's standard streams. The shim holds the terminal and both ends of
+// the stdin FIFO, so neither closes when the agent exits.
+func (l *launch) setStreams(request *tasks.CreateTaskRequest) error {
+	request.Stdout, request.Terminal = l.task.logger.stdout, l.builder.Config.GetTty()
+	if !request.GetTerminal() {
+		request.Stderr = l.task.logger.stderr
+	}
+	if !l.builder.Config.GetInteractive() {
+		return nil
+	}
+	request.Stdin = filepath.Join(l.task.dir, "stdin")
+	return os.NewSyscallError("mkfifo", syscall.Mkfifo(request.GetStdin(), 0o600))
+}
+
 func (l *launch) createCgroup() error {
 	c := l.task
 	if err := errors.Join(c.host.Group(loggerGroup).Make(), c.group.Make()); err != nil {
 		return err
 	}
 	limits := grant.Limits(l.request, l.builder.Config.GetCpuHardLimit())
+	limits.CPUMaxMilli = uint64(l.builder.Config.GetCpuMaxMilli())
 	l.builder.SetCgroup(c.group.Path(), c.host.Version() == "v2")
 	if c.record.Sandboxed {
 		sizeSandbox(l.builder.Spec.Linux.Resources, limits)

@@ -21,7 +21,10 @@ func (containerTraits) constraints(t *Task) (out []*Constraint) {
 	if runtime := text(config, "runtime"); runtime != "" && !strings.Contains(runtime, "${") {
 		require("runtime." + runtime)
 	}
-	security := ContainerConfig{Privileged: config.GetFields()["privileged"].GetBoolValue(), Seccomp: text(config, "seccomp")}
+	security := ContainerConfig{
+		Privileged: config.GetFields()["privileged"].GetBoolValue(), Seccomp: text(config, "seccomp"),
+		PidMode: text(config, "pid_mode"), IpcMode: text(config, "ipc_mode"),
+	}
 	if security.NeedsPrivilege() {
 		require("privileged")
 	}

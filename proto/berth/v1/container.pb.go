@@ -77,7 +77,13 @@ type ContainerConfig struct {
 	// Keep standard input open instead of connecting it to /dev/null.
 	Interactive bool `protobuf:"varint,32,opt,name=interactive,proto3" json:"interactive,omitempty"`
 	// Host devices, as "HOST_PATH[:PATH[:PERMISSIONS]]". The agent must allow them.
-	Devices       []string `protobuf:"bytes,33,rep,name=devices,proto3" json:"devices,omitempty"`
+	Devices []string `protobuf:"bytes,33,rep,name=devices,proto3" json:"devices,omitempty"`
+	// PID namespace. Default: "private". "host" needs an agent that allows privileged containers.
+	PidMode string `protobuf:"bytes,34,opt,name=pid_mode,json=pidMode,proto3" json:"pid_mode,omitempty"`
+	// IPC namespace and /dev/shm. Default: "private". "host" needs an agent that allows privileged containers.
+	IpcMode string `protobuf:"bytes,35,opt,name=ipc_mode,json=ipcMode,proto3" json:"ipc_mode,omitempty"`
+	// CPU quota that is not reserved: resources.cpu remains the reservation and the weight.
+	CpuMaxMilli   uint32 `protobuf:"varint,36,opt,name=cpu_max_milli,json=cpuMaxMilli,proto3" json:"cpu_max_milli,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +293,27 @@ func (x *ContainerConfig) GetDevices() []string {
 	return nil
 }
 
+func (x *ContainerConfig) GetPidMode() string {
+	if x != nil {
+		return x.PidMode
+	}
+	return ""
+}
+
+func (x *ContainerConfig) GetIpcMode() string {
+	if x != nil {
+		return x.IpcMode
+	}
+	return ""
+}
+
+func (x *ContainerConfig) GetCpuMaxMilli() uint32 {
+	if x != nil {
+		return x.CpuMaxMilli
+	}
+	return 0
+}
+
 // ContainerMount is a bind mount of a file or directory into a container.
 type ContainerMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -438,7 +465,7 @@ var File_berth_v1_container_proto protoreflect.FileDescriptor
 
 const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xc1\b\n" +
+	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xe2\t\n" +
 	"\x0fContainerConfig\x12\x1c\n" +
 	"\x05image\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05image\x12H\n" +
 	"\vpull_policy\x18\x02 \x01(\tB'\xea\xe0\x18#2\amissing2\x06always2\x05never:\t\"missing\"R\n" +
@@ -473,7 +500,11 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"\rauth_variable\x18\x1e \x01(\tR\fauthVariable\x12\x16\n" +
 	"\x03tty\x18\x1f \x01(\bB\x04\xf0\xe0\x18\x03R\x03tty\x12&\n" +
 	"\vinteractive\x18  \x01(\bB\x04\xf0\xe0\x18\x03R\vinteractive\x12\x1e\n" +
-	"\adevices\x18! \x03(\tB\x04\xf0\xe0\x18\x03R\adevices\x1a:\n" +
+	"\adevices\x18! \x03(\tB\x04\xf0\xe0\x18\x03R\adevices\x122\n" +
+	"\bpid_mode\x18\" \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\apidMode\x122\n" +
+	"\bipc_mode\x18# \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\aipcMode\x127\n" +
+	"\rcpu_max_milli\x18$ \x01(\rB\x13\xea\xe0\x18\v\n" +
+	"\acpu_max\x10\x02\xf0\xe0\x18\x03R\vcpuMaxMilli\x1a:\n" +
 	"\fUlimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

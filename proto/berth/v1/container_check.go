@@ -11,6 +11,9 @@ import (
 	"strings"
 )
 
+// hostNamespace is the pid_mode or ipc_mode that selects the node's namespace.
+const hostNamespace = "host"
+
 var ulimitNames = []string{
 	"as", "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss",
 	"rtprio", "rttime", "sigpending", "stack",
@@ -63,6 +66,10 @@ func (x *ContainerConfig) Check(hostNetwork bool, report func(field, value, reas
 			report("sysctls", name, fmt.Sprintf(`sysctl %q would change the host's network; use network mode "bridge"`, name))
 		}
 	}
+	x.checkHostAccess(report)
+	if x.GetCpuMaxMilli() > 0 && x.GetCpuHardLimit() {
+		report("cpu_max", "", "cpu_max and cpu_hard_limit both set the CPU quota; remove one")
+	}
 	taken := map[string]bool{}
 	mountPoint := func(field, dir string) {
 		if !path.IsAbs(dir) || path.Clean(dir) == "/" {
@@ -86,6 +93,40 @@ func (x *ContainerConfig) Check(hostNetwork bool, report func(field, value, reas
 	}
 }
 
+// checkHostAccess checks the devices, and the settings that conflict with the host's IPC namespace.
+func (x *ContainerConfig) checkHostAccess(report func(field, value, reason string)) {
+	for _, text := range x.GetDevices() {
+		if _, _, _, err := ParseContainerDevice(text); err != nil {
+			report("devices", text, err.Error())
+		}
+	}
+	if x.GetIpcMode() != hostNamespace {
+		return
+	}
+	if x.GetShmSizeMib() > 0 {
+		report("shm_size", "", `ipc_mode "host" uses the node's /dev/shm; remove shm_size`)
+	}
+	for _, name := range slices.Sorted(maps.Keys(x.GetSysctls())) {
+		if !strings.HasPrefix(name, "net.") && name != "kernel.domainname" {
+			report("sysctls", name, fmt.Sprintf(`sysctl %q would change the host, because ipc_mode is "host"; set it on the node`, name))
+		}
+	}
+}
+
+// ParseContainerDevice parses HOST_PATH[:PATH][:PERMISSIONS], an entry of ContainerConfig.Devices.
+func ParseContainerDevice(text string) (hostPath, containerPath, permissions string, err error) {
+	parts := strings.Split(text, ":")
+	permissions = "rwm"
+	if last := parts[len(parts)-1]; len(parts) > 1 && last != "" && len(last) <= 3 && strings.Trim(last, "rwm") == "" {
+		permissions, parts = last, parts[:len(parts)-1]
+	}
+	hostPath, containerPath = parts[0], parts[len(parts)-1]
+	if len(parts) > 2 || !path.IsAbs(hostPath) || !path.IsAbs(containerPath) {
+		return "", "", "", fmt.Errorf(`invalid device %q; use absolute paths and the permissions r, w and m, as in "/dev/ttyUSB0:/dev/modem:rw"`, text)
+	}
+	return path.Clean(hostPath), path.Clean(containerPath), permissions, nil
+}
+
 // Permissions parses Mode.
 func (x *ContainerTmpfs) Permissions() (uint32, error) {
 	mode, err := strconv.ParseUint(cmp.Or(x.GetMode(), "1777"), 8, 12)
@@ -97,5 +138,6 @@ func (x *ContainerTmpfs) Permissions() (uint32, error) {
 
 // NeedsPrivilege reports whether the container only runs on agents that allow privileged containers.
 func (x *ContainerConfig) NeedsPrivilege() bool {
-	return x.GetPrivileged() || x.GetSeccomp() != "" && x.GetSeccomp() != "default"
+	return x.GetPrivileged() || x.GetSeccomp() != "" && x.GetSeccomp() != "default" ||
+		x.GetPidMode() == hostNamespace || x.GetIpcMode() == hostNamespace
 }

@@ -58,6 +58,9 @@ var driverRules = map[string]driverRule{
 	}},
 	"container": {settings: map[string]setting{
 		"mounts":        {capability: HostMount},
+		"devices":       {capability: HostMount},
+		"pid_mode":      {Privileged, []any{"private"}},
+		"ipc_mode":      {Privileged, []any{"private"}},
 		"auth_variable": {capability: SecretRead},
 		"cap_add":       {Privileged, safeCapabilities},
 		"seccomp":       {Privileged, []any{"default"}},

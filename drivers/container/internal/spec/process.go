@@ -36,7 +36,11 @@ func (b *Builder) SetProcess(img ocispec.ImageConfig) error {
 	if c.GetInit() {
 		p.Args = append([]string{initPath, "--"}, p.Args...)
 	}
-	p.Env = MergeEnv(append([]string{defaultPath, "HOSTNAME=" + b.Spec.Hostname}, img.Env...), b.task.Env)
+	env := []string{defaultPath, "HOSTNAME=" + b.Spec.Hostname}
+	if p.Terminal = c.GetTty(); p.Terminal {
+		env = append(env, "TERM=xterm")
+	}
+	p.Env = MergeEnv(append(env, img.Env...), b.task.Env)
 	p.Cwd = path.Join("/", b.containerPaths(cmp.Or(c.GetWorkDir(), img.WorkingDir)))
 	for _, list := range [][]string{p.Args, p.Env} {
 		for i := range list {

@@ -18,7 +18,7 @@ import (
 func (b *Builder) setSecurity(ctx context.Context) error {
 	c, s := b.Config, b.Spec
 	if c.NeedsPrivilege() && !b.policy.Privileged {
-		return invalid("privileged", "this node does not allow privileged containers or custom seccomp settings").
+		return invalid("privileged", "this node does not allow privileged containers, custom seccomp settings or host namespaces").
 			WithRemedy("set agent.container.allow_privileged")
 	}
 	s.Process.NoNewPrivileges = c.GetNoNewPrivileges()

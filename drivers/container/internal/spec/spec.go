@@ -29,6 +29,8 @@ type Policy struct {
 	Capabilities []string
 	// HostPaths are the files and directories that may be bind-mounted.
 	HostPaths []string
+	// Devices are the host devices, and directories of devices, that a config may list.
+	Devices []string
 }
 
 // Builder holds a specification under construction.
@@ -71,6 +73,10 @@ func New(ctx context.Context, t *drivers.Task, policy Policy) (*Builder, error) 
 	if err := b.setSecurity(ctx); err != nil {
 		return nil, err
 	}
+	b.shareHostNamespaces()
+	if err := b.addHostDevices(ctx); err != nil {
+		return nil, err
+	}
 	b.addDevices()
 	return b, b.addHooks()
 }
@@ -96,6 +102,19 @@ func (b *Builder) setNetwork() {
 		linux.Sysctl["net.ipv4.ping_group_range"] = "0 2147483647"
 	}
 	maps.Copy(linux.Sysctl, b.Config.GetSysctls())
+}
+
+// shareHostNamespaces applies pid_mode and ipc_mode, which setSecurity has checked against the policy.
+func (b *Builder) shareHostNamespaces() {
+	pid, ipc := b.Config.GetPidMode() == "host", b.Config.GetIpcMode() == "host"
+	b.Spec.Linux.Namespaces = slices.DeleteFunc(b.Spec.Linux.Namespaces, func(ns specs.LinuxNamespace) bool {
+		return pid && ns.Type == specs.PIDNamespace || ipc && ns.Type == specs.IPCNamespace
+	})
+	for i, m := range b.Spec.Mounts {
+		if ipc && m.Source == "shm" {
+			b.Spec.Mounts[i] = specs.Mount{Type: "bind", Source: "/dev/shm", Destination: m.Destination, Options: []string{"rbind", "rw", "rprivate"}}
+		}
+	}
 }
 
 func invalid(field, format string, args ...any) *problem.Error {
