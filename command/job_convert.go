@@ -20,8 +20,9 @@ func (a *app) jobConvert() *cobra.Command {
 	var vars, varFiles []string
 	var opts convert.Options
 	var strict bool
-	cmd := a.Leaf("convert FILE", "Convert a Nomad job or Compose file to a job spec",
-		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. If FILE is -, it is read from standard input. Settings that are not converted or need attention "+
+	cmd := a.Leaf("convert FILE [OVERRIDE...]", "Convert a Nomad job or Compose file to a job spec",
+		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. If FILE is -, it is read from standard input. "+
+			"Further Compose files are merged into FILE, as with docker compose -f; without them, its override file is. Settings that are not converted or need attention "+
 			"are listed on standard error and marked with \"# CONVERT:\" in the spec. Each note ends with [differs] if the job behaves differently, "+
 			"[step] if it needs preparation, or [info]. No server is contacted.\n"+
 			"Exit codes: 0 if the spec is valid, 1 if the file cannot be read, the printed spec needs fixes or, with -strict, the job behaves differently.",
@@ -48,6 +49,13 @@ func (a *app) jobConvert() *cobra.Command {
 					return problem.New(problem.Invalid, "-var-file "+file, "cannot read the file: %w", ui.PathCause(err))
 				}
 				opts.VarFiles = append(opts.VarFiles, jobspec.File{Name: file, Data: data})
+			}
+			for _, file := range args[1:] {
+				data, _, err := a.readSpec(file)
+				if err != nil {
+					return err
+				}
+				opts.Overrides = append(opts.Overrides, jobspec.File{Name: file, Data: data})
 			}
 			result, err := convert.Convert(ctx, src, opts)
 			if err != nil {

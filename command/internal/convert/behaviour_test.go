@@ -2,9 +2,13 @@ package convert
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/jobspec"
 )
 
 // behaviourCase is a part of an input, with text that its spec must have or lack. Comments and
@@ -75,7 +79,16 @@ func TestComposeBehaviour(t *testing.T) {
 		{input: "environment: {URL: \"http://host.docker.internal:1\"}, extra_hosts: [\"host.docker.internal:host-gateway\"]}", has: "http://${node.address}:1"},
 		{input: `links: ["b:a"]}` + fmt.Sprintf(other, ""), differs: "resolves to both a and b"},
 		{input: "}\n  B_1: {build: .}", has: `image = "p-b_1"`},
-		{input: "env_file: missing.env}", differs: "missing.env"},
+		{input: "tty: true, stdin_open: true}", has: "tty = true interactive = true"},
+		{input: `devices: [/dev/dri, "/dev/ttyUSB0:/dev/modem:rw"]}`, has: `devices = ["/dev/dri", "/dev/ttyUSB0:/dev/modem:rw"]`},
+		{input: "pid: host, ipc: host, shm_size: 1g, userns_mode: host}", has: `pid_mode = "host" ipc_mode = "host"`, lacks: "shm_size"},
+		{input: `pid: "service:b"}` + fmt.Sprintf(other, ""), differs: "only the node's namespace"},
+		{input: "cpus: 8}", has: `cpu_max = "8000m"`, lacks: "cpu ="},
+		{input: "cpu_shares: 512}", has: `cpu = "50m"`},
+		{input: "}\n  b: {image: postgres}", has: `destination = "/var/lib/postgresql" populate = true`},
+		{input: "}\n  b: {image: postgres, tmpfs: /var/lib/postgresql/data}", lacks: "volume"},
+		{input: "volumes: [/cache], scale: 2}", has: `subpath = "${BERTH_ALLOC_INDEX}"`},
+		{input: "volumes: [\"vol:/v\"]}\nvolumes: {vol: {driver_opts: {type: nfs, o: addr=n, device: \":/x\"}}}", has: `type = "host"`, lacks: "populate"},
 		{input: `stop_signal: "15"}`, has: "SIGTERM"},
 	} {
 		c.check(t, "name: p\nservices:\n  a: {image: a, "+c.input+"\n")
@@ -117,6 +130,9 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: "|" + fmt.Sprintf(port, "") + `||network_mode = "host"`, has: `network { mode = "host" port`},
 		{input: `|||shm_size = "512m"`, has: `shm_size = "512MiB"`},
 		{input: "||artifact {\nsource = \"https://a.example/x\"\noptions { filename = \"y\" }\n}|", has: `destination = "y" mode = "file"`},
+		{input: "|||tty = true\ninteractive = true", has: "tty = true interactive = true"},
+		{input: `|||devices = [{host_path = "/dev/a", container_path = "/dev/b", cgroup_permissions = "r"}]`, has: `devices = ["/dev/a:/dev/b:r"]`},
+		{input: `|||pid_mode = "host"`, has: `pid_mode = "host"`},
 		{input: `||vault {}|`, differs: "no token"},
 		{input: "|||auth { password = \"secret\" }", has: `auth_variable = "j/t-registry"`, lacks: "secret"},
 	} {
@@ -136,6 +152,9 @@ func TestStepsAreNoted(t *testing.T) {
 	const gpu = "{image: a, deploy: {resources: {reservations: {devices: [{count: 1, capabilities: [gpu]}]}}}}"
 	for want, src := range map[string]string{
 		"share a GPU":    "services:\n  a: " + gpu + "\n  b: " + gpu,
+		"missing.env":    "services:\n  a: {image: a, env_file: missing.env}",
+		"allow_devices":  "services:\n  a: {image: a, devices: [/dev/fuse]}",
+		"systemd-cat":    "services:\n  a: {image: a, logging: {driver: journald}}",
 		"-var PASSWORD=": "services:\n  a: {image: a, environment: [PASSWORD]}",
 	} {
 		r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
@@ -160,6 +179,27 @@ func TestUnmountedDataDir(t *testing.T) {
 	} {
 		if got := unmountedDataDir(c.image, []composeMount{{target: c.target}}); got != c.want {
 			t.Errorf("%s with %s: got %q, want %q", c.image, c.target, got, c.want)
+		}
+	}
+}
+
+func TestOverrideFiles(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "compose.override.yaml"), []byte("services: {a: {image: adjacent}}"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	explicit := []jobspec.File{{Name: "1.yaml", Data: []byte("services: {a: {image: first}}")}, {Name: "2.yaml", Data: []byte("services: {a: {image: last}}")}}
+	for want, opts := range map[string]Options{
+		"adjacent": {Filename: "compose.yaml", Dir: dir},
+		"base":     {Filename: "compose.yaml", Dir: dir, Overrides: []jobspec.File{{Name: os.DevNull}}},
+		"last":     {Filename: "compose.yaml", Dir: dir, Overrides: explicit},
+	} {
+		r, err := Convert(t.Context(), []byte("services: {a: {image: base}}"), opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := r.Job.GetGroups()[0].GetTasks()[0].GetConfig().GetFields()["image"].GetStringValue(); got != want {
+			t.Errorf("got the image %q, want %q", got, want)
 		}
 	}
 }

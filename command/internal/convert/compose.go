@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 	"path/filepath"
 	"strings"
 )
@@ -35,6 +34,9 @@ type compose struct {
 	gpuUsers map[*node]bool
 	// text holds the values in which one service can refer to another.
 	text string
+	// routes holds the translated Traefik labels. proxy is the service that gets them, or nil.
+	routes routeTree
+	proxy  *node
 }
 
 type awaitedCondition struct{ service, condition string }
@@ -81,7 +83,9 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		constraint.setText("operator", "same_property")
 		constraint.setText("among", c.name)
 	}
-	for _, g := range c.survey(job) {
+	groups := c.survey(job)
+	c.collectRoutes(job)
+	for _, g := range groups {
 		c.group(g)
 	}
 	c.networks(job)
@@ -103,13 +107,8 @@ func (c *compose) inputs(job *block) {
 	for _, name := range sortedKeys(c.project.DisabledServices) {
 		c.omit(Info, job, &node{name: name, path: "services." + name}, "the service's profile is not active; select it with -var COMPOSE_PROFILES=...")
 	}
-	base := filepath.Base(c.opts.Filename)
-	if stem := strings.TrimSuffix(base, filepath.Ext(base)); c.opts.Dir != "" && (stem == "compose" || stem == "docker-compose") {
-		for _, name := range []string{stem + ".override.yaml", stem + ".override.yml"} {
-			if _, err := os.Stat(filepath.Join(c.opts.Dir, name)); err == nil {
-				c.drop(job, &node{name: name, path: name}, "docker compose up merges this file; to include it, run: docker compose config | berth job convert -")
-			}
-		}
+	for _, name := range c.merged {
+		c.remark(Info, job, &node{name: filepath.Base(name), path: filepath.Base(name)}, "the file is merged into the project")
 	}
 }
 

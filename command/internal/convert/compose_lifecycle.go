@@ -132,7 +132,7 @@ func (c *compose) dependencyOptions(g *composeGroup, n, d *node) {
 	})
 	dependency := service.DependsOn[d.name]
 	if dependency.Restart && !implied {
-		c.note(g.out, d, "%s does not restart when %s is updated; restart it with berth job restart -group %s", n.name, d.name, g.out.label)
+		c.remark(Step, g.out, d, "after you update or restart %s, run: berth job restart -group %s %s", d.name, g.out.label, c.name)
 	}
 	if !dependency.Required && dependency.Condition != types.ServiceConditionStarted {
 		c.note(g.out, d, "%s does not start if %s fails, although the dependency is optional", n.name, d.name)

@@ -34,6 +34,9 @@ func (c *compose) network(g *composeGroup) {
 			b.setEntry("extra_hosts", name, address)
 		}
 	}
+	if links := n.peek("external_links"); links != nil {
+		c.omit(Step, b, links, "convert the linked project too, add PROJECT.%s.berth to dns.searches, and run both jobs on one node", c.namespace)
+	}
 	n.texts("expose") // every port is reachable from the bridge
 }
 
@@ -126,7 +129,7 @@ func (c *compose) readPort(network *block, n *node) (publishedPort, bool) {
 	}
 	if published := n.get("published").text(); published != "" {
 		if p.static, err = strconv.Atoi(published); err != nil {
-			c.note(network, n, "the range %s is replaced by a dynamic port", published)
+			c.remark(Step, network, n, "Docker picks a free port from %s; set static to one of them", published)
 		}
 	}
 	return p, true
@@ -146,7 +149,7 @@ func (c *compose) names(g *composeGroup) {
 		network.used = true
 		tags = append(tags, network.texts("aliases")...)
 		for _, address := range network.all(scalarNode, "ipv4_address", "ipv6_address") {
-			c.omit(kindIf(strings.Contains(c.text, address.text())), b, address, "addresses are dynamic; use the name %s instead of %s", n.name, address.text())
+			c.omit(c.addressKind(address.text()), b, address, "addresses are dynamic; use the name %s instead of %s", n.name, address.text())
 		}
 	}
 	for _, other := range c.services.children {
@@ -159,7 +162,7 @@ func (c *compose) names(g *composeGroup) {
 			}
 		}
 	}
-	if hostname := n.peek("hostname").text(); !strings.Contains(hostname, ".") {
+	if hostname := n.peek("hostname").text(); !strings.Contains(hostname, ".") || strings.Contains(c.text, hostname+":") {
 		tags = append(tags, hostname)
 	}
 	for _, format := range []string{"-", "_"} { // the names that Compose generates for containers
@@ -167,17 +170,29 @@ func (c *compose) names(g *composeGroup) {
 			tags = append(tags, name)
 		}
 	}
+	undotted := strings.ReplaceAll(n.name, ".", "-")
+	tags = append(tags, undotted)
 	slices.Sort(tags)
 	tags = slices.DeleteFunc(slices.Compact(tags), func(tag string) bool { return tag == "" })
 	b.setList("tags", tags)
 	for _, tag := range tags {
 		if strings.Contains(tag, ".") && len(c.services.children) > 1 {
-			c.note(b, n, "the name %s does not resolve, because it contains a dot", tag)
+			c.remark(Step, b, n, "the name %s does not resolve, because it contains a dot; where other services use it, write %s instead", tag, undotted)
 		}
 	}
 	if g.bridged {
 		b.setText("address_mode", "alloc")
 	}
+}
+
+// addressKind classifies the loss of a static address. A name cannot replace it in dns or extra_hosts.
+func (c *compose) addressKind(address string) Kind {
+	for _, service := range c.project.Services {
+		if slices.Contains(service.DNS, address) || slices.ContainsFunc(service.ExtraHosts.AsList("="), func(entry string) bool { return strings.HasSuffix(entry, "="+address) }) {
+			return Differs
+		}
+	}
+	return Step
 }
 
 // kindIf returns Differs if the condition holds, and otherwise Info.
@@ -198,7 +213,7 @@ func (c *compose) networks(job *block) {
 		case bool(network.External):
 			c.omit(Step, job, n, "to reach the services of another converted project, add PROJECT.%s.berth to dns.searches, and run both jobs on one node", c.namespace)
 		case !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver):
-			c.drop(job, n, "the services are on the node's bridge; for the %s driver, use a CNI network", network.Driver)
+			c.omit(Step, job, n, `define a CNI network %s of type %s with this network's interface and subnet in the node's /etc/cni/net.d, and set mode = "cni/%[1]s" in the groups that used it`, n.name, network.Driver)
 		case network.EnableIPv6 != nil && *network.EnableIPv6:
 			c.remark(Step, job, n, "for IPv6, set network.subnet6 in the agent's configuration")
 		}

@@ -20,6 +20,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/zclconf/go-cty/cty"
 	"go.yaml.in/yaml/v4"
+
+	"github.com/berthd/berth/jobspec"
 )
 
 var (
@@ -34,6 +36,8 @@ type composeSource struct {
 	project *types.Project
 	// document is the main file, for line numbers.
 	document *yaml.Node
+	// merged holds the names of the override files.
+	merged []string
 	// unset holds the variables that are used but not set.
 	unset map[string]bool
 	// omitted holds the variables that a service lists without a value, and that are not set.
@@ -65,6 +69,22 @@ func loadCompose(ctx context.Context, src []byte, opts Options) (source *compose
 	details := types.ConfigDetails{WorkingDir: dir, Environment: env, ConfigFiles: []types.ConfigFile{
 		{Filename: filepath.Join(dir, filepath.Base(opts.Filename)), Content: versionKey.ReplaceAll(src, nil)},
 	}}
+	overrides, err := overrideFiles(opts)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range overrides {
+		data := normalize(f.Data)
+		if len(f.Data) > jobspec.MaxSource {
+			return nil, fmt.Errorf("%s: the file is larger than %d MiB", f.Name, jobspec.MaxSource>>20)
+		}
+		if document, err := limits.check(data, dir); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.Name, err)
+		} else if fields := yamlFields(document); len(fields) > 1 || len(fields) == 1 && fields["version"][0] == nil {
+			source.merged = append(source.merged, f.Name)
+			details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Filename: f.Name, Content: versionKey.ReplaceAll(data, nil)})
+		}
+	}
 	var options *loader.Options
 	model, err := loader.LoadModelWithContext(ctx, details, func(o *loader.Options) {
 		name := env["COMPOSE_PROJECT_NAME"]

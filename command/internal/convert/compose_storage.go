@@ -20,6 +20,8 @@ type composeMount struct {
 	// source is a path or the name of a volume. An anonymous volume is named after its service.
 	source   string
 	readOnly bool
+	// perInstance is set if each replica has its own directory in the volume.
+	perInstance bool
 }
 
 // mountsOf returns a service's mounts, including those of volumes_from. That setting implies a
@@ -37,8 +39,8 @@ func (c *compose) mountsOf(n *node) []composeMount {
 	}
 	for _, v := range n.blocks("volumes") {
 		m := composeMount{node: v, kind: v.get("type").text(), target: absolute(v.get("target").text()), source: v.get("source").text(), readOnly: v.get("read_only").text() == "true"}
-		if m.kind == "volume" && m.source == "" && c.replicas(n) <= 1 {
-			m.source = n.name + strings.ReplaceAll(m.target, "/", "-")
+		if m.kind == "volume" && m.source == "" {
+			m = c.anonymous(n, m)
 		}
 		add(m)
 	}
@@ -52,8 +54,23 @@ func (c *compose) mountsOf(n *node) []composeMount {
 			}
 		}
 	}
+	taken := slices.Clone(mounts)
+	for _, tmpfs := range c.project.Services[n.name].Tmpfs {
+		target, _, _ := strings.Cut(tmpfs, ":")
+		taken = append(taken, composeMount{target: absolute(target)})
+	}
+	if dir := unmountedDataDir(n.peek("image").text(), taken); dir != "" {
+		image := n.peek("image")
+		add(c.anonymous(n, composeMount{node: &node{name: image.name, path: image.path, line: image.line}, kind: "volume", target: dir}))
+	}
 	c.mounts[n.name] = mounts
 	return mounts
+}
+
+// anonymous names the volume of a mount that has no source.
+func (c *compose) anonymous(n *node, m composeMount) composeMount {
+	m.source, m.perInstance = n.name+strings.ReplaceAll(m.target, "/", "-"), c.replicas(n) > 1
+	return m
 }
 
 func (c *compose) replicas(n *node) int {
@@ -73,39 +90,17 @@ func (c *compose) recordWrites(g *composeGroup, n *node) {
 	}
 }
 
-// dataDirs has the directories that official images keep in an anonymous volume.
-var dataDirs = map[string]string{
-	"postgres": "/var/lib/postgresql/data", "mysql": "/var/lib/mysql", "mariadb": "/var/lib/mysql", "mongo": "/data/db",
-	"couchdb": "/opt/couchdb/data", "cassandra": "/var/lib/cassandra", "influxdb": "/var/lib/influxdb2", "neo4j": "/data",
-	"rabbitmq": "/var/lib/rabbitmq",
-}
-
-var officialImage = regexp.MustCompile(`^(?:docker\.io/)?(?:library/)?(\w+)(?:[:@]|$)`)
-
-// unmountedDataDir returns the data directory of a known image, unless a mount overlaps it.
-func unmountedDataDir(image string, mounts []composeMount) string {
-	name := officialImage.FindStringSubmatch(image)
-	if name == nil {
-		return ""
-	}
-	dir := dataDirs[name[1]]
-	for _, m := range mounts {
-		if strings.HasPrefix(dir, m.target) || strings.HasPrefix(m.target, dir+"/") {
-			return ""
-		}
-	}
-	return dir
-}
-
 func (c *compose) storage(g *composeGroup, task *block, n *node) {
 	mounts := c.mountsOf(n)
 	for _, m := range mounts {
+		if n == c.proxy && dockerSocket.MatchString(m.source) {
+			m.node.ignore() // the routes template replaces it
+			continue
+		}
 		c.mount(g, task, m)
 	}
-	if dir := unmountedDataDir(n.peek("image").text(), mounts); dir != "" {
-		c.remark(Step, task, n, "the database is reset whenever the task restarts; to keep it, put %s on a named volume", dir)
-	} else if n.peek("read_only").text() != "true" {
-		c.once(Info, task, n, "a restart discards the files that a container has written outside its volumes")
+	if n.peek("read_only").text() != "true" {
+		c.once(Info, task, n, "a restart discards the files that a container has written outside its volumes; to keep a directory, such as an image's VOLUME, mount a volume there")
 	}
 	for _, secret := range n.blocks("secrets") {
 		c.secret(task, secret)
@@ -132,22 +127,22 @@ func (c *compose) mount(g *composeGroup, task *block, m composeMount) {
 	case m.kind == "tmpfs":
 		options := n.block("tmpfs")
 		addTmpfs(config, m.target, amount(options.get("size")), amount(options.get("mode")))
-	case m.kind == "volume" && m.source != "":
+	case m.kind == "volume":
 		options, claim := n.block("volume"), c.claim(g, m)
 		n.block("bind").get("selinux") // the loader stores the option z here
 		b := task.add("volume_mount", "")
 		b.setText("volume", claim.label)
 		b.setText("destination", m.target)
 		b.copy(options, "subpath")
+		if m.perInstance {
+			b.setText("subpath", "${BERTH_ALLOC_INDEX}")
+		}
 		if m.readOnly {
 			b.setExpr("read_only", "true")
 		}
-		if options.get("nocopy").text() != "true" && !c.onlyReads(g, m.source) {
+		if options.get("nocopy").text() != "true" && !c.onlyReads(g, m.source) && !claim.has("type") {
 			b.setExpr("populate", "true")
 		}
-	case m.kind == "volume":
-		c.drop(task, n, "replicas cannot have their own volumes, so %s is reset when a task restarts", m.target)
-		return
 	default:
 		c.drop(task, n, "Berth has no mounts of type %s", m.kind)
 		return
@@ -172,6 +167,8 @@ func (c *compose) onlyReads(g *composeGroup, volume string) bool {
 	return len(c.writers[volume]) > 0 && !c.writers[volume][g]
 }
 
+var mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
+
 // claim returns the group's volume block for a mount.
 func (c *compose) claim(g *composeGroup, m composeMount) *block {
 	if b := g.volumes[m.source]; b != nil {
@@ -192,6 +189,13 @@ func (c *compose) claim(g *composeGroup, m composeMount) *block {
 		g.sharesData = g.sharesData || writers[g]
 	}
 	n.get("external")
+	if options := c.project.Volumes[m.source].DriverOpts; options["type"] != "" && options["device"] != "" {
+		b.setText("type", "host")
+		c.once(Step, b, n, "mount the filesystem on the node, and declare its directory as %q in host_volumes of the agent's configuration: mount -t %s -o %s %s DIRECTORY",
+			source, options["type"], mountPassword.ReplaceAllString(cmp.Or(options["o"], "defaults"), "${1}PASSWORD"), options["device"])
+		n.ignore()
+		return b
+	}
 	skipDefault(n, "driver", "local")
 	if options := n.peek("driver_opts"); options != nil && !options.used {
 		c.drop(b, options, "the volume is a local directory; mount a remote filesystem on the node and use a host volume")

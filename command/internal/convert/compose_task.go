@@ -31,9 +31,9 @@ func (c *compose) task(g *composeGroup, n *node, name string) *block {
 	c.killSignal(b, n.get("stop_signal"), n.get("stop_signal").text())
 	b.setText("kill_timeout", cmp.Or(n.get("stop_grace_period").text(), "10s"))
 	c.image(g, b.section("config"), n)
-	c.config(g, b.section("config"), n)
+	c.config(g, b, n)
 	for _, file := range c.missingFiles[n.name] {
-		c.note(b, n, "the env file %s does not exist, so its variables are missing; create it and convert again", file)
+		c.remark(Step, b, n, "the env file %s does not exist, so its variables are missing; create it and convert again", file)
 	}
 	hostNames := c.hostNames(n)
 	for _, entry := range n.entries("environment") {
@@ -61,6 +61,7 @@ func (c *compose) image(g *composeGroup, b *block, n *node) {
 	case "build":
 		policy.used = true
 	}
+	skipDefault(n, "platform", "linux")
 	if platform := strings.Split(n.peek("platform").text(), "/"); len(platform) >= 2 && platform[0] == "linux" {
 		n.get("platform")
 		constraint := g.out.add("constraint", "")
@@ -69,18 +70,24 @@ func (c *compose) image(g *composeGroup, b *block, n *node) {
 	}
 }
 
-func (c *compose) config(g *composeGroup, b *block, n *node) {
+func (c *compose) config(g *composeGroup, task *block, n *node) {
+	b := task.section("config")
 	if entrypoint := c.values(n, n.texts("entrypoint")...); len(entrypoint) > 0 {
 		b.setList("entrypoint", entrypoint)
 	} else if n.peek("entrypoint") != nil {
 		b.setList("entrypoint", []string{""})
 	}
-	b.setList("args", c.values(n, n.texts("command")...))
+	args := c.values(n, n.texts("command")...)
+	if n == c.proxy {
+		args = c.proxyArgs(task, n, args)
+	}
+	b.setList("args", args)
 	if command := n.peek("command"); command != nil && !b.has("args") && !b.has("entrypoint") {
 		c.note(b, command, "an empty command does not clear the image's CMD; set entrypoint to do that")
 	}
 	b.setText("work_dir", absolute(n.get("working_dir").text()))
-	b.copy(n, "init")
+	b.copy(n, "init", "tty")
+	b.set("interactive", n.get("stdin_open"))
 	if runtime := n.get("runtime"); runtime.text() != "nvidia" {
 		c.runtime(b, runtime)
 	}
@@ -89,6 +96,10 @@ func (c *compose) config(g *composeGroup, b *block, n *node) {
 		b.setText("shm_size", formatSize(bytes))
 	}
 	c.privileges(b, n)
+	c.namespaces(b, n, "pid", "ipc")
+	c.devices(b, n.blocks("devices"), func(d *node) string {
+		return deviceText(d.get("source").text(), d.get("target").text(), d.get("permissions").text())
+	})
 	ulimits := n.block("ulimits")
 	for _, limit := range ulimits.items() {
 		limit.used = true
@@ -114,13 +125,7 @@ func (c *compose) resources(task *block, n *node) {
 		placement.ignore() // the loader adds an empty one
 	}
 	limits, reservations := resources.block("limits"), resources.block("reservations")
-	if limit := max(amount(limits.get("cpus")), amount(n.get("cpus"))); limit > 0 {
-		b.setText("cpu", fmt.Sprintf("%.0fm", math.Max(1, limit*1000)))
-		task.section("config").setExpr("cpu_hard_limit", "true")
-		c.once(Info, b, n, "a CPU limit is also reserved, so the node needs as many cores as all limits together")
-	} else if reserved := amount(reservations.get("cpus")); reserved > 0 {
-		b.setText("cpu", fmt.Sprintf("%.0fm", math.Max(1, reserved*1000)))
-	}
+	c.cpu(task, n, limits, reservations)
 	reserved := max(amount(reservations.get("memory")), amount(n.get("mem_reservation")))
 	limit := max(amount(limits.get("memory")), amount(n.get("mem_limit")))
 	if limit > 0 {
@@ -131,6 +136,9 @@ func (c *compose) resources(task *block, n *node) {
 		b.setText("memory_max", unlimitedMemory)
 		c.once(Info, b, n, "memory_max = %q stands for no limit; set memory to what the service needs, so that it is reserved", unlimitedMemory)
 	}
+	if swap := n.get("memswap_limit"); swap != nil && amount(swap) != limit {
+		c.omit(Step, b, swap, "tasks do not swap; if the service needs more than its memory limit, add the swap to memory_max")
+	}
 	b.setExpr("pids", unlimitedPIDs)
 	if pids := cmp.Or(limits.get("pids"), n.get("pids_limit")); amount(pids) > 0 {
 		b.set("pids", pids)
@@ -138,9 +146,22 @@ func (c *compose) resources(task *block, n *node) {
 	c.gpus(b, n, reservations)
 }
 
+// cpu converts the limit, which Docker does not reserve, and the reservation or relative weight.
+func (c *compose) cpu(task *block, n, limits, reservations *node) {
+	const defaultShares, defaultPeriod, defaultCores = 1024, 100_000, 0.1
+	millicores := func(cores float64) string { return fmt.Sprintf("%.0fm", math.Max(1, cores*1000)) }
+	quota := amount(n.get("cpu_quota")) / cmp.Or(amount(n.get("cpu_period")), defaultPeriod)
+	if limit := max(amount(limits.get("cpus")), amount(n.get("cpus")), quota); limit > 0 {
+		task.section("config").setText("cpu_max", millicores(limit))
+	}
+	if reserved := cmp.Or(amount(reservations.get("cpus")), amount(n.get("cpu_shares"))/defaultShares*defaultCores); reserved > 0 {
+		task.section("resources").setText("cpu", millicores(reserved))
+	}
+}
+
 func (c *compose) gpus(b *block, n, reservations *node) {
 	if runtime := n.peek("runtime"); runtime.text() == "nvidia" && len(reservations.blocks("devices"))+len(n.blocks("gpus")) == 0 {
-		c.note(b.add("device", "gpu"), runtime, "one GPU is requested instead of the visible ones; set count")
+		c.remark(Step, b.add("device", "gpu"), runtime, "one GPU is requested; if the service used more, set count to their number")
 	}
 	for _, device := range slices.Concat(reservations.blocks("devices"), n.blocks("gpus")) {
 		if capabilities := device.texts("capabilities"); device.name != "gpus" && !slices.Contains(capabilities, "gpu") {
@@ -154,8 +175,11 @@ func (c *compose) gpus(b *block, n, reservations *node) {
 		}
 		if count := device.get("count"); amount(count) > 0 {
 			gpu.set("count", count)
+		} else if ids := device.texts("device_ids"); len(ids) > 0 {
+			gpu.setExpr("count", strconv.Itoa(len(ids)))
+			c.remark(Step, gpu, device, "the scheduler chooses the GPUs; if the node has several models, set model to that of GPU %s", strings.Join(ids, ", "))
 		} else {
-			c.note(gpu, device, "one GPU is requested instead of all; set count")
+			c.remark(Step, gpu, device, "one GPU is requested; if the node has more, set count to their number")
 		}
 	}
 }

@@ -42,7 +42,7 @@ var dockerSocket = regexp.MustCompile(`/(docker|podman)\.sock$`)
 func (c *converter) hostMount(config *block, n *node, source, target string, readOnly bool) *block {
 	b := addMount(config, source, target, readOnly)
 	if dockerSocket.MatchString(source) {
-		c.note(b, n, "Berth's containers are not visible through %s; the mount also needs the agent's container.host_paths", source)
+		c.socketMount(config, b, n, source)
 	} else {
 		c.once(Step, b, n, "create or copy %s on the node, and list it in the agent's container.host_paths", source)
 	}
@@ -64,7 +64,7 @@ func (c *converter) propagation(config, mount *block, n *node, mode string) {
 
 var (
 	noNewPrivileges     = regexp.MustCompile(`^no-new-privileges([:=]true)?$`)
-	disabledConfinement = regexp.MustCompile(`^(apparmor[:=]unconfined|label[:=]disable|no-new-privileges[:=]false)$`)
+	disabledConfinement = regexp.MustCompile(`^(apparmor[:=]unconfined|label[:=].*|no-new-privileges[:=]false)$`)
 )
 
 // privileges converts privileged, cap_add, cap_drop, group_add and security_opt.
@@ -87,6 +87,8 @@ func (c *converter) privileges(b *block, n *node) {
 			b.setText("seccomp", "unconfined")
 			c.remark(Step, b, option, "the agent needs container.allow_privileged")
 		case disabledConfinement.MatchString(text): // containers have no AppArmor profile or SELinux label
+		case strings.HasPrefix(text, "seccomp"):
+			c.omit(Step, b, option, `set seccomp = file("PROFILE.json") with the profile in the OCI format, and container.allow_privileged on the agent`)
 		default:
 			c.drop(b, option, "Berth has no equivalent of %s", text)
 		}
@@ -96,9 +98,9 @@ func (c *converter) privileges(b *block, n *node) {
 // sysctl converts a kernel parameter, unless Berth would reject it.
 func (c *converter) sysctl(b *block, n *node, name, value string, bridged bool) {
 	rejected := false
-	(&berthv1.ContainerConfig{Sysctls: map[string]string{name: value}}).Check(!bridged, func(_, _, reason string) {
+	(&berthv1.ContainerConfig{Sysctls: map[string]string{name: value}}).Check(!bridged, func(_, _, _ string) {
 		rejected = true
-		c.drop(b, n, "%s", reason)
+		c.omit(Step, b, n, "a container cannot set it; run on the node: sysctl -w %s=%s", name, value)
 	})
 	if !rejected {
 		b.setEntry("sysctls", name, value)
@@ -193,8 +195,8 @@ func (c *converter) setEnv(task *block, n *node, name, value string) {
 
 // logging converts Docker's logging settings, whose keys differ between Compose and Nomad.
 func (c *converter) logging(task *block, n *node, driverKey, optionsKey string) {
-	if driver := n.get(driverKey).text(); !slices.Contains([]string{"", "json-file", "local"}, driver) {
-		c.omit(kindIf(driver != "none"), task, n, "output goes only to berth logs, not to the driver %s", driver)
+	if driver := n.get(driverKey).text(); !slices.Contains([]string{"", "json-file", "local", "k8s-file", "nomad"}, driver) {
+		c.logDriver(task, n, driver)
 		return
 	}
 	for _, option := range n.entries(optionsKey) {
@@ -214,7 +216,9 @@ var routingLabel = regexp.MustCompile(`^(traefik\.|caddy|urlprefix-)`)
 
 // labels reports a container's labels, which matter only to programs that read them from Docker.
 func (c *converter) labels(task *block, n *node) {
-	if slices.ContainsFunc(n.peek("labels").items(), func(label *node) bool { return routingLabel.MatchString(label.name) }) {
+	if slices.ContainsFunc(n.peek("labels").items(), func(label *node) bool {
+		return !label.used && routingLabel.MatchString(label.name) && !traefikSwitch.MatchString(label.name)
+	}) {
 		c.drop(task, n.peek("labels"), "a proxy cannot read labels from Berth; put the routes in its configuration file")
 	}
 }

@@ -9,6 +9,7 @@ package convert
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -33,6 +34,8 @@ type Options struct {
 	// VarFiles holds files of variables: HCL attributes for Nomad, or KEY=value lines for Compose.
 	// Variables overrides them.
 	VarFiles []jobspec.File
+	// Overrides holds Compose files to merge into the input, in order. They replace its override file.
+	Overrides []jobspec.File
 	// Environ holds KEY=value entries, for NOMAD_VAR_* and for Compose interpolation.
 	Environ []string
 	// Namespace is the namespace of a Compose application. The default is "default".
@@ -64,6 +67,8 @@ func Convert(ctx context.Context, src []byte, opts Options) (*Result, error) {
 	translate := convertNomad
 	if format == Compose {
 		translate = convertCompose
+	} else if len(opts.Overrides) > 0 {
+		return nil, errors.New("only Compose files can be merged; convert one Nomad job at a time")
 	}
 	c := &converter{opts: opts, file: &block{}, required: map[string]string{}, noted: map[string]bool{}}
 	if err := translate(ctx, c, src); err != nil {

@@ -12,6 +12,11 @@ func isContainer(driver string) bool {
 	return driver == "docker" || driver == "podman" || driver == "containerd-driver"
 }
 
+// rawExecStep lists the settings that lift each part of an exec task's isolation.
+const rawExecStep = `exec tasks are isolated and run as nobody; for raw_exec's access, set user = "root" if the task has no user, and in config: ` +
+	`a mount { host_path, path, writable = true } for each host directory that the task writes, or reads outside /bin, /etc, /lib, /opt and /usr; ` +
+	`pid_mode = "host"; ipc_mode = "host"; cap_add = ["all"]; seccomp = "unconfined"; no_new_privileges = false`
+
 // driver converts a task's driver and config.
 func (s *nomadScope) driver(task *block) {
 	n := s.task.get("driver")
@@ -24,7 +29,7 @@ func (s *nomadScope) driver(task *block) {
 		task.setText("driver", "exec")
 		task.setText("kill_signal", "SIGINT") // Nomad's default for processes
 		if driver == "raw_exec" {
-			s.note(task, n, "exec tasks are isolated, run as nobody unless user is set, and see only the host's programs, read-only; add mount blocks for other paths")
+			s.remark(Step, task, n, rawExecStep)
 		}
 		s.execConfig(b, config, driver == "java")
 	case driver == "qemu":
@@ -93,9 +98,11 @@ func (s *nomadScope) containerConfig(task *block, n *node) {
 	b.setText("command", s.interpolate(b, n.get("command")))
 	b.setList("args", s.interpolateList(b, n, "args"))
 	b.setText("work_dir", absolute(s.interpolate(b, n.get("work_dir", "working_dir", "cwd"))))
-	b.copy(n, "init", "cpu_hard_limit")
-	if runtime := n.get("runtime"); runtime.text() == "nvidia" {
-		s.omit(kindIf(s.task.peek("resources").peek("device") == nil), b, runtime, "a task gets the GPUs of its device block")
+	b.copy(n, "init", "cpu_hard_limit", "tty", "interactive")
+	if runtime := n.get("runtime"); runtime.text() == "nvidia" && s.task.peek("resources").peek("device") == nil {
+		s.omit(Step, b, runtime, `add device "gpu" {} to resources, with a count or, if other tasks use the same GPU, a share`)
+	} else if runtime.text() == "nvidia" {
+		s.omit(Info, b, runtime, "a task gets the GPUs of its device block")
 	} else {
 		s.runtime(b, runtime)
 	}
@@ -105,6 +112,10 @@ func (s *nomadScope) containerConfig(task *block, n *node) {
 		b.setText("shm_size", formatSize(bytes))
 	}
 	s.privileges(b, n)
+	s.namespaces(b, n, "pid_mode", "ipc_mode")
+	s.devices(b, append(n.blocks("devices"), n.all(scalarNode, "devices")...), func(d *node) string {
+		return cmp.Or(s.str(d), deviceText(s.str(d.get("host_path")), s.str(d.get("container_path")), s.str(d.get("cgroup_permissions"))))
+	})
 	for _, entry := range n.entries("ulimit") {
 		b.setEntry("ulimits", entry.name, entry.text())
 	}
@@ -112,7 +123,7 @@ func (s *nomadScope) containerConfig(task *block, n *node) {
 		s.sysctl(b, entry, entry.name, entry.text(), s.group.bridged)
 	}
 	s.mounts(task, n)
-	s.logging(task, n.block("logging"), cmp.Or(n.peek("logging").peek("driver"), &node{name: "type"}).name, "config")
+	s.logging(task, n.block("logging"), cmp.Or(n.peek("logging").peek("driver"), &node{name: "type"}).name, cmp.Or(n.peek("logging").peek("options"), &node{name: "config"}).name)
 	s.labels(task, n)
 	if health := n.peek("healthchecks"); health != nil {
 		health.ignore() // an image's HEALTHCHECK has no effect in either

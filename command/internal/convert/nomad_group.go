@@ -99,7 +99,7 @@ func (s *nomadScope) disk() {
 	switch {
 	case !sticky && !migrate:
 	case s.jobType != "service" || s.group.hasCanaries:
-		s.note(b, n, "sticky and migrate are not converted: only a service without canaries can keep its disk")
+		s.remark(Step, b, n, `only a service without canaries can keep its disk; if the tasks keep data in /alloc/data or /local, create a volume with berth volume create, claim it with access = "shared", and store the data there`)
 	default:
 		stateful := b.add("stateful", "")
 		s.remark(Step, stateful, n, "only /alloc/data is kept, so store nothing lasting in /local; set on_disconnect.stop_after to replace instances of a lost node")

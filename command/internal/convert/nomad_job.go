@@ -254,6 +254,12 @@ func (c *nomad) rule(parent *block, n *node) {
 	switch {
 	case strings.HasPrefix(name, "${attr.consul.version") || strings.HasPrefix(name, "${attr.vault.version") || strings.HasPrefix(name, "${attr.nomad.version"):
 		c.omit(Info, parent, n, "the job no longer depends on %s", name)
+	case strings.HasPrefix(name, "${attr.driver.") && strings.Count(name, ".") == 2 && (operator == "is_set" || operator == "=" && c.str(value) != "0" && c.str(value) != "false"):
+		c.omit(Info, parent, n, "a group is placed only on nodes that have its drivers")
+	case name == "${attr.unique.network.ip-address}" || strings.HasPrefix(name, "${attr.unique.consul.name"):
+		c.omit(Step, parent, n, "add a %s on node.name for the nodes with %s %s %s", n.name, name, operator, value.text())
+	case !ok && nomadOperators[operator] != "" && strings.HasPrefix(name, "${attr.") && !strings.Contains(value.text(), "${"):
+		c.omit(Step, parent, n, "start the agents where %s %s %s with -meta %s=true, and add a %s on that key", name, operator, value.text(), dnsLabel(name[len("${attr."):]), n.name)
 	case nomadOperators[operator] == "" || strings.Contains(value.text(), "${"):
 		c.drop(parent, n, "Berth cannot express %s %s %s", name, operator, value.text())
 	case !ok:

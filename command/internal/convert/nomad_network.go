@@ -23,8 +23,12 @@ func (s *nomadScope) network(tasks []*node) {
 		switch taskMode := config.get("network_mode"); {
 		case !isContainer(s.str(task.peek("driver"))) || s.str(taskMode) == "host":
 			onHost = true
-		case taskMode != nil && s.str(taskMode) != "bridge":
-			s.drop(b, taskMode, "all tasks of a group share the group's network; reach other jobs as NAME.NAMESPACE.berth, or use a CNI network")
+		case taskMode != nil && !slices.Contains([]string{"", "bridge", "default", "slirp4netns", "pasta"}, s.str(taskMode)):
+			if name := s.str(taskMode); name == "none" || strings.Contains(name, ":") {
+				s.drop(b, taskMode, "all tasks of a group share the group's network")
+			} else {
+				s.omit(Step, b, taskMode, `define the Docker network as a CNI network in the nodes' /etc/cni/net.d, set mode = "cni/%s", and reach other jobs as NAME.%s`, name, s.domain())
+			}
 			fallthrough
 		default:
 			bridged = true
@@ -33,6 +37,8 @@ func (s *nomadScope) network(tasks []*node) {
 	if mode == "" || mode == "host" {
 		mode = map[bool]string{true: "bridge", false: "host"}[bridged]
 		switch {
+		case bridged && onHost && !slices.ContainsFunc(tasks, s.needsNodeNetwork):
+			s.remark(Info, b, g.node, "the tasks that run before or after the containers now connect from the containers' bridge network")
 		case bridged && onHost:
 			s.note(b, g.node, "the tasks that used the node's network now share a bridge network with the containers, and only declared ports are reachable")
 		case bridged && mainTasks(tasks) > 1:
@@ -61,6 +67,18 @@ func (s *nomadScope) network(tasks []*node) {
 	for _, task := range tasks {
 		s.taskNetwork(b, task)
 	}
+}
+
+var localAddress = regexp.MustCompile(`localhost|127\.0\.0\.1|\b(ip|iptables|nft|sysctl|consul|nomad|vault) `)
+
+// needsNodeNetwork reports whether a task on the node's network may listen there, or use the node's
+// loopback addresses or interfaces.
+func (s *nomadScope) needsNodeNetwork(task *node) (needs bool) {
+	if isContainer(s.str(task.peek("driver"))) && s.str(task.peek("config").peek("network_mode")) != "host" {
+		return false
+	}
+	task.walk(func(text string) { needs = needs || localAddress.MatchString(text+" ") })
+	return needs || mainTasks([]*node{task}) > 0
 }
 
 // mainTasks counts the tasks that run at the same time.

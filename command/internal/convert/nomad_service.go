@@ -2,6 +2,8 @@ package convert
 
 import (
 	"cmp"
+	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +23,10 @@ func (s *nomadScope) services(owner *node) {
 		b.setText("port", port)
 		s.addressMode(b, n)
 		skipDefault(n, "on_update", "require_healthy")
+		if n.peek("connect") == nil && n.peek("check") == nil {
+			n.get("task") // it selects the task of script checks and of Connect
+		}
+		s.routes(b, n)
 		s.tags(b, n, "tags")
 		s.tags(b, n, "canary_tags")
 		s.entries(b, n, "meta")
@@ -50,6 +56,11 @@ func (s *nomadScope) addressMode(b *block, n *node) {
 
 // serviceName resolves the references that Nomad allows in a service's name.
 func (s *nomadScope) serviceName(n *node) string {
+	return s.jobNames().Replace(cmp.Or(s.str(n.get("name")), "${BASE}"))
+}
+
+// jobNames returns a replacer for the references to the names of the job, the group and the task.
+func (s *nomadScope) jobNames() *strings.Replacer {
 	job, group, task := s.job.label, s.group.node.label, ""
 	if s.task != nil {
 		task = s.task.label
@@ -58,7 +69,43 @@ func (s *nomadScope) serviceName(n *node) string {
 	return strings.NewReplacer(
 		"${BASE}", base, "${JOB}", job, "${NOMAD_JOB_NAME}", job, "${NOMAD_JOB_ID}", job,
 		"${TASKGROUP}", group, "${NOMAD_GROUP_NAME}", group, "${TASK}", task, "${NOMAD_TASK_NAME}", task,
-	).Replace(cmp.Or(s.str(n.get("name")), base))
+	)
+}
+
+// instanceAddress stands for the address of each instance until the routes are formatted.
+const instanceAddress = "berth-instance-address"
+
+var instanceServer = regexp.MustCompile(`(?m)^( *- \w+: )(\S*)` + instanceAddress + `(:\d+)?$`)
+
+// routes translates a service's Traefik tags.
+func (s *nomadScope) routes(b *block, n *node) {
+	labels := map[string]string{}
+	for _, item := range n.all(scalarNode, "tags") {
+		if key, value, _ := strings.Cut(s.jobNames().Replace(s.withKnownValues(item.text())), "="); strings.HasPrefix(key, "traefik.") {
+			labels[strings.TrimSpace(key)] = strings.TrimSpace(value)
+		}
+	}
+	if len(labels) == 0 || labels["traefik.enable"] == "false" {
+		return
+	}
+	routes, ok := traefikRoutes(labels, backend{name: b.label, server: func(port string) string {
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+			return instanceAddress
+		}
+		return instanceAddress + ":" + port
+	}})
+	if !ok {
+		return
+	}
+	data := instanceServer.ReplaceAllStringFunc(routes.template(), func(line string) string {
+		m := instanceServer.FindStringSubmatch(line)
+		return fmt.Sprintf("{{- range tryService %q }}\n%s\"%s{{ .address }}%s\"\n{{- end }}", b.label, m[1], m[2], cmp.Or(m[3], ":{{ .port }}"))
+	})
+	condition := " in this namespace"
+	if strings.Contains(data, "${") || variableMark.MatchString(data) {
+		condition += " with values in place of its ${...}"
+	}
+	s.suggestRoutes(b, n, b.label, data, condition)
 }
 
 func (s *nomadScope) tags(b *block, n *node, name string) {
@@ -66,11 +113,11 @@ func (s *nomadScope) tags(b *block, n *node, name string) {
 	for _, item := range n.all(scalarNode, name) {
 		tag := s.interpolate(b, item)
 		routes := routingLabel.MatchString(tag)
-		if routes {
-			s.once(Step, b, n, "Traefik and Fabio cannot read Berth's services; generate the proxy's routes with a template that uses the function service")
+		if routes && len(b.listing) == 0 && name == "tags" && tag != "traefik.enable=false" {
+			s.once(Step, b, n, `the proxy cannot read Berth's services; write this service's route into its configuration with a template, and its servers as {{ range tryService %q }}{{ .address }}:{{ .port }}{{ end }}`, b.label)
 		}
 		if tag == "" || len(tag) > 255 || strings.ContainsFunc(tag, unicode.IsSpace) {
-			s.omit(kindIf(!routes), b, item, "a tag cannot be empty, contain spaces or exceed 255 bytes: %q", tag)
+			s.omit(kindIf(!routes && tag != ""), b, item, "a tag cannot be empty, contain spaces or exceed 255 bytes: %q", tag)
 			continue
 		}
 		tags = append(tags, tag)
@@ -108,6 +155,7 @@ func (s *nomadScope) check(service *block, n, serviceRestart *node, servicePort 
 		n.get(name) // ignored by other check types; the service's address mode applies
 	}
 	skipDefault(n, "on_update", "require_healthy")
+	skipDefault(n, "initial_status", "critical")
 	s.checkRestart(service, b, names, n.block("check_restart"), serviceRestart)
 	s.reportLeftovers(b, n)
 }

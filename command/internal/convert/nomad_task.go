@@ -45,6 +45,9 @@ func (s *nomadScope) convertTask() {
 		m.setText("destination", absolute(s.interpolate(m, mount.get("destination"))))
 		m.copy(mount, "read_only")
 		skipDefault(mount, "propagation_mode", "private")
+		if mode := mount.peek("propagation_mode"); mode.text() == "host-to-task" && isContainer(s.str(n.peek("driver"))) {
+			s.omit(Step, m, mode, `to see later mounts on the host, replace this block with a mount of the volume's path in config, with propagation = "rslave"`)
+		}
 	}
 	for _, artifact := range n.blocks("artifact") {
 		s.artifact(b, artifact)
@@ -164,7 +167,7 @@ func (s *nomadScope) artifact(task *block, n *node) {
 		s.drop(task, n, "only http, https, file and git::https sources are supported")
 		return
 	case dir != "local":
-		s.note(task, n, "artifacts are stored below /local, so /%s is now /local/%s; update the paths that refer to it, and copy it if other tasks need it", path.Join(dir, destination), path.Join(dir, destination))
+		s.remark(Step, task, n, "artifacts are stored below /local, so /%s is now /local/%[1]s; update the paths that refer to it, and copy the artifact block to other tasks that read it", path.Join(dir, destination))
 		destination = path.Join(dir, destination)
 	}
 	b := task.add("artifact", "")

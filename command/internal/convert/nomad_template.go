@@ -33,6 +33,7 @@ var templateFunctions = map[string]string{
 	"sprig_default": "default", "sprig_quote": "quote", "sprig_lower": "lower", "sprig_upper": "upper", "sprig_trim": "trim",
 	"sprig_b64enc": "base64Encode", "sprig_b64dec": "base64Decode", "sprig_replace": "replace", "sprig_toJson": "toJSON", "sprig_fromJson": "parseJSON",
 	"sprig_contains": "contains", "sprig_hasPrefix": "hasPrefix", "sprig_hasSuffix": "hasSuffix", "sprig_join": "join", "sprig_splitList": "split",
+	"toJSONPretty": "toJSON", "sprig_toPrettyJson": "toJSON", "sprig_add": "add", "sprig_mul": "mul", "sprig_sub": "sub", "sprig_toString": "print", "sprig_sortAlpha": "sorted",
 	"sprig_indent": "indent", "sprig_first": "first", "sprig_last": "last",
 }
 
@@ -227,7 +228,11 @@ func (t *templateTranslator) lookup(function string, args []string) (string, val
 		return "env " + args[0], unknownValue
 	case "envOrDefault/2":
 		return fmt.Sprintf("or (env %s) %s", args[0], args[1]), unknownValue
-	case "service/1", "nomadService/1":
+	case "service/1", "nomadService/1", "service/2":
+		if len(args) == 2 && args[1] != `"passing"` {
+			break
+		}
+		name = strings.TrimSuffix(name, "|passing") // the default
 		if tag, service, tagged := strings.Cut(name, "."); literal && tagged && !strings.ContainsAny(name, "@|~\ufdd0") {
 			return fmt.Sprintf("tryService %q %q", dnsLabel(service), tag), serviceList
 		} else if literal && !strings.ContainsAny(name, "@|~\ufdd0") {
@@ -236,16 +241,16 @@ func (t *templateTranslator) lookup(function string, args []string) (string, val
 			return "tryService " + args[0], serviceList
 		}
 	case "nomadVar/1", "nomadVarExists/1":
-		t.remark(Step, "create the variable %s with berth var put", args[0])
+		t.remark(Step, "copy the variable's items: berth var put %s KEY=VALUE...", args[0])
 		return map[string]string{"nomadVar": "var ", "nomadVarExists": "tryVar "}[function] + args[0], nomadItems
 	case "secret/1":
 		if strings.Contains(name, "/creds/") || strings.Contains(name, "/sts/") {
 			t.remark(Differs, "Vault generates and rotates %s, but a variable has fixed values", args[0])
 		}
-		t.remark(Step, "the Vault secret %s is now a variable; create it with berth var put", args[0])
+		t.remark(Step, "the Vault secret %s is now a variable; copy its keys: berth var put %s KEY=VALUE...", args[0], variablePath(args[0]))
 		return "var " + variablePath(args[0]), vaultSecret
 	case "key/1", "keyExists/1", "keyOrDefault/2":
-		t.remark(Step, `the Consul key %s is now the item "value" of a variable; create it with berth var put`, args[0])
+		t.remark(Step, "the Consul key %s is now a variable; copy it: berth var put %s value=VALUE", args[0], variablePath(args[0]))
 		path := variablePath(args[0])
 		switch function {
 		case "key":

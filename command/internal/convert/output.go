@@ -19,8 +19,10 @@ const commentPrefix = "# CONVERT: "
 type block struct {
 	kind, label string
 	comments    []string
-	attributes  []attribute
-	children    []*block
+	// listing holds lines that are printed as a plain comment after the notes.
+	listing    []string
+	attributes []attribute
+	children   []*block
 	// optional omits the block if it is empty.
 	optional bool
 }
@@ -46,6 +48,18 @@ func (b *block) section(kind string) *block {
 
 func (b *block) has(name string) bool {
 	return slices.ContainsFunc(b.attributes, func(a attribute) bool { return a.name == name })
+}
+
+// expr returns the expression of an attribute, or "".
+func (b *block) expr(name string) string {
+	if i := slices.IndexFunc(b.attributes, func(a attribute) bool { return a.name == name }); i >= 0 {
+		return b.attributes[i].expr
+	}
+	return ""
+}
+
+func (b *block) unset(name string) {
+	b.attributes = slices.DeleteFunc(b.attributes, func(a attribute) bool { return a.name == name })
 }
 
 // setExpr sets an attribute to an HCL expression.
@@ -116,6 +130,9 @@ func (b *block) writeBody(out *bytes.Buffer, key func(string) string) {
 	start := out.Len()
 	for _, comment := range b.comments {
 		out.WriteString(commentPrefix + comment + "\n")
+	}
+	for _, line := range b.listing {
+		out.WriteString(strings.TrimSpace("#   "+line) + "\n")
 	}
 	for _, a := range b.attributes {
 		fmt.Fprintf(out, "%s = %s\n", key(a.name), a.expr)

@@ -1,0 +1,170 @@
+package convert
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+)
+
+// Traefik cannot read labels or tags from Berth. This file translates them for its file provider,
+// whose keys are the labels' keys and, like them, are not case-sensitive.
+
+// routeTree is a part of Traefik's dynamic configuration. Its values are strings, lists or routeTrees.
+type routeTree map[string]any
+
+// child returns the subtree at a path, and creates it if necessary.
+func (t routeTree) child(path ...string) routeTree {
+	for _, key := range path {
+		if _, ok := t[key].(routeTree); !ok {
+			t[key] = routeTree{}
+		}
+		t = t[key].(routeTree)
+	}
+	return t
+}
+
+// merge adds the routers, services and middlewares of other to t.
+func (t routeTree) merge(other routeTree) {
+	for protocol := range other {
+		for kind := range other.child(protocol) {
+			maps.Copy(t.child(protocol, kind), other.child(protocol, kind))
+		}
+	}
+}
+
+var (
+	// traefikLabel matches the labels of Traefik 2 and later: protocol, kind, name and option.
+	traefikLabel = regexp.MustCompile(`(?i)^traefik\.(http|tcp|udp)\.(routers|services|middlewares)\.([^.]+)((?:\.[^.]+){1,8})$`)
+	// traefikSwitch matches the labels that configure the provider rather than a route.
+	traefikSwitch   = regexp.MustCompile(`(?i)^traefik\.(enable|docker\.\w+|swarm\.\w+|consulcatalog\.canary|nomad\.canary)$`)
+	traefikProvider = regexp.MustCompile(`@(docker|swarm|consulcatalog|nomad)\b`)
+	traefikIndex    = regexp.MustCompile(`^(\w+)\[(\d)\]$`)
+	traefikLists    = []string{
+		"entrypoints", "middlewares", "sans", "users", "prefixes", "sourcerange", "status", "authresponseheaders", "authrequestheaders",
+		"allowedhosts", "hostsproxyheaders", "excludedips", "excludedcontenttypes", "accesscontrolallowmethods",
+		"accesscontrolallowheaders", "accesscontrolalloworiginlist", "accesscontrolexposeheaders",
+	}
+)
+
+// backend describes the service that carries the labels.
+type backend struct {
+	name string
+	// server returns the value of a server's address, for the port in a label or else "".
+	server func(port string) string
+}
+
+// traefikRoutes translates labels. It returns false if a label is unknown, such as one of Traefik 1.
+func traefikRoutes(labels map[string]string, b backend) (routeTree, bool) {
+	routes := routeTree{}
+	for _, key := range sortedKeys(labels) {
+		m := traefikLabel.FindStringSubmatch(key)
+		if m == nil && traefikSwitch.MatchString(key) {
+			continue
+		} else if m == nil {
+			return nil, false
+		}
+		routes.child(strings.ToLower(m[1]), strings.ToLower(m[2]), m[3]).setOption(strings.Split(m[4][1:], "."), labels[key])
+	}
+	if len(routes) == 0 || routes["http"] != nil && routes.child("http")["routers"] == nil {
+		routes.child("http", "routers", b.name)
+	}
+	for protocol := range routes {
+		routes.child(protocol).complete(protocol, b)
+	}
+	return routes, true
+}
+
+func (t routeTree) setOption(path []string, value string) {
+	for _, key := range path[:len(path)-1] {
+		m := traefikIndex.FindStringSubmatch(key)
+		if m == nil {
+			t = t.child(strings.ToLower(key))
+			continue
+		}
+		list, _ := t[m[1]].([]routeTree)
+		index, _ := strconv.Atoi(m[2])
+		for len(list) <= index {
+			list = append(list, routeTree{})
+		}
+		t[m[1]] = list
+		t = list[index]
+	}
+	key, value := path[len(path)-1], traefikProvider.ReplaceAllString(value, "@file")
+	switch lower := strings.ToLower(key); {
+	case slices.Contains(traefikLists, lower):
+		t[lower] = strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' })
+	case lower == "tls" || lower == "compress" || lower == "cookie": // true enables a section with its defaults
+		if value == "true" {
+			t.child(lower)
+		}
+	case slices.Contains([]string{"rule", "service", "port", "scheme"}, lower):
+		t[lower] = value
+	default:
+		t[key] = value // the name of a header keeps its case
+	}
+}
+
+// complete adds what Traefik's providers derive from a container: the service, its servers and the default rule.
+func (t routeTree) complete(protocol string, b backend) {
+	names := sortedKeys(t.child("services"))
+	for name := range t.child("routers") {
+		router := t.child("routers", name)
+		if router["service"] == nil && len(names) > 0 {
+			router["service"] = names[0]
+		} else if router["service"] == nil || router["service"] == b.name && len(names) == 0 {
+			router["service"] = b.name
+			t.child("services", b.name)
+		}
+		if router["rule"] == nil && protocol == "http" {
+			router["rule"] = "Host(`" + b.name + "`)"
+		}
+	}
+	for name := range t.child("services") {
+		balancer := t.child("services", name, "loadbalancer")
+		port, _ := balancer.child("server")["port"].(string)
+		scheme, _ := balancer.child("server")["scheme"].(string)
+		delete(balancer, "server")
+		server := routeTree{"address": b.server(port)}
+		if protocol == "http" {
+			server = routeTree{"url": cmp.Or(scheme, "http") + "://" + b.server(port)}
+		}
+		balancer["servers"] = []routeTree{server}
+	}
+	maps.DeleteFunc(t, func(kind string, _ any) bool { return len(t.child(kind)) == 0 }) // Traefik refuses an empty section
+}
+
+// template returns t as the data of a template.
+func (t routeTree) template() string {
+	var b strings.Builder
+	encoder := yaml.NewEncoder(&b)
+	encoder.SetIndent(2)
+	_ = encoder.Encode(t) // maps, lists and strings always encode
+	_ = encoder.Close()
+	return strings.ReplaceAll(b.String(), "{{", `{{"{{"}}`)
+}
+
+// routesDir is the directory that Traefik's file provider watches.
+const routesDir = "/local/routes"
+
+// addRoutes adds a template for Traefik's file provider to a task.
+func addRoutes(task *block, name, data string) {
+	b := task.add("template", "")
+	b.setText("destination", "routes/"+validName(name, maxName)+".yaml")
+	b.setText("change_mode", "none")
+	b.setText("data", data)
+}
+
+// suggestRoutes prints the template for a Traefik that runs in another job.
+func (c *converter) suggestRoutes(b *block, n *node, name, data, condition string) {
+	c.remark(Step, b, n, "Traefik cannot read routes from Berth; add the template in the comment below to Traefik's task%s, and set providers.file.directory to %s", condition, routesDir)
+	task := &block{}
+	addRoutes(task, name, data)
+	for line := range strings.Lines(string(task.format())) {
+		b.listing = append(b.listing, printable(strings.TrimSuffix(line, "\n")))
+	}
+}
