@@ -133,6 +133,10 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: "|||tty = true\ninteractive = true", has: "tty = true interactive = true"},
 		{input: `|||devices = [{host_path = "/dev/a", container_path = "/dev/b", cgroup_permissions = "r"}]`, has: `devices = ["/dev/a:/dev/b:r"]`},
 		{input: `|||pid_mode = "host"`, has: `pid_mode = "host"`},
+		{input: `|||volumes = ["local/data:/data"]`, has: `host_path = "data" path = "/data" writable = true create = true`},
+		{input: `|ephemeral_disk { sticky = true }||volumes = ["local/data:/data"]`, has: `subpath = "data"`},
+		{input: "constraint {\nattribute = \"${attr.kernel.arch}\"\noperator = \"set_contains_any\"\nvalue = \"aarch64, x86_64\"\n}|||", has: "(arm64|amd64)"},
+		{input: `meta { run = uuidv4() }|||`, lacks: "run ="},
 		{input: `||vault {}|`, differs: "no token"},
 		{input: "|||auth { password = \"secret\" }", has: `auth_variable = "j/t-registry"`, lacks: "secret"},
 	} {

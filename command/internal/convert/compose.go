@@ -190,6 +190,7 @@ func (c *compose) group(g *composeGroup) {
 // join makes the task of a service with network_mode: service:NAME a sidecar of that service.
 func (c *compose) join(task *block, n *node) {
 	mode := n.get("network_mode")
+	n.get("container_name") // Docker does not resolve the name of a container without its own network
 	task.section("lifecycle").setText("hook", "poststart")
 	task.section("lifecycle").setExpr("sidecar", "true")
 	if !c.restart(task.section("restart"), n) {

@@ -100,7 +100,7 @@ func (c *converter) sysctl(b *block, n *node, name, value string, bridged bool) 
 	rejected := false
 	(&berthv1.ContainerConfig{Sysctls: map[string]string{name: value}}).Check(!bridged, func(_, _, _ string) {
 		rejected = true
-		c.omit(Step, b, n, "a container cannot set it; run on the node: sysctl -w %s=%s", name, value)
+		c.omit(Step, b, n, "a container cannot set it; run on the node: sysctl -w %s=%q", name, value)
 	})
 	if !rejected {
 		b.setEntry("sysctls", name, value)

@@ -124,7 +124,7 @@ func (s *nomadScope) volumes() {
 		mode, access := s.str(n.get("access_mode")), "shared"
 		skipDefault(n, "attachment_mode", "file-system")
 		if s.str(n.get("type")) == "csi" {
-			s.remark(Step, b, n, "Berth has no CSI; create a volume on one node, and copy the data to it: berth volume create %s", validName(source, maxName))
+			s.remark(Step, b, n, "create a volume in place of the CSI volume, and copy the data to it: berth volume create %s", validName(source, maxName))
 			n.block("mount_options").ignore()
 		} else {
 			b.setText("type", "host")

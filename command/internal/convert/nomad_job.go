@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -233,6 +234,18 @@ func (c *nomad) placement(b *block, n *node) {
 	}
 }
 
+// anyOfPattern returns a pattern for a comma-separated list that has one of the given items.
+func anyOfPattern(attribute, list string) string {
+	var items []string
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); attribute == "node.arch" {
+			item = goArch(item)
+		}
+		items = append(items, regexp.QuoteMeta(item))
+	}
+	return "(^|,) *(" + strings.Join(items, "|") + ") *(,|$)"
+}
+
 // rule converts a constraint or affinity.
 func (c *nomad) rule(parent *block, n *node) {
 	name, operator, value := c.str(n.get("attribute")), cmp.Or(c.str(n.get("operator")), "="), n.get("value")
@@ -256,6 +269,14 @@ func (c *nomad) rule(parent *block, n *node) {
 		c.omit(Info, parent, n, "the job no longer depends on %s", name)
 	case strings.HasPrefix(name, "${attr.driver.") && strings.Count(name, ".") == 2 && (operator == "is_set" || operator == "=" && c.str(value) != "0" && c.str(value) != "false"):
 		c.omit(Info, parent, n, "a group is placed only on nodes that have its drivers")
+	case operator == "set_contains_any" && ok && !strings.Contains(value.text(), "${"):
+		b := parent.add(n.name, "")
+		b.setText("attribute", attribute)
+		b.setText("operator", "matches")
+		b.setText("value", anyOfPattern(attribute, c.str(value)))
+		if n.name == "affinity" {
+			b.copy(n, "weight")
+		}
 	case name == "${attr.unique.network.ip-address}" || strings.HasPrefix(name, "${attr.unique.consul.name"):
 		c.omit(Step, parent, n, "add a %s on node.name for the nodes with %s %s %s", n.name, name, operator, value.text())
 	case !ok && nomadOperators[operator] != "" && strings.HasPrefix(name, "${attr.") && !strings.Contains(value.text(), "${"):

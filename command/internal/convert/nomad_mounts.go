@@ -92,6 +92,17 @@ func (s *nomadScope) namedVolume(task *block, n *node, name, target string, read
 	return m
 }
 
+// isSticky reports whether the group asks to keep its data across allocations.
+func (s *nomadScope) isSticky() bool {
+	disk := s.group.node.peek("ephemeral_disk")
+	return s.flag(disk.peek("sticky")) || s.flag(disk.peek("migrate"))
+}
+
+// mentionsInGroup reports whether text occurs in any value of the group.
+func (s *nomadScope) mentionsInGroup(text string) bool {
+	return (&nomadScope{task: s.group.node}).mentions(text)
+}
+
 func (s *nomadScope) hasOneInstance() bool {
 	return !s.runsOnEveryNode() && cmp.Or(s.withKnownValues(s.group.node.peek("count").text()), "1") == "1"
 }
@@ -114,13 +125,18 @@ func (s *nomadScope) bind(task *block, n *node, source, target string, readOnly 
 		return addMount(b, path.Join("${BERTH_SECRETS_DIR}", name), absolute(target), readOnly)
 	case dir == "local" && (name == "" || s.createsPath(s.task, dir, name)):
 		return addMount(b, cmp.Or(name, "."), absolute(target), readOnly)
+	case dir == "local" && !s.isSticky(): // Docker creates a missing directory
+		m := addMount(b, name, absolute(target), readOnly)
+		m.setExpr("create", "true")
+		return m
 	case dir == "alloc" && name == "data" && absolute(target) == "/alloc/data", dir == "alloc" && name == "" && absolute(target) == "/alloc":
 	case s.hasOneInstance() && !strings.Contains(name, "${") && !s.groupCreatesPath(dir, name):
 		// Docker creates a missing directory, and can mount the allocation directory anywhere.
 		owner := map[string]string{"local": s.task.label, "alloc": "alloc"}[dir]
 		m := s.namedVolume(task, n, s.job.label+"-"+s.group.node.label+"-"+owner, target, readOnly)
 		m.setText("subpath", name)
-		s.note(m, n, "%s is now on a named volume, which outlives the allocation and is not visible in /%s", path.Join(dir, name), dir)
+		kind := kindIf(!s.isSticky() || s.mentionsInGroup("/"+path.Join(dir, name)+"/"))
+		s.remark(kind, m, n, "%s is now on a named volume, which outlives the allocation and is not visible in /%s", path.Join(dir, name), dir)
 	case dir == "alloc":
 		s.drop(b, n, "the allocation directory is always at /alloc, and cannot be mounted at %s", target)
 	default:

@@ -173,7 +173,7 @@ func (s *nomadScope) addPort(n *node, label string, to *node) *block {
 	if to.text() != "-1" && g.bridged {
 		b.set("to", to)
 	} else if to.text() != "-1" && to != nil && to.text() != n.get("static").text() {
-		s.omit(kindIf(n.peek("static") == nil), b, to, "ports are not mapped in host mode")
+		s.omit(Step, b, to, "ports are not mapped in host mode; if the task listens on %s, set static = %[1]s", to.text())
 	}
 	g.ports[envName(name)] = b
 	g.ports[envName(label)] = cmp.Or(g.ports[envName(label)], b)

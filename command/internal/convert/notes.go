@@ -78,7 +78,9 @@ func (c *converter) reportUnused(b *block, n *node, prefix string) {
 			child.used = true
 		default:
 			a := cmp.Or(alternatives[child.name], alternative{Differs, "Berth has no equivalent"})
-			if child.err != nil {
+			if child.err != nil && n.name == "meta" && strings.Contains(child.err.Error(), `"uuidv4"`) {
+				a = alternative{Step, "to replace the instances although the spec is unchanged, run berth job restart"}
+			} else if child.err != nil {
 				a = alternative{Differs, child.err.Error()}
 			}
 			child.ignore()
@@ -122,6 +124,7 @@ var alternatives = map[string]alternative{
 	"image_pull_timeout":      {Info, "a pull may take any time while it makes progress"},
 	"labels":                  {Info, "containers, volumes and networks have no labels"},
 	"mbits":                   {Info, "Nomad ignores it too"},
+	"per_alloc":               {Step, `set access = "shared", and subpath = "${BERTH_ALLOC_INDEX}" in each volume_mount`},
 	"placement":               {Info, "only Swarm uses it; add constraint blocks to select nodes"},
 	"region":                  {Info, "select the cluster with -addr instead"},
 	"render_templates":        {Info, "templates always follow their inputs"},

@@ -324,7 +324,9 @@ type ContainerMount struct {
 	// Mount read-write.
 	Writable bool `protobuf:"varint,3,opt,name=writable,proto3" json:"writable,omitempty"`
 	// Mount propagation. "rshared" needs privileged.
-	Propagation   string `protobuf:"bytes,4,opt,name=propagation,proto3" json:"propagation,omitempty"`
+	Propagation string `protobuf:"bytes,4,opt,name=propagation,proto3" json:"propagation,omitempty"`
+	// Create host_path as a directory if it is missing. The path must be relative to the task directory.
+	Create        bool `protobuf:"varint,5,opt,name=create,proto3" json:"create,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,6 +387,13 @@ func (x *ContainerMount) GetPropagation() string {
 		return x.Propagation
 	}
 	return ""
+}
+
+func (x *ContainerMount) GetCreate() bool {
+	if x != nil {
+		return x.Create
+	}
+	return false
 }
 
 // ContainerTmpfs is an in-memory filesystem in a container.
@@ -510,13 +519,14 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fSysctlsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbc\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xda\x01\n" +
 	"\x0eContainerMount\x12#\n" +
 	"\thost_path\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\bhostPath\x12\x1a\n" +
 	"\x04path\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04path\x12\x1a\n" +
 	"\bwritable\x18\x03 \x01(\bR\bwritable\x12M\n" +
 	"\vpropagation\x18\x04 \x01(\tB+\xea\xe0\x18'2\brprivate2\x06rslave2\arshared:\n" +
-	"\"rprivate\"R\vpropagation\"\x8b\x01\n" +
+	"\"rprivate\"R\vpropagation\x12\x1c\n" +
+	"\x06create\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x03R\x06create\"\x8b\x01\n" +
 	"\x0eContainerTmpfs\x12\x1a\n" +
 	"\x04path\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04path\x12'\n" +
 	"\bsize_mib\x18\x02 \x01(\rB\f\xea\xe0\x18\b\n" +

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"path"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -81,6 +82,9 @@ func (x *ContainerConfig) Check(hostNetwork bool, report func(field, value, reas
 	}
 	for i, m := range x.GetMounts() {
 		mountPoint(fmt.Sprintf("mounts[%d].path", i), m.GetPath())
+		if m.GetCreate() && !filepath.IsLocal(m.GetHostPath()) {
+			report(fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath(), "create needs a relative path in the task directory; create other directories on the node")
+		}
 		if m.GetPropagation() == "rshared" && !x.GetPrivileged() {
 			report(fmt.Sprintf("mounts[%d].propagation", i), "rshared", `propagation "rshared" needs privileged = true`)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -94,6 +95,11 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	var binds []drivers.Mount
 	for i, m := range b.Config.GetMounts() {
 		field, path := fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath()
+		if m.GetCreate() {
+			if err := mkdirIn(b.task.Dirs.Task, path); err != nil {
+				return nil, invalid(field, "cannot create %s: %w", path, err)
+			}
+		}
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(b.task.Dirs.Task, path)
 		}
@@ -115,6 +121,19 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 		}
 	}
 	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("run: apt-get install tini")
+}
+
+// mkdirIn creates a directory below dir, unless the path exists. It follows no symlink out of dir.
+func mkdirIn(dir, path string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if _, err := root.Lstat(path); err == nil {
+		return nil
+	}
+	return root.MkdirAll(path, 0o755)
 }
 
 func (b *Builder) bind(m drivers.Mount) error {

@@ -111,3 +111,19 @@ func FuzzConfig(f *testing.F) {
 		}
 	})
 }
+
+func TestMountCreatesOnlyInTaskDirectory(t *testing.T) {
+	dir, outside := t.TempDir(), t.TempDir()
+	if err := os.Symlink(outside, dir+"/link"); err != nil {
+		t.Fatal(err)
+	}
+	for path, ok := range map[string]bool{"a/b": true, "link/a": false, "../a": false, outside + "/a": false} {
+		_, err := newBuilder(t, dir, `"mounts": [{"host_path": "`+path+`", "path": "/data", "create": true}]`, Policy{HostPaths: []string{outside}})
+		if (err == nil) != ok {
+			t.Errorf("%s: got %v", path, err)
+		}
+	}
+	if created, _ := os.ReadDir(outside); len(created) > 0 {
+		t.Errorf("created %v outside the task directory", created)
+	}
+}
