@@ -10,7 +10,7 @@ import (
 // nodeOfPorts returns the node of a live allocation with ports, whose address may have changed
 // since the placement. It returns nil if the caller may not read the node.
 func nodeOfPorts(ctx context.Context, nodes berthv1.NodeServiceClient, alloc *berthv1.Alloc) *berthv1.Node {
-	if len(alloc.GetAssignment().GetPorts()) == 0 || alloc.Terminal() {
+	if len(alloc.GetAssignment().GetPorts()) == 0 || len(alloc.GetAssignment().GetAttachments()) > 0 || alloc.Terminal() {
 		return nil
 	}
 	node, _ := nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: alloc.GetNodeId()})

@@ -115,6 +115,9 @@ func (a *app) printAlloc(alloc *berthv1.Alloc, node *berthv1.Node) {
 	if at := cli.RescheduleTime(alloc); at != nil {
 		a.Printf("will be rescheduled %s, after %s\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "previous attempt"))
 	}
+	for _, g := range alloc.GetAssignment().GetAttachments() {
+		a.Printf("network %s  %s  %s\n", g.GetNetwork(), strings.Join(g.GetAddresses(), " "), g.GetMac())
+	}
 	for _, p := range alloc.GetAssignment().GetPorts() {
 		a.Printf("port %s  %s\n", p.GetName(), formatPort(p, node))
 	}

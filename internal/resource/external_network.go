@@ -1,14 +1,116 @@
 package resource
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
 // ExternalNetwork is the kind "external_network".
 var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 	Info: Info{
 		Name: "external_network", Description: "A physical network that provides outside access and floating IPs.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"external_network"},
+		SharedWith: "namespaces",
 	},
 	Example: &berthv1.ExternalNetwork{
 		Physical: &berthv1.PhysicalNetwork{Name: "uplink"}, Subnets: []string{"203.0.113.0/24"}, Ranges: []string{"203.0.113.10-203.0.113.99"},
 	},
+	Validate: validateExternalNetwork,
+	Refs:     func(*berthv1.ExternalNetwork) []Ref { return []Ref{needsOVN} },
+	Columns: []Column[*berthv1.ExternalNetwork]{
+		{"subnets", func(n *berthv1.ExternalNetwork) string { return join(n.GetSubnets()) }},
+		{"physical", func(n *berthv1.ExternalNetwork) string { return formatPhysical(n.GetPhysical()) }},
+		{"namespaces", func(n *berthv1.ExternalNetwork) string { return cmp.Or(join(n.GetNamespaces()), "all") }},
+		{"quota", func(n *berthv1.ExternalNetwork) string { return fmt.Sprint(n.GetQuota()) }},
+	},
+	Details: []Detail{{"gateways", "gateways"}},
+}
+
+func validateExternalNetwork(n *berthv1.ExternalNetwork) error {
+	if err := cmp.Or(
+		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()),
+		checkList("namespaces", n.GetNamespaces(), 1000, "use exact names", func(name string) error {
+			if !tenantnet.IsNamespace(name) {
+				return fmt.Errorf("invalid namespace %.80q", name)
+			}
+			return nil
+		}),
+	); err != nil {
+		return err
+	}
+	if n.GetPhysical().GetTrunk() {
+		return invalid("physical.trunk", "an external network cannot be a trunk")
+	}
+	for _, s := range tenantnet.Subnets(&berthv1.TenantNetwork{Subnets: n.GetSubnets(), RouterAddresses: n.GetRouterAddresses()}) {
+		if inRanges(n, s.Router) {
+			return invalid("ranges", "the ranges contain the upstream router %s", s.Router).WithRemedy("narrow the range, or set router_addresses")
+		}
+	}
+	return nil
+}
+
+func inRanges(n *berthv1.ExternalNetwork, a netip.Addr) bool {
+	return slices.ContainsFunc(n.GetRanges(), func(text string) bool {
+		first, last, _ := tenantnet.ParseRange(text)
+		return tenantnet.Range{First: first, Last: last}.Contains(a)
+	})
+}
+
+func opensTo(n *berthv1.ExternalNetwork, namespace string) bool {
+	return len(n.GetNamespaces()) == 0 || slices.Contains(n.GetNamespaces(), namespace)
+}
+
+// externalAddresses returns the addresses that a user of an external network has or requests.
+func externalAddresses(r *berthv1.Resource) (all []netip.Addr) {
+	requested := r.GetSpec().GetFields()["address"].GetStringValue()
+	for _, text := range slices.Concat(detail(r, "external_addresses"), detail(r, "address"), []string{requested}) {
+		text, _, _ = strings.Cut(text, "/")
+		if a, err := netip.ParseAddr(text); err == nil {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+// admitGateway refuses an external network, if one is named, that the namespace may not use.
+func admitGateway(a Admission, field, name string) error {
+	if name == "" || opensTo(ExternalNetwork.Spec(a.Resource(ExternalNetwork.Ref("", name))), a.Ref.GetNamespace()) {
+		return nil
+	}
+	return problem.New(problem.Denied, field, "namespace %q may not use external network %q", a.Ref.GetNamespace(), name).
+		WithRemedy("choose one from berth get external_network, or ask an operator to add the namespace")
+}
+
+func admitExternalNetwork(a Admission, n *berthv1.ExternalNetwork) error {
+	if err := admitPhysical(a, n.GetPhysical()); err != nil {
+		return err
+	}
+	for r := range a.others("", a.Ref) {
+		if !opensTo(n, r.GetNamespace()) {
+			return conflict("namespaces", "%s uses the network", a.describe(r)).WithRemedy("change or delete it first")
+		}
+		for _, address := range externalAddresses(r) {
+			if !inRanges(n, address) {
+				return conflict("ranges", "%s has the address %s, which would be outside the ranges", a.describe(r), address).WithRemedy("change or delete it first")
+			}
+		}
+		var router *berthv1.Router
+		switch r.GetKind() {
+		case Network.Name:
+			router = &berthv1.Router{Networks: []string{r.GetName()}, Gateway: a.Ref.GetName()}
+		case Router.Name:
+			router = Router.Spec(r)
+		}
+		if err := a.checkRouting(r.GetNamespace(), router, "subnets", n.GetSubnets()); err != nil {
+			return err
+		}
+	}
+	return nil
 }

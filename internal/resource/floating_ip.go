@@ -1,6 +1,13 @@
 package resource
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
 // FloatingIP is the kind "floating_ip".
 var FloatingIP = &Kind[*berthv1.FloatingIP]{
@@ -8,5 +15,99 @@ var FloatingIP = &Kind[*berthv1.FloatingIP]{
 		Name: "floating_ip", Description: "An address on an external network that leads to workloads.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"floating_ip"},
 	},
-	Example: &berthv1.FloatingIP{ExternalNetwork: "public", Target: "shop.web[0]"},
+	Example:  &berthv1.FloatingIP{ExternalNetwork: "public", Target: "shop.web[0]"},
+	Validate: validateFloatingIP,
+	Refs: func(f *berthv1.FloatingIP) []Ref {
+		return append(refsTo("external_network", f.GetExternalNetwork()), refsTo("network", f.GetNetwork())...)
+	},
+	Columns: []Column[*berthv1.FloatingIP]{
+		{"external network", (*berthv1.FloatingIP).GetExternalNetwork},
+		{"target", func(f *berthv1.FloatingIP) string {
+			var forwards []string
+			for _, p := range f.GetForwards() {
+				forwards = append(forwards, p.GetPort()+"="+p.GetTarget())
+			}
+			return f.GetTarget() + join(forwards)
+		}},
+	},
+	Details: []Detail{{"address", "address"}},
+}
+
+// floatingTargets returns the targets of a floating IP, and the field of each.
+func floatingTargets(f *berthv1.FloatingIP) (targets, fields []string) {
+	if f.GetTarget() != "" {
+		targets, fields = []string{f.GetTarget()}, []string{"target"}
+	}
+	for i, p := range f.GetForwards() {
+		targets, fields = append(targets, p.GetTarget()), append(fields, fmt.Sprintf("forwards[%d].target", i))
+	}
+	return targets, fields
+}
+
+func validateFloatingIP(f *berthv1.FloatingIP) error {
+	if err := cmp.Or(checkNames("external_network", 1, f.GetExternalNetwork()), checkOptionalName("network", f.GetNetwork()), checkLength("forwards", len(f.GetForwards()), 128)); err != nil {
+		return err
+	}
+	address, err := tenantnet.ParseAddress(f.GetAddress())
+	if f.GetAddress() != "" && err != nil {
+		return invalid("address", "%w", err)
+	}
+	if f.GetTarget() != "" && len(f.GetForwards()) > 0 {
+		return invalid("target", "target receives all ports, so there can be no forward blocks").WithRemedy("remove one of them")
+	}
+	seen := map[tenantnet.Ports]bool{}
+	for i, forward := range f.GetForwards() {
+		at := fmt.Sprintf("forwards[%d].port", i)
+		p, err := tenantnet.ParsePorts(forward.GetPort())
+		if err != nil || p.First == 0 || p.First != p.Last {
+			return invalid(at, "invalid port %.80q", forward.GetPort()).WithRemedy(`use one port with its protocol, such as "2222/tcp"`)
+		}
+		if seen[p] {
+			return invalid(at, "port %s is forwarded twice", p)
+		}
+		seen[p] = true
+	}
+	targets, fields := floatingTargets(f)
+	for i, text := range targets {
+		switch t, _ := tenantnet.ParseTarget(text); {
+		case t.Instance:
+		case !t.Address.IsValid():
+			return invalid(fields[i], "invalid target %.80q", text).WithRemedy(`use an instance such as "shop.web[0]", or an address`)
+		case f.GetNetwork() == "":
+			return invalid("network", "the target %s is an address, so its network must be named", t.Address)
+		case t.Address.Is6() != address.Is6():
+			return invalid(fields[i], "the target %s and the floating IP are of different address families", t.Address)
+		}
+	}
+	return nil
+}
+
+func admitFloatingIP(a Admission, f *berthv1.FloatingIP) error {
+	if err := admitGateway(a, "external_network", f.GetExternalNetwork()); err != nil {
+		return err
+	}
+	if network := a.Resource(Network.Ref(a.Ref.GetNamespace(), f.GetNetwork())); network != nil {
+		subnets := tenantnet.Subnets(Network.Spec(network))
+		targets, fields := floatingTargets(f)
+		for i, text := range targets {
+			t, _ := tenantnet.ParseTarget(text)
+			if t.Address.IsValid() && !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Assignable(t.Address) }) {
+				return conflict(fields[i], "%s is not a workload address on network %q", t.Address, f.GetNetwork())
+			}
+		}
+	}
+	address, _ := tenantnet.ParseAddress(f.GetAddress())
+	external := a.Resource(ExternalNetwork.Ref("", f.GetExternalNetwork()))
+	if !address.IsValid() || external == nil {
+		return nil
+	}
+	if spec := ExternalNetwork.Spec(external); !inRanges(spec, address) {
+		return conflict("address", "%s is outside the ranges of external network %q", address, external.GetName()).WithRemedy("use an address in %s", join(spec.GetRanges()))
+	}
+	for r := range a.others("", external.Ref()) {
+		if slices.Contains(externalAddresses(r), address) {
+			return conflict("address", "%s is used by %s", address, a.describe(r)).WithRemedy("remove address to get a free one")
+		}
+	}
+	return nil
 }

@@ -1,8 +1,8 @@
 // Package resource declares the kinds of resources. Storage, the API, access control, events, the
 // CLI, the console and the reference all follow from a declaration.
 //
-// The FSM calls a kind's UsedBy, so that function must be deterministic and must not change within
-// a feature level.
+// The FSM calls a kind's UsedBy and Admit, so those functions must be deterministic and must not
+// change within a feature level.
 package resource
 
 import (
@@ -47,6 +47,15 @@ type Info struct {
 	Persistent bool
 	// UsedBy returns the names of the resources that a job refers to. It may be nil.
 	UsedBy func(*berthv1.Job) []string
+	// Cyclic is set if resources of the kind may refer to themselves and to each other in cycles. A
+	// reference within a cycle does not prevent a deletion, so controllers must tolerate its absence.
+	Cyclic bool
+	// SharedWith names a list of namespaces in the spec of a kind with the scope Cluster. Callers that
+	// can read one of them see the resource. An empty list means all namespaces.
+	SharedWith string
+	// Feature is what a kind with a FixedName enables, in the plural, and EnabledBy is the command
+	// that creates the resource.
+	Feature, EnabledBy string
 }
 
 // Kind declares a kind whose spec is T. The (spec) options of T provide defaults and simple checks.
@@ -57,8 +66,13 @@ type Kind[T proto.Message] struct {
 	// Validate checks what the options cannot express. It may be nil.
 	Validate func(spec T) error
 	// Refs lists the resources that a spec refers to. It may be nil.
-	Refs    func(spec T) []Ref
+	Refs func(spec T) []Ref
+	// Admit checks a valid new or changed spec against the caller and the other resources, of which
+	// those in Refs may be missing. It runs when the change is applied. It may be nil.
+	Admit   func(a Admission, spec T) error
 	Columns []Column[T]
+	// Details are columns that follow Columns.
+	Details []Detail
 }
 
 // Ref names a resource in the same namespace, or one with the scope Cluster.
@@ -89,6 +103,8 @@ type Definition interface {
 	Describe() *berthv1.ResourceKind
 	// Check validates a spec and returns its references.
 	Check(spec proto.Message) ([]Ref, error)
+	// Admits calls Admit with the JSON form of a spec.
+	Admits(a Admission, spec *structpb.Struct) error
 	// Row returns the values of a resource's columns.
 	Row(r *berthv1.Resource) []string
 }
@@ -106,6 +122,9 @@ func (k *Kind[T]) Describe() *berthv1.ResourceKind {
 		Message: string(proto.MessageName(k.Example)), Example: Encode(k.Example), ReadCapability: k.Read, WriteCapability: k.Write,
 	}
 	for _, c := range k.Columns {
+		d.Columns = append(d.Columns, c.Title)
+	}
+	for _, c := range k.Details {
 		d.Columns = append(d.Columns, c.Title)
 	}
 	return d
@@ -129,6 +148,9 @@ func (k *Kind[T]) Row(r *berthv1.Resource) (row []string) {
 	spec := k.Spec(r)
 	for _, c := range k.Columns {
 		row = append(row, c.Value(spec))
+	}
+	for _, c := range k.Details {
+		row = append(row, join(detail(r, c.Field)))
 	}
 	return row
 }

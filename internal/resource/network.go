@@ -1,6 +1,13 @@
 package resource
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
 // Network is the kind "network".
 var Network = &Kind[*berthv1.TenantNetwork]{
@@ -9,7 +16,23 @@ var Network = &Kind[*berthv1.TenantNetwork]{
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"network"},
 		UsedBy: attached(func(a *berthv1.NetworkAttach) []string { return []string{a.GetNetwork()} }),
 	},
-	Example: &berthv1.TenantNetwork{Subnets: []string{"10.20.0.0/24", "fd20::/64"}},
+	Example:  &berthv1.TenantNetwork{Subnets: []string{"10.20.0.0/24", "fd20::/64"}},
+	Validate: validateNetwork,
+	Refs: func(n *berthv1.TenantNetwork) []Ref {
+		return append(refsTo("external_network", n.GetGateway()), needsOVN)
+	},
+	Columns: []Column[*berthv1.TenantNetwork]{
+		{"subnets", func(n *berthv1.TenantNetwork) string { return join(n.GetSubnets()) }},
+		{"physical", func(n *berthv1.TenantNetwork) string { return formatPhysical(n.GetPhysical()) }},
+		{"gateway", (*berthv1.TenantNetwork).GetGateway},
+	},
+	Details: []Detail{{"external address", "external_addresses"}},
+}
+
+// The admission functions read resources of other kinds, so literals would be initialization cycles.
+func init() {
+	Network.Admit, Router.Admit, ExternalNetwork.Admit = admitNetwork, admitRouter, admitExternalNetwork
+	FloatingIP.Admit, DNSZone.Admit, OVN.Admit = admitFloatingIP, admitDNSZone, admitOVN
 }
 
 // attached returns a UsedBy that collects names from a job's attach blocks.
@@ -22,4 +45,65 @@ func attached(names func(*berthv1.NetworkAttach) []string) func(*berthv1.Job) []
 		}
 		return all
 	}
+}
+
+func validateNetwork(n *berthv1.TenantNetwork) error {
+	if err := cmp.Or(
+		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()), checkOptionalName("gateway", n.GetGateway()),
+		checkList("dns_servers", n.GetDnsServers(), 3, "use IP addresses without ports", checkUnicast),
+	); err != nil {
+		return err
+	}
+	if len(n.GetRouterAddresses()) > 0 && n.GetPhysical() == nil {
+		return invalid("router_addresses", "only a physical network can have existing routers").WithRemedy("use gateway, or a router resource")
+	}
+	for _, s := range tenantnet.Subnets(n) {
+		switch least := map[bool]uint32{true: 576, false: 1280}[s.Prefix.Addr().Is4()]; {
+		case n.GetMtu() != 0 && n.GetMtu() < least:
+			return invalid("mtu", "subnet %s needs an MTU of at least %d", s.Prefix, least)
+		case s.Router == s.DNS:
+			return invalid("router_addresses", "%s is reserved for the DNS server", s.DNS)
+		case len(s.Pool(n)) == 0:
+			return invalid("ranges", "the ranges in %s contain only reserved addresses", s.Prefix)
+		}
+	}
+	return nil
+}
+
+func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
+	if n.GetPhysical() != nil {
+		if err := a.operatorOnly("physical", "a physical block"); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n)); err != nil {
+		return err
+	}
+	if ovn := a.Resource(OVN.Ref("", OVN.FixedName)); ovn != nil {
+		if limit := tenantnet.MTU(nil, OVN.Spec(ovn)); n.GetPhysical() == nil && n.GetMtu() > limit {
+			return conflict("mtu", "the underlay allows an MTU of at most %d", limit)
+		}
+	}
+	for r := range a.others(Router.Name, a.Ref) {
+		if n.GetGateway() != "" {
+			return conflict("gateway", "the network is on router %q, so it cannot have a gateway of its own", r.GetName()).WithRemedy("set gateway in the router")
+		}
+		return a.checkRouting(r.GetNamespace(), Router.Spec(r), "subnets", n.GetSubnets())
+	}
+	return a.checkRouting(a.Ref.GetNamespace(), &berthv1.Router{Networks: []string{a.Ref.GetName()}, Gateway: n.GetGateway()}, "subnets", n.GetSubnets())
+}
+
+// keepsAddresses refuses a change that would invalidate an instance's address or default route.
+func keepsAddresses(a Admission, n *berthv1.TenantNetwork) error {
+	subnets := tenantnet.Subnets(n)
+	for port := range a.Ports(a.Ref.GetNamespace(), a.Ref.GetName()) {
+		for _, text := range port.GetGrant().GetAddresses() {
+			p, _ := netip.ParsePrefix(text)
+			if !slices.ContainsFunc(subnets, func(s tenantnet.Subnet) bool { return s.Prefix == p.Masked() && s.Assignable(p.Addr()) }) {
+				return conflict("subnets", "%s has the address %s, which the network would no longer provide", port.Instance(), text).
+					WithRemedy("purge the jobs on the network first, or move them to a new network")
+			}
+		}
+	}
+	return nil
 }

@@ -84,12 +84,16 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 }
 
 var (
-	resourceName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
-	workloadName = regexp.MustCompile(`^([A-Za-z0-9][\w.-]{0,125}?)(?:\.([\w-]{1,63})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
+	resourceName  = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
+	namespaceName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,63}$`)
+	workloadName  = regexp.MustCompile(`^([A-Za-z0-9][\w.-]{0,125}?)(?:\.([\w-]{1,63})(?:\[(0|[1-9][0-9]{0,8})\])?)?$`)
 )
 
-// IsName reports whether text can be the name of a resource, a namespace or a service.
+// IsName reports whether text can be the name of a resource or a service.
 func IsName(text string) bool { return resourceName.MatchString(text) }
+
+// IsNamespace reports whether text can be the name of a namespace.
+func IsNamespace(text string) bool { return namespaceName.MatchString(text) }
 
 // Peer is an element of SecurityRule.from or SecurityRule.to. Exactly one field is set.
 type Peer struct {
@@ -157,7 +161,7 @@ func ParseRouterPeer(text, own string) (namespace, name string, err error) {
 	if !qualified {
 		namespace, name = own, text
 	}
-	if !IsName(name) || qualified && !IsName(namespace) {
+	if !IsName(name) || qualified && !IsNamespace(namespace) {
 		return "", "", fmt.Errorf("invalid router name %.80q", text)
 	}
 	return namespace, name, nil

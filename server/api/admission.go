@@ -19,6 +19,7 @@ type admissionStep func(ctx context.Context, view *state.View, job *berthv1.Job)
 var admission = []admissionStep{
 	refusing(checkNamespace),
 	refusing(checkResourceRefs),
+	refusing(checkAttachments),
 	refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) }),
 	func(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		return job, checkClaim(ctx, view, job)

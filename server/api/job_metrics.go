@@ -23,6 +23,7 @@ func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	jobs := prometheus.NewRegistry()
 	if a.leadership.IsLeader() {
 		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()})
+		jobs.MustRegister(addressCollector{a.store.View(), permissionsOf(r.Context())})
 	}
 	promhttp.HandlerFor(prometheus.Gatherers{a.registry, jobs}, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }

@@ -25,7 +25,7 @@ func visible(p acl.Permissions, item proto.Message) bool {
 	case *berthv1.Volume:
 		return item.GetType() == berthv1.VolumeHost || p.Allows(acl.Read, item.GetNamespace())
 	case *berthv1.Resource:
-		return mayRead(p, item.Ref())
+		return mayRead(p, item.Ref()) || sharedWith(p, item)
 	case *berthv1.Preemption:
 		return true // anonymized instead, so that a plan still shows its cost
 	case namespaced:

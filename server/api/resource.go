@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -50,7 +52,7 @@ func (s resourceService) ListResources(ctx context.Context, q *berthv1.ListResou
 		start.Namespace = namespace
 	}
 	return read(ctx, s.a, q, []state.Topic{{Table: state.TableResources}}, func(view *state.View) (*berthv1.ListResourcesResponse, error) {
-		items := withPrefix(view.ResourcesFrom(start, all), p.prefix, (*berthv1.Resource).GetName, false)
+		items := withPrefix(allAsShared(permissionsOf(ctx), kind, view.ResourcesFrom(start, all)), p.prefix, (*berthv1.Resource).GetName, false)
 		page, next, err := p.page(ctx, items, func(r *berthv1.Resource) string { return r.GetNamespace() + "/" + r.GetName() })
 		for i, r := range page {
 			page[i] = withColumns(kind, r)
@@ -73,7 +75,7 @@ func (s resourceService) GetResource(ctx context.Context, q *berthv1.GetResource
 		return nil, err
 	}
 	return read(ctx, s.a, q, []state.Topic{state.ResourceTopic(ref)}, func(view *state.View) (*berthv1.Resource, error) {
-		r := withColumns(kind, view.Resource(ref))
+		r := withColumns(kind, asShared(permissionsOf(ctx), kind, view.Resource(ref)))
 		if r == nil {
 			return nil, resourcerules.NotFound(ref)
 		}
@@ -112,8 +114,13 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if kind.About().Scope == resource.Namespaced {
 		set.MaxCount = resource.MaxCount(limitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
 	}
+	set.ByTenant = permissionsOf(ctx).Missing(acl.ClusterWrite) != 0
+	var planned []*berthv1.ResourceRef
+	if q.GetDryRun() {
+		planned = q.GetPlanned()
+	}
 	change := &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}
-	if err := resourcerules.Check(view, change, q.GetPlanned()); err != nil {
+	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), q.GetPlanned())); err != nil {
 		return nil, err
 	}
 	stored := withColumns(kind, view.Resource(ref))

@@ -50,6 +50,9 @@ func onResource(write bool) rule {
 		if kind.About().Scope != resource.Cluster {
 			c.namespace, where = ref.GetNamespace(), fmt.Sprintf(" for namespace %q", ref.GetNamespace())
 		}
+		if !write && kind.About().SharedWith != "" && c.permissions.Missing(acl.Read) == 0 {
+			return nil // the handler hides those that are not shared with the caller
+		}
 		_, list := req.(*berthv1.ListResourcesRequest)
 		if c.permissions.Holds(needs, ref.GetNamespace()) || list && ref.GetNamespace() == anyNamespace && c.permissions.Missing(needs) == 0 {
 			return nil

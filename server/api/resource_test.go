@@ -27,6 +27,22 @@ func (c *securedCluster) addNamespaces(names ...string) {
 	})
 }
 
+// addReferences stores the examples of the resources that a kind's example refers to. Those with a
+// namespace are in "rival".
+func (c *securedCluster) addReferences(t *testing.T, kind resource.Definition) {
+	spec := kind.New()
+	noError(t, resource.Decode(kind.Describe().GetExample(), spec))
+	refs, err := kind.Check(spec)
+	noError(t, err)
+	for _, r := range refs {
+		target := resource.Lookup(r.Kind)
+		ref := target.About().Ref("rival", r.Name)
+		c.update(func(tx *state.Tx) {
+			tx.PutResource(&berthv1.Resource{Kind: r.Kind, Namespace: ref.GetNamespace(), Name: r.Name, Spec: target.Describe().GetExample()})
+		})
+	}
+}
+
 // TestEveryKind checks each registered kind's declaration, authorization, isolation, events, audit
 // records, snapshots, feature gating and namespace deletion.
 func TestEveryKind(t *testing.T) {
@@ -51,6 +67,7 @@ func TestEveryKind(t *testing.T) {
 			body := fmt.Sprintf(`{"namespace": "rival", "spec": %s}`, protojson.Format(kind.Describe().GetExample()))
 			put := func(secret string) response { return c.rest(secret, "PUT", list+"/"+name, body) }
 
+			c.addReferences(t, kind)
 			level = info.Since - 1
 			if got := put(admin); !strings.Contains(got.body, "needs level") {
 				t.Errorf("below its feature level: %s", got.body)

@@ -64,6 +64,16 @@ func (t *tables) JobVersions(namespace, name string) []*berthv1.Job {
 	return versions
 }
 
+// VersionRuns reports whether a job version has an allocation that is not terminal.
+func (t *tables) VersionRuns(job *berthv1.Job) bool {
+	for r := range t.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
+		if r.JobVersion() == job.GetVersion() && !r.Terminal() {
+			return true
+		}
+	}
+	return false
+}
+
 func (t *tables) olderVersions(namespace, name string) iter.Seq[*berthv1.Job] {
 	return from(olderJobVersions.in(t), &berthv1.Job{Namespace: namespace, Name: name}, func(j *berthv1.Job) bool {
 		return j.GetNamespace() == namespace && j.GetName() == name

@@ -28,6 +28,8 @@ type Change struct {
 	doc  *jobspec.Document
 	// spec is the declared spec. A handler's plan may complete it.
 	spec proto.Message
+	// planned lists the declared resources that may refer back to this one.
+	planned []*berthv1.ResourceRef
 }
 
 // Writes reports whether the object must be created or updated.
@@ -143,6 +145,12 @@ func order(changes []*Change, byID map[ID]*Change) (sorted []*Change, _ error) {
 		}
 		done[c] = false
 		for _, id := range c.references() {
+			if def := resource.Lookup(id.Kind); id.Kind == c.Kind && byID[id] != nil && def != nil && def.About().Cyclic {
+				c.planned = append(c.planned, def.About().Ref(id.Namespace, id.Name))
+				if _, seen := done[byID[id]]; seen {
+					continue
+				}
+			}
 			if target := byID[id]; target != nil {
 				if err := visit(target, path); err != nil {
 					return err

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"context"
+	"slices"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/resource"
@@ -55,7 +56,7 @@ func (h resources) list(ctx context.Context, namespace string) ([]*Object, error
 func (resources) request(c *Change) *berthv1.SetResourceRequest {
 	return &berthv1.SetResourceRequest{
 		Kind: c.Kind, Namespace: c.Namespace, Name: c.Name, Spec: resource.Encode(c.spec),
-		Check: true, CheckRevision: stored[*berthv1.Resource](c.Live).GetSpecRevision(),
+		Check: true, CheckRevision: stored[*berthv1.Resource](c.Live).GetSpecRevision(), Planned: slices.Clone(c.planned),
 	}
 }
 

@@ -1056,7 +1056,7 @@ type SetResourceRequest struct {
 	// Validate and authorize, but write nothing.
 	DryRun bool `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// With dry_run: resources, and namespaces (kind "namespace"), that count as existing because the
-	// caller will create them first.
+	// caller will create them first. Without dry_run, only for security groups that refer to each other.
 	Planned       []*ResourceRef `protobuf:"bytes,8,rep,name=planned,proto3" json:"planned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

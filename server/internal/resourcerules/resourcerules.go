@@ -6,6 +6,8 @@ import (
 	"iter"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -13,11 +15,11 @@ import (
 
 // State is the part of the replicated state that the rules read.
 type State interface {
+	resource.State
 	Namespace(name string) *berthv1.Namespace
 	Jobs(namespace, start string) iter.Seq[*berthv1.Job]
-	Resource(ref *berthv1.ResourceRef) *berthv1.Resource
-	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
-	ResourceUsers(ref *berthv1.ResourceRef) iter.Seq[*berthv1.Resource]
+	JobVersions(namespace, name string) []*berthv1.Job
+	VersionRuns(job *berthv1.Job) bool
 	ResourceCount() int
 }
 
@@ -74,13 +76,37 @@ func checkSet(s State, ref *berthv1.ResourceRef, stored *berthv1.Resource, set *
 			return err
 		}
 	}
-	for _, target := range set.GetReferences() {
+	references := slices.DeleteFunc(slices.Clone(set.GetReferences()), func(target *berthv1.ResourceRef) bool { return mayCycle(ref, target) })
+	for _, target := range references {
 		if err := CheckUsable(s, target); err != nil && !isPlanned(target) {
 			return err
 		}
 	}
-	if reaches(s, set.GetReferences(), ref.Key(), map[string]bool{}) {
+	if reaches(s, references, ref.Key(), map[string]bool{}) {
 		return problem.New(problem.Invalid, "spec", "%s %q would refer to itself, directly or through other resources", ref.GetKind(), ref.GetName())
+	}
+	if kind := resource.Lookup(ref.GetKind()); kind != nil && (stored == nil || !proto.Equal(stored.GetSpec(), set.GetSpec())) {
+		return kind.Admits(resource.Admission{State: s, Ref: ref, ByTenant: set.GetByTenant()}, set.GetSpec())
+	}
+	return nil
+}
+
+// mayCycle reports whether a reference may be part of a cycle.
+func mayCycle(from, to *berthv1.ResourceRef) bool {
+	kind := resource.Lookup(from.GetKind())
+	return from.GetKind() == to.GetKind() && kind != nil && kind.About().Cyclic
+}
+
+// CheckCyclic checks the references that Check skips, because the first resource of a cycle precedes
+// its targets. Each target must exist or be planned.
+func CheckCyclic(s State, ref *berthv1.ResourceRef, references, planned []*berthv1.ResourceRef) error {
+	for _, target := range references {
+		isTarget := func(r *berthv1.ResourceRef) bool { return r.Key() == target.Key() }
+		if mayCycle(ref, target) && !isTarget(ref) && !slices.ContainsFunc(planned, isTarget) {
+			if err := CheckUsable(s, target); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -88,6 +114,10 @@ func checkSet(s State, ref *berthv1.ResourceRef, stored *berthv1.Resource, set *
 // CheckUsable returns an error unless a new reference to a resource is allowed.
 func CheckUsable(s State, ref *berthv1.ResourceRef) error {
 	if r := s.Resource(ref); r == nil || r.GetDeleteTime() != nil {
+		if kind := resource.Lookup(ref.GetKind()); kind != nil && kind.About().Feature != "" {
+			return problem.New(problem.NotFound, "spec", "%s are not enabled in this cluster", kind.About().Feature).
+				WithRemedy("an operator enables them with %s", kind.About().EnabledBy)
+		}
 		return problem.New(problem.NotFound, "spec", "the spec refers to %s %.80q, which does not exist or is being deleted", ref.GetKind(), ref.GetName()).
 			WithRemedy("create it first")
 	}
@@ -124,10 +154,14 @@ func reaches(s State, refs []*berthv1.ResourceRef, goal string, seen map[string]
 	})
 }
 
-// Users iterates over the resources and jobs that refer to a resource. A job counts until it is dead.
+// Users iterates over the resources and jobs that refer to a resource. A job counts until it is dead,
+// and an older version of it while that has allocations.
 func Users(s State, ref *berthv1.ResourceRef) iter.Seq[*berthv1.ResourceRef] {
 	return func(yield func(*berthv1.ResourceRef) bool) {
 		for r := range s.ResourceUsers(ref) {
+			if mayCycle(r.Ref(), ref) && reaches(s, s.Resource(ref).GetReferences(), r.Ref().Key(), map[string]bool{}) {
+				continue
+			}
 			if !yield(r.Ref()) {
 				return
 			}
@@ -137,7 +171,10 @@ func Users(s State, ref *berthv1.ResourceRef) iter.Seq[*berthv1.ResourceRef] {
 			return
 		}
 		for job := range s.Jobs(ref.GetNamespace(), "") {
-			if job.GetStatus() != berthv1.Job_dead && slices.Contains(kind.About().UsedBy(job), ref.GetName()) &&
+			uses := func(version *berthv1.Job) bool {
+				return slices.Contains(kind.About().UsedBy(version), ref.GetName()) && (version == job || s.VersionRuns(version))
+			}
+			if job.GetStatus() != berthv1.Job_dead && slices.ContainsFunc(s.JobVersions(job.GetNamespace(), job.GetName()), uses) &&
 				!yield(&berthv1.ResourceRef{Kind: "job", Namespace: job.GetNamespace(), Name: job.GetName()}) {
 				return
 			}

@@ -1,0 +1,182 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// specialPrefixes are the addresses that no subnet may contain.
+var specialPrefixes = prefixes([]string{
+	"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/16", "fe80::/10", "ff00::/8",
+})
+
+// prefixes returns the valid prefixes of a list.
+func prefixes(list []string) (all []netip.Prefix) {
+	for _, text := range list {
+		if p, err := tenantnet.ParsePrefix(text); err == nil {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// isHost reports whether an address is a host address of one of the subnets.
+func isHost(subnets []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(subnets, func(p netip.Prefix) bool { return tenantnet.Hosts(p).Contains(a) })
+}
+
+// checkUnicast checks the address of a server.
+func checkUnicast(text string) error {
+	a, err := tenantnet.ParseAddress(text)
+	if err == nil && !a.IsGlobalUnicast() {
+		return fmt.Errorf("%s is not a routable unicast address", a)
+	}
+	return err
+}
+
+// checkAddressing checks the fields that networks and external networks share.
+func checkAddressing(subnetList, ranges, routers []string) error {
+	subnets := prefixes(subnetList)
+	err := checkList("subnets", subnetList, 2, `use a CIDR such as "10.20.0.0/24" or "fd20::/64"`, func(text string) error {
+		switch p, err := tenantnet.ParsePrefix(text); {
+		case err != nil:
+			return err
+		case p.Addr().Is4() && (p.Bits() < 8 || p.Bits() > 29), p.Addr().Is6() && (p.Bits() < 48 || p.Bits() > 124):
+			return fmt.Errorf("subnet %s must be between /8 and /29 for IPv4, or /48 and /124 for IPv6", p)
+		case slices.ContainsFunc(specialPrefixes, p.Overlaps):
+			return fmt.Errorf("subnet %s contains loopback, link-local, multicast or reserved addresses", p)
+		case len(subnets) == 2 && subnets[0].Addr().Is4() == subnets[1].Addr().Is4():
+			return fmt.Errorf("a network has at most one IPv4 and one IPv6 subnet")
+		}
+		return nil
+	})
+	families := map[bool]bool{}
+	return cmp.Or(err, checkRanges(subnets, ranges), checkList("router_addresses", routers, 2, "use at most one address in each subnet", func(text string) error {
+		switch a, err := tenantnet.ParseAddress(text); {
+		case err != nil:
+			return err
+		case !isHost(subnets, a):
+			return fmt.Errorf("%s is not a host address of a subnet", a)
+		case families[a.Is4()]:
+			return fmt.Errorf("%s is the second router of its subnet", a)
+		default:
+			families[a.Is4()] = true
+		}
+		return nil
+	}))
+}
+
+func checkRanges(subnets []netip.Prefix, ranges []string) error {
+	var seen []tenantnet.Range
+	return checkList("ranges", ranges, 64, `use "FIRST-LAST" within a subnet`, func(text string) error {
+		first, last, ok := tenantnet.ParseRange(text)
+		switch {
+		case !ok:
+			return fmt.Errorf("invalid range %.80q", text)
+		case !isHost(subnets, first) || !isHost(subnets, last):
+			return fmt.Errorf("range %s-%s is not within the host addresses of a subnet", first, last)
+		case slices.ContainsFunc(seen, func(r tenantnet.Range) bool { return !r.Last.Less(first) && !last.Less(r.First) }):
+			return fmt.Errorf("range %s-%s overlaps another range", first, last)
+		}
+		seen = append(seen, tenantnet.Range{First: first, Last: last})
+		return nil
+	})
+}
+
+var physicalName = regexp.MustCompile(`^[A-Za-z0-9][\w-]{0,62}$`)
+
+func checkPhysical(p *berthv1.PhysicalNetwork) error {
+	if p != nil && !physicalName.MatchString(p.GetName()) {
+		return invalid("physical.name", "invalid physical network name %.80q", p.GetName()).WithRemedy("use the name in the agents' configuration")
+	}
+	return nil
+}
+
+func formatPhysical(p *berthv1.PhysicalNetwork) string {
+	if p.GetVlan() == 0 {
+		return p.GetName()
+	}
+	return fmt.Sprintf("%s VLAN %d", p.GetName(), p.GetVlan())
+}
+
+// physicalOf reads the block physical of a stored spec. It is much cheaper than decoding the spec.
+func physicalOf(r *berthv1.Resource) *berthv1.PhysicalNetwork {
+	fields := r.GetSpec().GetFields()["physical"].GetStructValue().GetFields()
+	if fields == nil {
+		return nil
+	}
+	return &berthv1.PhysicalNetwork{Name: fields["name"].GetStringValue(), Vlan: uint32(fields["vlan"].GetNumberValue())}
+}
+
+// admitPhysical refuses a physical network and VLAN that another resource uses, and a move to
+// another physical network, to which the workloads' nodes may not be connected.
+func admitPhysical(a Admission, p *berthv1.PhysicalNetwork) error {
+	if stored := a.Resource(a.Ref); stored != nil && physicalOf(stored).GetName() != p.GetName() {
+		return conflict("physical", "the physical network of an existing %s cannot change", a.Ref.GetKind()).WithRemedy("create a new %s", a.Ref.GetKind())
+	}
+	if p == nil {
+		return nil
+	}
+	for _, kind := range []string{"external_network", "network"} {
+		for r := range a.Resources(kind, "") {
+			if other := physicalOf(r); other.GetName() == p.GetName() && other.GetVlan() == p.GetVlan() && r.Ref().Key() != a.Ref.Key() {
+				return conflict("physical", "physical network %s is used by %s", formatPhysical(p), a.describe(r)).WithRemedy("choose another VLAN")
+			}
+		}
+	}
+	return nil
+}
+
+// segment is a network or an external network on a router.
+type segment struct {
+	kind, name string
+	subnets    []netip.Prefix
+}
+
+// segment returns a network or external network. If it is being admitted, subnets are its new ones.
+func (a Admission) segment(kind, namespace, name string, subnets []string) segment {
+	if ref := (&berthv1.ResourceRef{Kind: kind, Namespace: namespace, Name: name}); ref.Key() != a.Ref.Key() {
+		subnets = nil
+		for _, v := range a.Resource(ref).GetSpec().GetFields()["subnets"].GetListValue().GetValues() {
+			subnets = append(subnets, v.GetStringValue())
+		}
+	}
+	return segment{kind, name, prefixes(subnets)}
+}
+
+// checkRouting checks a router, or the implicit one of a network with a gateway. subnets are those of
+// the admitted resource, if it has any.
+func (a Admission) checkRouting(namespace string, router *berthv1.Router, field string, subnets []string) error {
+	var segments []segment
+	complete := true // a dry run may precede the creation of a network
+	for _, name := range router.GetNetworks() {
+		s := a.segment("network", namespace, name, subnets)
+		segments, complete = append(segments, s), complete && len(s.subnets) > 0
+	}
+	for _, route := range router.GetRoutes() {
+		via, _ := tenantnet.ParseAddress(route.GetVia())
+		if complete && !slices.ContainsFunc(segments, func(s segment) bool { return isHost(s.subnets, via) }) {
+			return conflict(field, "the next hop %s of the route to %s is not on a network of the router", via, route.GetTo())
+		}
+	}
+	if router.GetGateway() != "" {
+		segments = append(segments, a.segment("external_network", "", router.GetGateway(), subnets))
+	}
+	for i, s := range segments {
+		for _, other := range segments[:i] {
+			for _, p := range s.subnets {
+				if k := slices.IndexFunc(other.subnets, p.Overlaps); k >= 0 {
+					return conflict(field, "subnet %s of %s %q overlaps %s of %s %q on the same router", p, s.kind, s.name, other.subnets[k], other.kind, other.name).
+						WithRemedy("choose subnets that do not overlap")
+				}
+			}
+		}
+	}
+	return nil
+}
