@@ -16,16 +16,18 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Group.network": true, // no ports
 	"berth.v1.Network.dns":   true, // use the node's DNS settings
 
-	"berth.v1.Job.update":       true, // replace a quarter at a time, without a deployment
-	"berth.v1.Group.update":     true, // inherit from the job
-	"berth.v1.Job.schedule":     true, // run on submission
-	"berth.v1.Job.parameters":   true, // run on submission
-	"berth.v1.Group.stateful":   true, // instances are interchangeable
-	"berth.v1.Group.scaling":    true, // no scaling bounds
-	"berth.v1.Group.disruption": true, // preemption may stop all instances, and a drain a quarter at a time
-	"berth.v1.Group.checkpoint": true, // tasks get only kill_signal
-	"berth.v1.Task.lifecycle":   true, // the task is a main task
-	"berth.v1.Task.identity":    true, // no identity token
+	"berth.v1.Job.update":             true, // replace a quarter at a time, without a deployment
+	"berth.v1.Group.update":           true, // inherit from the job
+	"berth.v1.Job.schedule":           true, // run on submission
+	"berth.v1.Job.parameters":         true, // run on submission
+	"berth.v1.Group.stateful":         true, // instances are interchangeable
+	"berth.v1.Group.scaling":          true, // no scaling bounds
+	"berth.v1.Group.disruption":       true, // preemption may stop all instances, and a drain a quarter at a time
+	"berth.v1.Group.checkpoint":       true, // tasks get only kill_signal
+	"berth.v1.Task.lifecycle":         true, // the task is a main task
+	"berth.v1.TenantNetwork.physical": true, // an overlay
+	"berth.v1.OVN.external":           true, // Berth runs OVN
+	"berth.v1.Task.identity":          true, // no identity token
 
 	"berth.v1.VolumeRequest.per_instance": true, // the volume must exist
 	"berth.v1.VolumeSpec.snapshot":        true, // no scheduled snapshots

@@ -239,6 +239,7 @@ func (g generator) job() *berthv1.Job {
 				group.Network = &berthv1.Network{Ports: group.Network.Ports}
 			}
 		}
+		validAttachments(group)
 		if group.NetworkMode() == berthv1.NetworkHost {
 			for _, s := range group.Services {
 				s.AddressMode = ""
@@ -420,6 +421,7 @@ func (g generator) vm(x *berthv1.QemuConfig) {
 	}
 	for _, n := range x.Nics {
 		n.Mode, n.Bridge, n.Mac, n.RateMbit = "bridge", "br0", "", min(n.RateMbit, 1000)
+		n.Network = ""
 	}
 }
 
@@ -577,5 +579,24 @@ func TestRoundTripUnusualKeys(t *testing.T) {
 		if back, err := Parse(src, Options{Format: HCL}); err != nil || !proto.Equal(job, back) {
 			t.Errorf("%q: %v\n%s", key, err, src)
 		}
+	}
+}
+
+// validAttachments turns a group with generated attach blocks into one on tenant networks.
+func validAttachments(group *berthv1.Group) {
+	n := group.GetNetwork()
+	if len(n.GetAttachments()) == 0 {
+		return
+	}
+	n.Mode, n.IngressMbit, n.EgressMbit = "", 0, 0
+	for i, a := range n.Attachments {
+		a.Network, a.Address, a.Addresses, a.Mac = "net-"+string(rune('a'+i)), "", nil, ""
+		a.SecurityGroups, a.AllowedAddresses = []string{"web"}, []string{"10.20.0.0/28"}
+	}
+	for _, p := range n.Ports {
+		p.Static, p.HostAddress, p.To = 0, "", max(p.To, 1)
+	}
+	for _, s := range group.Services {
+		s.AddressMode = ""
 	}
 }

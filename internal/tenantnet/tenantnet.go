@@ -71,7 +71,7 @@ func ParseRange(text string) (first, last netip.Addr, ok bool) {
 	return first, last, first.IsValid() && first.BitLen() == last.BitLen() && first.Zone()+last.Zone() == "" && !last.Less(first)
 }
 
-// Switch returns the name of a network's logical switch. Names of namespaces and resources have no dots.
+// Switch returns the name of a network's logical switch. Names of resources have no dots.
 func Switch(namespace, network string) string { return "berth." + namespace + "." + network }
 
 // DNSPort returns the name of a network's port of type localport, which has the addresses Subnet.DNS.

@@ -66,6 +66,9 @@ func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 	needs := acl.Read
 	if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)
+		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, anyNamespace) {
+			return false // the spec names other tenants; see asShared
+		}
 	}
 	return p.Holds(needs, ref.GetNamespace())
 }

@@ -24,7 +24,7 @@ func sharedWith(p acl.Permissions, r *berthv1.Resource) bool {
 }
 
 // asShared returns a resource as the caller may see it, or nil. A tenant sees a shared resource
-// without the other namespaces and the nodes.
+// without the other namespaces.
 func asShared(p acl.Permissions, kind resource.Definition, r *berthv1.Resource) *berthv1.Resource {
 	field := kind.About().SharedWith
 	switch {
@@ -37,7 +37,7 @@ func asShared(p acl.Permissions, kind resource.Definition, r *berthv1.Resource) 
 	if list := r.GetSpec().GetFields()[field].GetListValue(); list != nil {
 		list.Values = slices.DeleteFunc(list.Values, func(v *structpb.Value) bool { return !p.Allows(acl.Read, v.GetStringValue()) })
 	}
-	if r.Status != nil {
+	if r.Status != nil && p.Missing(acl.ClusterRead) != 0 {
 		r.Status.Details, r.Status.NodeIds = nil, nil
 	}
 	return r
