@@ -231,7 +231,7 @@ job "example" {
     }
 
     network {
-      mode = "host" # | bridge | none | cni/NAME
+      mode = "host" # | bridge | none | tenant | cni/NAME
       port "http" {}
       # port "admin" { static = 9000 }
       # to = 8080              # in a port block: the port inside the group's network
@@ -246,6 +246,15 @@ job "example" {
       #   servers  = ["192.0.2.53"]
       #   searches = ["example.com"]
       #   options  = ["ndots:2"]
+      # }
+      # attach "shop" {                      # a tenant network; selects mode "tenant"
+      #   address           = "10.20.0.15"   # for one instance
+      #   addresses         = ["10.20.0.15"] # instead: one per instance
+      #   mac               = "52:54:00:12:34:56"
+      #   security_groups   = ["web"]
+      #   allowed_addresses = ["10.20.0.100"]
+      #   egress_mbit       = 100
+      #   dscp              = 46
       # }
     }
 

@@ -274,6 +274,12 @@ func auditAddresses(t *testing.T, view *state.View) {
 	}
 }
 
+func (c *cluster) failWith(fail func(*berthv1.LogEntry) error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fail = fail
+}
+
 func randomAttachedJob(r *rand.Rand, name string) *berthv1.Job {
 	count := 1 + r.Uint32N(4)
 	return newJob(name, count, 100, onNetwork("lan"), revised(r.IntN(3)), func(j *berthv1.Job) {
@@ -304,7 +310,7 @@ func TestAddressesAreNeverGrantedTwiceOrLeaked(t *testing.T) {
 			stop := c.lead()
 			defer func() { stop() }()
 			for range 80 {
-				var fail func(*berthv1.LogEntry) error
+				c.failWith(nil)
 				switch name, action := names[r.IntN(len(names))], r.IntN(12); {
 				case action < 5:
 					c.register(randomAttachedJob(r, name))
@@ -317,13 +323,11 @@ func TestAddressesAreNeverGrantedTwiceOrLeaked(t *testing.T) {
 					stop()
 					stop = c.lead()
 				case action == 9:
-					fail = func(*berthv1.LogEntry) error { return errors.New("injected") }
+					c.failWith(func(*berthv1.LogEntry) error { return errors.New("injected") })
+					c.register(randomAttachedJob(r, name))
 				case len(c.allocs(name)) > 0:
 					c.report(berthv1.Alloc_failed, c.allocs(name)[r.IntN(len(c.allocs(name)))].GetId())
 				}
-				c.mu.Lock()
-				c.fail = fail
-				c.mu.Unlock()
 				c.settle(time.Duration(r.IntN(4)) * 20 * time.Millisecond)
 				auditAddresses(t, c.store.View())
 			}
@@ -336,9 +340,7 @@ func TestAddressesAreNeverGrantedTwiceOrLeaked(t *testing.T) {
 			}
 			auditAddresses(t, restored.View())
 
-			c.mu.Lock()
-			c.fail = nil
-			c.mu.Unlock()
+			c.failWith(nil)
 			c.setNode("a", berthv1.Node_ready)
 			for job := range c.store.View().Jobs("", "") {
 				c.stop(job.GetName(), true)
