@@ -44,6 +44,7 @@ require (
 	github.com/hashicorp/raft-wal v0.4.1
 	github.com/hbollon/go-edlib v1.8.0
 	github.com/insomniacslk/dhcp v0.0.0-20260901064844-234b97448fae
+	github.com/johannesboyne/gofakes3 v1.2.0
 	github.com/klauspost/compress v1.20.1
 	github.com/moby/locker v1.0.1
 	github.com/moby/sys/capability v0.4.0
@@ -88,6 +89,8 @@ require (
 require (
 	github.com/container-storage-interface/spec v1.14.0 // indirect
 	github.com/ovn-kubernetes/libovsdb v0.8.1 // indirect
+	github.com/ryszard/goskiplist v0.0.0-20150312221310-2dfbae5fcf46 // indirect
+	go.shabbyrobe.org/gocovmerge v0.0.0-20230507111327-fa4f82cfbf4d // indirect
 )
 
 require (

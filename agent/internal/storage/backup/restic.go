@@ -1,0 +1,209 @@
+// Package backup stores incremental, encrypted backups in restic repositories, one for each
+// namespace at each backup target. A repository holds everything that a restore needs, so another
+// cluster, or restic alone, can read it with the password.
+//
+// The volume orders of package storage and the VM backups of package agent/backup call it.
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	// lockWait is how long a command waits for another node's exclusive lock.
+	lockWait = 35 * time.Minute // restic regards a lock as stale after 30 minutes
+	// exitWait is how long an interrupted restic gets to remove its lock.
+	exitWait = 10 * time.Second
+)
+
+// errLocked means that another restic holds a conflicting lock.
+var errLocked = errors.New("the backup repository is locked by another operation")
+
+// Repository is a namespace's restic repository.
+type Repository struct {
+	location string
+	// dir is the directory that contains the repository, or "" for S3.
+	dir string
+	env []string
+	// cache holds the options for restic's metadata cache.
+	cache []string
+}
+
+// Open returns the namespace's repository at a target, without accessing it. cacheDir may be empty.
+func Open(target *berthv1.BackupTarget, credentials map[string]string, namespace, cacheDir string) (*Repository, error) {
+	if namespace == "" || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, "/.") {
+		return nil, problem.New(problem.Invalid, "namespace", "invalid namespace %q", namespace)
+	}
+	r := &Repository{location: strings.TrimSuffix(target.GetLocation(), "/") + "/" + namespace, cache: []string{"--no-cache"}}
+	if cacheDir != "" {
+		r.cache = []string{"--cache-dir", cacheDir, "--cleanup-cache"}
+	}
+	items := [][2]string{{"password", "RESTIC_PASSWORD"}}
+	switch location := target.GetLocation(); {
+	case strings.HasPrefix(location, "s3:"):
+		// Without keys, restic would use the node's own cloud identity.
+		items = append(items, [2]string{"access_key", "AWS_ACCESS_KEY_ID"}, [2]string{"secret_key", "AWS_SECRET_ACCESS_KEY"})
+	case filepath.IsAbs(location):
+		r.dir = location
+	default:
+		return nil, problem.New(problem.Invalid, "location", "invalid backup location %q", location).
+			WithRemedy("use an absolute directory or s3:https://HOST/BUCKET")
+	}
+	for _, item := range items {
+		if credentials[item[0]] == "" {
+			return nil, problem.New(problem.Invalid, "credentials", "variable %s has no item %q", target.GetCredentials(), item[0]).WithRemedy("add it with berth var put")
+		}
+		r.env = append(r.env, item[1]+"="+credentials[item[0]])
+	}
+	r.env = append(r.env, "RESTIC_REPOSITORY="+r.location, "LC_ALL=C", "RESTIC_PROGRESS_FPS=0.01")
+	for _, name := range []string{"PATH", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTPS_PROXY", "NO_PROXY"} {
+		if value := os.Getenv(name); value != "" {
+			r.env = append(r.env, name+"="+value)
+		}
+	}
+	return r, nil
+}
+
+// command is one run of restic.
+type command struct {
+	args []string
+	dir  string
+	// feed, if not nil, writes the standard input. After an error, restic is killed before it sees
+	// the end of its input, so that it cannot commit a truncated backup.
+	feed   func(ctx context.Context, w io.Writer) error
+	stdout io.Writer
+	// uncached makes restic read everything from the repository.
+	uncached bool
+}
+
+func (r *Repository) run(ctx context.Context, c command) error {
+	if r.dir != "" { // restic would create a missing mount point
+		if info, err := os.Stat(r.dir); err != nil || !info.IsDir() {
+			return problem.New(problem.Unavailable, "location", "the backup directory %s does not exist on this node", r.dir).WithRemedy("create or mount it")
+		}
+	}
+	options := r.cache
+	if c.uncached {
+		options = []string{"--no-cache"}
+	}
+	var stderr tail
+	cmd := exec.CommandContext(ctx, "restic", append(options[:len(options):len(options)], c.args...)...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, r.env, c.stdout, &stderr
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, exitWait
+	// The kernel sends the death signal when the creating thread exits.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	feedErr, err := runWithInput(ctx, cmd, c.feed)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case feedErr != nil:
+		return feedErr
+	case errors.Is(err, exec.ErrNotFound):
+		return problem.New(problem.Unsupported, "", "restic is not installed on this node").WithRemedy("install restic 0.14 or later")
+	case err != nil:
+		return r.explain(c.args[0], stderr.String(), err)
+	}
+	return nil
+}
+
+// runWithInput runs cmd. feedErr is an error of feed that cmd has not caused.
+func runWithInput(ctx context.Context, cmd *exec.Cmd, feed func(context.Context, io.Writer) error) (feedErr, err error) {
+	if feed == nil {
+		return nil, cmd.Run()
+	}
+	pipe, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, err
+	}
+	w := &trackedWriter{Writer: pipe}
+	if feedErr = feed(ctx, w); w.err != nil {
+		return nil, cmp.Or(cmd.Wait(), w.err)
+	} else if feedErr != nil {
+		_ = cmd.Process.Kill()
+		return feedErr, cmd.Wait()
+	}
+	return nil, errors.Join(pipe.Close(), cmd.Wait())
+}
+
+// trackedWriter counts the bytes written, and keeps the first error.
+type trackedWriter struct {
+	io.Writer
+	bytes uint64
+	err   error
+}
+
+func (w *trackedWriter) Write(p []byte) (int, error) {
+	n, err := w.Writer.Write(p)
+	w.bytes, w.err = w.bytes+uint64(n), cmp.Or(w.err, err)
+	return n, err
+}
+
+// tail keeps the end of an output.
+type tail struct{ text []byte }
+
+func (t *tail) Write(p []byte) (int, error) {
+	const limit = 2048
+	t.text = append(t.text, p...)
+	t.text = t.text[max(0, len(t.text)-limit):]
+	return len(p), nil
+}
+
+func (t *tail) String() string { return string(bytes.ToValidUTF8(t.text, nil)) }
+
+// explain classifies a failure. Before 0.17, restic has no exit codes for these cases.
+func (r *Repository) explain(operation, stderr string, err error) error {
+	code := -1
+	if exit := new(exec.ExitError); errors.As(err, &exit) {
+		code = exit.ExitCode()
+	}
+	text := strings.Join(strings.Fields(stderr), " ")
+	switch {
+	case code == 11 || strings.Contains(text, "repository is already locked"):
+		return errLocked
+	case code == 12 || strings.Contains(text, "wrong password"):
+		return problem.New(problem.Denied, "credentials", "the password does not open the backup repository %s", r.location).
+			WithRemedy("set the item \"password\" to the one that the repository was created with")
+	case code == 10 || strings.Contains(text, "unable to open config file") && (strings.Contains(text, "no such file") || strings.Contains(text, "does not exist")):
+		return problem.New(problem.NotFound, "target", "there are no backups at %s", r.location)
+	}
+	return problem.New(problem.Unavailable, "target", "restic %s: %s", operation, cmp.Or(text[max(0, len(text)-500):], err.Error()))
+}
+
+// runLocked runs a command that takes a lock. It removes stale locks, and waits for the others.
+func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c command) error {
+	backoff := delay.Doubling(time.Second, 30*time.Second)
+	for deadline := time.Now().Add(wait); ; {
+		err := r.run(ctx, c)
+		if !errors.Is(err, errLocked) || time.Now().After(deadline) {
+			return err
+		}
+		if err := r.run(ctx, command{args: []string{"unlock"}}); err != nil {
+			return err
+		}
+		select {
+		case <-time.After(backoff.NextBackOff()):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

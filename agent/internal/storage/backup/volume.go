@@ -1,0 +1,191 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The labels of a volume's backup.
+const (
+	labelVolume  = "volume"
+	labelID      = "volume-id"
+	labelContent = "content"
+	labelSize    = "size-mib"
+	// labelRoot is "UID:GID:MODE" of a filesystem's root directory, which restic does not store.
+	labelRoot = "root"
+	// labelEmpty marks an empty filesystem. Restic refuses an empty snapshot, so it has a note instead.
+	labelEmpty = "empty"
+)
+
+const (
+	contentDisk = "disk"
+	diskFile    = "disk.raw"
+	// idLength is the length of a backup's ID, which is restic's short snapshot ID.
+	idLength = 8
+)
+
+// Content is what a backup of a volume stores. It must not change during the backup.
+type Content struct {
+	// Dir is the root of a filesystem.
+	Dir string
+	// Disk writes a disk's whole content to w. It may be called more than once.
+	Disk    func(ctx context.Context, w io.Writer) error
+	SizeMiB uint64
+}
+
+func (s Snapshot) backup() *berthv1.VolumeBackup {
+	size, _ := strconv.ParseUint(s.Labels[labelSize], 10, 64)
+	return &berthv1.VolumeBackup{
+		Id: s.ID[:min(len(s.ID), idLength)], Volume: s.Labels[labelVolume], CreateTime: timestamppb.New(s.Time), SizeMib: size, Content: s.Labels[labelContent],
+	}
+}
+
+// SaveVolume backs up a volume, and then deletes the backups that its policy no longer keeps. It
+// spares the backups of an earlier volume with the same name.
+func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Content) (*berthv1.VolumeBackup, error) {
+	labels := Labels{labelVolume: v.GetName(), labelID: v.GetState().GetId()}
+	earlier, err := r.Prepare(ctx, labels)
+	if err != nil {
+		return nil, err
+	}
+	labels[labelSize] = strconv.FormatUint(c.SizeMiB, 10)
+	b := &berthv1.VolumeBackup{Volume: v.GetName(), CreateTime: timestamppb.Now(), SizeMib: c.SizeMiB, Content: "filesystem"}
+	if c.Disk != nil {
+		b.Content, labels[labelContent] = contentDisk, contentDisk
+		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c)
+	} else {
+		labels[labelContent] = b.GetContent()
+		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, earlier)
+	}
+	if err != nil {
+		return nil, err
+	}
+	b.Id = b.GetId()[:min(len(b.GetId()), idLength)]
+	var expired []string
+	if keep := int(v.GetSpec().GetBackup().GetKeep()); keep > 0 {
+		for _, s := range earlier[:max(0, len(earlier)+1-keep)] {
+			expired = append(expired, s.ID)
+		}
+	}
+	if _, err := r.Forget(ctx, expired...); err != nil {
+		return nil, fmt.Errorf("backup %s succeeded, but deleting older ones failed: %w", b.GetId(), err)
+	}
+	return b, nil
+}
+
+func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content) (string, uint64, error) {
+	feed := func(ctx context.Context, w io.Writer) error {
+		counted := &trackedWriter{Writer: w}
+		if err := c.Disk(ctx, counted); err != nil {
+			return err
+		}
+		return checkSize(counted.bytes, c.SizeMiB)
+	}
+	return r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", diskFile}, feed: feed})
+}
+
+func checkSize(bytes, mib uint64) error {
+	if bytes != mib<<20 {
+		return problem.New(problem.Conflict, "", "the disk has %d bytes instead of %d", bytes, mib<<20)
+	}
+	return nil
+}
+
+func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir string, earlier []Snapshot) (string, uint64, error) {
+	root, err := os.Open(dir)
+	if err != nil {
+		return "", 0, err
+	}
+	defer root.Close()
+	var stat syscall.Stat_t
+	if err := syscall.Fstat(int(root.Fd()), &stat); err != nil {
+		return "", 0, err
+	}
+	labels[labelRoot] = fmt.Sprintf("%d:%d:%o", stat.Uid, stat.Gid, stat.Mode&0o7777)
+	if _, err := root.Readdirnames(1); errors.Is(err, io.EOF) {
+		labels[labelEmpty] = "true"
+		return r.save(ctx, labels, command{args: []string{"--force", "--stdin"}, feed: func(_ context.Context, w io.Writer) error {
+			_, err := io.WriteString(w, "The filesystem was empty.\n")
+			return err
+		}})
+	}
+	parent := ""
+	if len(earlier) > 0 {
+		parent = earlier[len(earlier)-1].ID
+	}
+	return r.SaveDir(ctx, labels, dir, parent)
+}
+
+// VolumeBackups lists the backups of the volumes that have had a name, oldest first.
+func (r *Repository) VolumeBackups(ctx context.Context, volume string) (all []*berthv1.VolumeBackup, err error) {
+	snapshots, err := r.Snapshots(ctx, Labels{labelVolume: volume})
+	for _, s := range snapshots {
+		all = append(all, s.backup())
+	}
+	return all, err
+}
+
+// Found is a backup of a volume.
+type Found struct {
+	*berthv1.VolumeBackup
+	r        *Repository
+	snapshot Snapshot
+}
+
+// Find returns a volume's backup, or its newest if id is empty.
+func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error) {
+	snapshots, err := r.Snapshots(ctx, Labels{labelVolume: volume})
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range slices.Backward(snapshots) {
+		if id == "" || len(id) >= idLength && strings.HasPrefix(s.ID, id) {
+			return &Found{VolumeBackup: s.backup(), r: r, snapshot: s}, nil
+		}
+	}
+	name := strings.TrimSuffix(volume+"@"+id, "@")
+	return nil, problem.New(problem.NotFound, "backup", "there is no backup of %s at %s", name, r.location).
+		WithRemedy("list the backups with berth backup list volume/%s", volume)
+}
+
+// Verify reads the whole backup from the repository.
+func (f *Found) Verify(ctx context.Context) error {
+	if f.GetContent() == contentDisk {
+		return f.RestoreDisk(ctx, io.Discard)
+	}
+	return f.r.Dump(ctx, f.snapshot.ID, "/", io.Discard)
+}
+
+// RestoreDisk writes the content of a disk to w.
+func (f *Found) RestoreDisk(ctx context.Context, w io.Writer) error {
+	counted := &trackedWriter{Writer: w}
+	return cmp.Or(f.r.Dump(ctx, f.snapshot.ID, "/"+diskFile, counted), checkSize(counted.bytes, f.GetSizeMib()))
+}
+
+// RestoreDir writes the files of a filesystem to an empty directory, and sets its owner and mode.
+func (f *Found) RestoreDir(ctx context.Context, dir string) error {
+	if f.snapshot.Labels[labelEmpty] == "" {
+		if err := f.r.runLocked(ctx, lockWait, command{args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}}); err != nil {
+			return err
+		}
+	}
+	var uid, gid int
+	var mode uint32
+	if _, err := fmt.Sscanf(f.snapshot.Labels[labelRoot], "%d:%d:%o", &uid, &gid, &mode); err != nil {
+		return problem.New(problem.Invalid, "backup", "backup %s does not describe its root directory", f.GetId())
+	}
+	return errors.Join(os.Chown(dir, uid, gid), syscall.Chmod(dir, mode))
+}
