@@ -18,11 +18,10 @@ func (a *app) allocBackups() *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM's disks",
 		"Backups are stored in directories or on web servers. Each node lists these destinations in its agent.backups setting. The first backup is full and later ones are incremental. "+
 			"If the VM no longer exists, use -node to choose a node that can reach the destination, and -machine to select the VM.",
-		a.allocBackupCreate(), a.allocBackupList(), a.allocBackupVerify(), a.allocBackupRestore())
+		a.allocBackupCreate(&cli.Output{}), a.allocBackupList(&cli.Output{}), a.allocBackupVerify(&cli.Output{}), a.allocBackupRestore(&cli.Output{}))
 }
 
-func (a *app) allocBackupCreate() *cobra.Command {
-	var o cli.Output
+func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 	req := &berthv1.BackupAllocRequest{}
 	cmd := a.Leaf("create ALLOC", "Back up the disks of a running VM",
 		"All disks, including read-only and detached ones, are captured at the same instant. The backup also has the VM's snapshots, identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
@@ -32,11 +31,12 @@ func (a *app) allocBackupCreate() *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
-			f := a.newCopyTracker(&o)
+			a.warnOmittedVolumes(ctx, c, args[0], "backup")
+			f := a.newCopyTracker(o)
 			if err := f.follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
 			}
-			return a.Show(&o, f.backup, func() error {
+			return a.Show(o, f.backup, func() error {
 				kind := "incremental from " + f.backup.GetParent()
 				if f.backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.backup.GetReason())
@@ -50,6 +50,7 @@ func (a *app) allocBackupCreate() *cobra.Command {
 		})
 	registerTask(cmd, &req.Task, "the only task")
 	cmd.Flags().StringVar(&req.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
+	registerTarget(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
@@ -70,6 +71,7 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerTask(cmd, &ref.Task, "the only task")
 	cmd.Flags().StringVar(&ref.Place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the first listed)")
+	registerTarget(cmd, &ref.Place)
 	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
 	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
 }
@@ -88,8 +90,7 @@ func (a *app) prepareBackupRef(ref *berthv1.BackupRef, args []string) (*client.C
 	return a.API()
 }
 
-func (a *app) allocBackupList() *cobra.Command {
-	var o cli.Output
+func (a *app) allocBackupList(o *cli.Output) *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination", "",
 		func(ctx context.Context, args []string) error {
@@ -101,7 +102,7 @@ func (a *app) allocBackupList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, r.GetBackups(), func() error { return a.printBackups(r.GetBackups()) })
+			return cli.ShowList(a.App, o, r.GetBackups(), func() error { return a.printBackups(r.GetBackups()) })
 		})
 	registerRef(cmd, ref)
 	o.Register(cmd)
@@ -128,8 +129,7 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 	return a.Table(t)
 }
 
-func (a *app) allocBackupVerify() *cobra.Command {
-	var o cli.Output
+func (a *app) allocBackupVerify(o *cli.Output) *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	cmd := a.Leaf("verify [ALLOC]", "Verify a backup against its checksums",
 		"Also verifies the backups that it depends on.",
@@ -138,11 +138,11 @@ func (a *app) allocBackupVerify() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			f := a.newCopyTracker(&o)
+			f := a.newCopyTracker(o)
 			if err := f.follow(c.Backups.VerifyBackup(ctx, ref)); err != nil {
 				return err
 			}
-			return a.Show(&o, f.backup, func() error {
+			return a.Show(o, f.backup, func() error {
 				a.Printf("Verified backup %s.\n", f.backup.GetId())
 				return nil
 			})
@@ -154,8 +154,7 @@ func (a *app) allocBackupVerify() *cobra.Command {
 	return cmd
 }
 
-func (a *app) allocBackupRestore() *cobra.Command {
-	var o cli.Output
+func (a *app) allocBackupRestore(o *cli.Output) *cobra.Command {
 	var w watchFlags
 	var job string
 	var yes bool
@@ -170,24 +169,25 @@ func (a *app) allocBackupRestore() *cobra.Command {
 				return err
 			}
 			if job != "" {
-				return a.restoreAsJob(ctx, c, ref, job, &o, &w)
+				return a.restoreAsJob(ctx, c, ref, job, o, &w)
 			}
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
 				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
 			}
 			a.warnAllocDisks(ctx, c, ref.GetAllocId(), ref.GetTask(), "replaces")
+			a.warnOmittedVolumes(ctx, c, ref.GetAllocId(), "backup")
 			a.Warn(restoreWarnings(ctx, c, ref))
 			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", args[0]); err != nil {
 				return err
 			}
-			f := a.newCopyTracker(&o)
+			f := a.newCopyTracker(o)
 			err = f.follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
 			}))
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, f.backup, func() error {
+			return a.Show(o, f.backup, func() error {
 				a.Printf("Restarted %s with the disks of backup %s.\n", args[0], f.backup.GetId())
 				return nil
 			})

@@ -86,6 +86,9 @@ func (a *app) allocExport() *cobra.Command {
 				return err
 			}
 			req.AllocId = args[0]
+			if req.GetDisk() == "" {
+				a.warnOmittedVolumes(ctx, c, args[0], "export")
+			}
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
 				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
@@ -185,6 +188,9 @@ func (a *app) allocClone() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := checkNoVolumeDisks(job.GroupNamed(alloc.GetGroup())); err != nil {
+				return err
+			}
 			from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}, Description: "disks of " + alloc.Name()}
 			return a.runClone(ctx, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &o, &w)
 		})
@@ -223,7 +229,7 @@ func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.Capt
 		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)
 	}
 	clone.Namespace = c.Namespace()
-	if err := checkNoSharedDisks(ctx, c, clone); err != nil {
+	if err := cmp.Or(checkNoVolumeDisks(clone.GetGroups()[0]), checkNoSharedDisks(ctx, c, clone)); err != nil {
 		return err
 	}
 	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: clone})

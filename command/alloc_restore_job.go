@@ -153,3 +153,14 @@ func checkNoSharedDisks(ctx context.Context, c *client.Client, clone *berthv1.Jo
 	}
 	return err
 }
+
+// checkNoVolumeDisks refuses a clone that would use the original's volumes.
+func checkNoVolumeDisks(g *berthv1.Group) error {
+	for _, t := range g.GetTasks() {
+		if disks := t.VolumeDisks(); len(disks) > 0 {
+			return problem.New(problem.Unsupported, "ALLOC", "disk %q is a volume, which a clone of the VM cannot copy", disks[0].Name).
+				WithRemedy("copy it with %s -clone, and run a job that uses the copy", problem.Command("berth volume create"))
+		}
+	}
+	return nil
+}

@@ -102,6 +102,7 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 				return err
 			}
 			req.AllocId, req.Name = args[0], args[1]
+			a.warnOmittedVolumes(ctx, c, args[0], "snapshot")
 			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
 			if err != nil {
 				return err
@@ -172,6 +173,7 @@ func (a *app) allocSnapshotRevert() *cobra.Command {
 				return err
 			}
 			a.warnAllocDisks(ctx, c, args[0], task, "reverts")
+			a.warnOmittedVolumes(ctx, c, args[0], "snapshot")
 			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", args[0], args[1]); err != nil {
 				return err
 			}

@@ -33,6 +33,8 @@ var examples = map[string][]string{
 	"alloc logs":            {"berth alloc logs -f -tail 20 8f3a", "berth alloc logs -stderr 8f3a proxy"},
 	"alloc migrate":         {"berth alloc migrate -node n2 8f3a"},
 	"alloc snapshot create": {"berth alloc snapshot create -memory 8f3a before-upgrade"},
+	"backup create":         {"berth backup create volume/pgdata", "berth backup create -target offsite 8f3a"},
+	"backup restore":        {"berth backup restore -to pgdata-old -pool fast volume/pgdata"},
 	"alloc backup create":   {"berth alloc backup create -consistent -keep 7 8f3a"},
 	"deployment promote":    {"berth deployment promote 51c2"},
 

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 
+	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -39,5 +40,20 @@ func (m *vmChecker) storage(job *berthv1.Job) {
 	if i >= 0 && !job.GetGroups()[i].GetStateful().GetStickyDisk() {
 		m.reject("storage", "set stateful { sticky_disk = true } in the group",
 			"disks on shared storage need a stateful group with sticky disks")
+	}
+}
+
+// backup checks the backup block of a group.
+func (c *checker) backup(g *berthv1.Group, path string) {
+	if g.GetBackup() == nil {
+		return
+	}
+	if !g.HasPersistentDisks() || g.MetalTask() != nil {
+		c.add(path, "put the block in the volume that holds the data", "the group has no VM with disks of its own")
+	}
+	if schedule := g.GetBackup().GetSchedule(); schedule != "" {
+		if err := cron.Check(schedule); err != nil {
+			c.add(path+".schedule", `use a cron expression such as "0 2 * * *"`, "invalid schedule %q: %v", syntax.Clip(schedule), err)
+		}
 	}
 }

@@ -76,6 +76,7 @@ func (c *checker) groupTraining(job *berthv1.Job, g *berthv1.Group, path string)
 		c.add(path+".max_parallel", "remove one of them", "a gang cannot have max_parallel, because its instances run together")
 	}
 	c.checkpoint(job, g, path+".checkpoint")
+	c.backup(g, path+".backup")
 	c.exitCodes(g.GetReschedule(), path+".reschedule")
 }
 

@@ -28,30 +28,31 @@ type Copies struct {
 
 // serveCopy handles disk copy requests. It returns false for any other request.
 func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
+	backups := s.disks.Backups.At(order.GetBackupAccess())
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Export:
 		return true, s.export(ctx, o.Export, order, out)
 	case *berthv1.StreamOrder_Capture:
 		if ref := o.Capture.GetBackup(); ref != nil {
-			return true, s.sendBackup(ctx, ref, out)
+			return true, s.sendBackup(ctx, backups, ref, out)
 		}
 		return true, s.export(ctx, o.Capture.GetAlloc(), order, out)
 	case *berthv1.StreamOrder_Backup:
 		return true, s.backup(ctx, o.Backup, order, out)
 	case *berthv1.StreamOrder_ListBackups:
-		all, err := s.disks.Backups.List(ctx, o.ListBackups.GetPlace(), o.ListBackups.GetMachine())
+		all, err := backups.List(ctx, o.ListBackups.GetPlace(), o.ListBackups.GetMachine())
 		if err != nil {
 			return true, err
 		}
 		return true, out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Backups{Backups: &berthv1.ListBackupsResponse{Backups: all}}})
 	case *berthv1.StreamOrder_VerifyBackup:
 		ref := o.VerifyBackup
-		b, err := s.disks.Backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
+		b, err := backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
 		return true, out.sendResult(b, err)
 	case *berthv1.StreamOrder_Restore:
 		return true, s.restore(ctx, o.Restore, order, out)
 	case *berthv1.StreamOrder_StageBackup:
-		return true, s.stageBackup(ctx, o.StageBackup, out)
+		return true, s.stageBackup(ctx, backups, o.StageBackup, out)
 	}
 	return false, nil
 }
@@ -127,8 +128,8 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 }
 
 // sendBackup sends the disks of a backup, each as one file.
-func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *sender) error {
-	b, disks, done, err := s.disks.Backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
+func (s *Server) sendBackup(ctx context.Context, backups *backup.Keeper, ref *berthv1.BackupRef, out *sender) error {
+	b, disks, done, err := backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err
@@ -171,7 +172,7 @@ func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *bert
 		return err
 	}
 	s.log.Info("backing up a VM", "alloc", task.AllocID, "task", task.Name)
-	return out.sendResult(s.disks.Backups.Make(ctx, o, d, task, out.progressFunc()))
+	return out.sendResult(s.disks.Backups.At(order.GetBackupAccess()).Make(ctx, o, d, task, out.progressFunc()))
 }
 
 func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, order *berthv1.StreamOrder, out *sender) error {
@@ -179,7 +180,7 @@ func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, 
 	if err != nil {
 		return err
 	}
-	b, disks, done, err := s.disks.Backups.AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
+	b, disks, done, err := s.disks.Backups.At(order.GetBackupAccess()).AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 
+	"github.com/berthd/berth/agent/backup"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
@@ -11,8 +12,8 @@ import (
 )
 
 // stageBackup unpacks a backup into the recycle bin, as the persistent directory of its instance.
-func (s *Server) stageBackup(ctx context.Context, ref *berthv1.BackupRef, out *sender) error {
-	b, layers, done, err := s.disks.Backups.AllLayers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
+func (s *Server) stageBackup(ctx context.Context, backups *backup.Keeper, ref *berthv1.BackupRef, out *sender) error {
+	b, layers, done, err := backups.AllLayers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err

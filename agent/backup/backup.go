@@ -1,5 +1,5 @@
 // Package backup stores VM backups in the locations that the agent's configuration names: host
-// directories, and HTTP servers that support PUT.
+// directories, and HTTP servers that support PUT. It also stores them at backup targets (target.go).
 //
 //	<place>/<namespace>/<job.group[0]>/<task>/<id>/manifest.json
 //	                                              /<disk>.qcow2
@@ -40,6 +40,8 @@ type Keeper struct {
 	Temp string
 	// Egress restricts the addresses that URLs may resolve or redirect to.
 	Egress *egress.Policy
+
+	target *berthv1.BackupAccess // see At
 }
 
 // Tell receives the progress of a step in bytes. done and total are both 0 if it is unknown.
@@ -69,13 +71,17 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		Group: t.Group, Task: t.Name, FormatVersion: manifestVersion,
 	}
 	b.Parent, b.Reason = parentOf(all, o.GetRequest())
+	mark := b.GetId()
+	if k.target != nil {
+		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
+	}
 	dir, err := s.begin(ctx, b.GetId())
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
 	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
-		Dir: dir, Consistent: b.GetConsistent(), Mark: b.GetId(), Since: b.GetParent(),
+		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
 		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(),
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {

@@ -17,6 +17,9 @@ import (
 // manifestFile is the name of the file that describes a backup and marks it complete.
 const manifestFile = "manifest.json"
 
+// errBusy means that a location cannot delete a backup now. The next backup tries again.
+var errBusy = errors.New("the backup location is busy")
+
 // maxManifest is the maximum size of a manifest in bytes.
 const maxManifest = 4 << 20
 
@@ -123,7 +126,9 @@ func prune(ctx context.Context, s location, all []*berthv1.Backup, keep int) (re
 		if needed[b.GetId()] {
 			continue
 		}
-		if err := s.remove(ctx, b); err != nil {
+		if err := s.remove(ctx, b); errors.Is(err, errBusy) {
+			break
+		} else if err != nil {
 			return removed, fmt.Errorf("the backup succeeded, but deleting the old backup %s failed: %w", b.GetId(), err)
 		}
 		removed = append(removed, b.GetId())

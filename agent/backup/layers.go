@@ -34,6 +34,11 @@ func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected
 	}
 	done = func() { _ = os.RemoveAll(temp) }
 	b = chain[len(chain)-1]
+	if t, ok := s.(*targetLocation); ok {
+		if err := t.addJob(ctx, b); err != nil {
+			return nil, nil, done, err
+		}
+	}
 	for _, d := range selected(b) {
 		layers := drivers.DiskLayers{Disk: d.GetName(), Kind: drivers.FileKind(d.GetKind())}
 		for _, part := range partsOf(chain, d) {

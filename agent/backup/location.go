@@ -66,12 +66,15 @@ func isURL(place string) bool { return strings.Contains(place, "://") }
 
 func (k *Keeper) location(name, machine string) (location, error) {
 	place, err := k.resolveLocation(name)
-	if err != nil {
+	if err != nil && k.target == nil {
 		return nil, err
 	}
 	parts := strings.Split(machine, "/")
 	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !isPathElement(p) }) {
 		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("use namespace/job.group[0]/task")
+	}
+	if k.target != nil {
+		return k.targetLocation(parts[0], machine)
 	}
 	if !isURL(place) {
 		return &directory{root: filepath.Join(place, filepath.Join(parts...))}, nil

@@ -19,7 +19,7 @@ import (
 var packages = map[string]string{
 	"rbd": "ceph-common", "rados": "ceph-common", "ceph": "ceph-common", "qemu-img": "qemu-utils",
 	"qemu-storage-daemon": "qemu-system-common", "mkfs.xfs": "xfsprogs", "xfs_growfs": "xfsprogs",
-	"mkfs.ext4": "e2fsprogs", "resize2fs": "e2fsprogs", "e2fsck": "e2fsprogs",
+	"iscsiadm": "open-iscsi", "mkfs.ext4": "e2fsprogs", "resize2fs": "e2fsprogs", "e2fsck": "e2fsprogs",
 }
 
 // Need returns an error that names the package to install, unless all programs are in PATH.

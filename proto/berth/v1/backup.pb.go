@@ -486,7 +486,8 @@ type BackupAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
-	// A backup location from the agent's configuration. Empty: the first one.
+	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
+	// the target of the group's backup block, or else the first location.
 	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
 	// Take a full backup even if an incremental one is possible.
 	Full       bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
@@ -842,7 +843,8 @@ type BackupRef struct {
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	// "namespace/job.group[0]/task". When listing, empty means all VMs.
 	Machine string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
-	// A backup location from the agent's configuration. Empty: the first one.
+	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
+	// the target of the group's backup block, or else the first location.
 	Place string `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
 	// Empty: the latest.
 	Id            string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`

@@ -1538,6 +1538,8 @@ type Group struct {
 	GangPreset string `protobuf:"bytes,71,opt,name=gang_preset,json=gangPreset,proto3" json:"gang_preset,omitempty"`
 	// Signal and grace period before preemption, a drain deadline or max_run_time.
 	Checkpoint *Checkpoint `protobuf:"bytes,72,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	// Backups of the disks of the group's VMs. A volume has its own backup block.
+	Backup *BackupPolicy `protobuf:"bytes,90,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Maximum number of instances of a batch group that run at a time. 0: no limit.
 	MaxParallel   uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1766,6 +1768,13 @@ func (x *Group) GetGangPreset() string {
 func (x *Group) GetCheckpoint() *Checkpoint {
 	if x != nil {
 		return x.Checkpoint
+	}
+	return nil
+}
+
+func (x *Group) GetBackup() *BackupPolicy {
+	if x != nil {
+		return x.Backup
 	}
 	return nil
 }
@@ -3540,7 +3549,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\r\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3593,7 +3602,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"gangPreset\x12:\n" +
 	"\n" +
 	"checkpoint\x18H \x01(\v2\x14.berth.v1.CheckpointB\x04\xf0\xe0\x18\x03R\n" +
-	"checkpoint\x12/\n" +
+	"checkpoint\x124\n" +
+	"\x06backup\x18Z \x01(\v2\x16.berth.v1.BackupPolicyB\x04\xf0\xe0\x18\x03R\x06backup\x12/\n" +
 	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -3844,9 +3854,10 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
 	(*TopologyPolicy)(nil),        // 47: berth.v1.TopologyPolicy
 	(*Service)(nil),               // 48: berth.v1.Service
-	(*VolumeSpec)(nil),            // 49: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 50: google.protobuf.Struct
-	(*Resources)(nil),             // 51: berth.v1.Resources
+	(*BackupPolicy)(nil),          // 49: berth.v1.BackupPolicy
+	(*VolumeSpec)(nil),            // 50: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 51: google.protobuf.Struct
+	(*Resources)(nil),             // 52: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -3899,43 +3910,44 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	17, // 47: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
 	16, // 48: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
 	5,  // 49: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	49, // 50: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	50, // 51: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	36, // 52: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	51, // 53: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	41, // 54: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	45, // 55: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	25, // 56: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	32, // 57: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	37, // 58: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	22, // 59: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	45, // 60: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	23, // 61: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	24, // 62: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 63: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	21, // 64: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	45, // 65: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	38, // 66: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	39, // 67: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	45, // 68: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	45, // 69: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	45, // 70: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	45, // 71: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	45, // 72: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 73: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	45, // 74: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	45, // 75: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 76: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	45, // 77: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	31, // 78: berth.v1.Network.ports:type_name -> berth.v1.Port
-	30, // 79: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	40, // 80: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	29, // 81: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	82, // [82:82] is the sub-list for method output_type
-	82, // [82:82] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	49, // 50: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	50, // 51: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	51, // 52: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	36, // 53: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	52, // 54: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	41, // 55: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	45, // 56: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	25, // 57: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	32, // 58: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	37, // 59: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	22, // 60: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	45, // 61: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	23, // 62: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	24, // 63: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 64: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	21, // 65: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	45, // 66: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	38, // 67: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	39, // 68: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	45, // 69: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	45, // 70: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	45, // 71: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	45, // 72: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	45, // 73: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 74: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	45, // 75: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	45, // 76: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 77: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	45, // 78: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	31, // 79: berth.v1.Network.ports:type_name -> berth.v1.Port
+	30, // 80: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	40, // 81: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	29, // 82: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	83, // [83:83] is the sub-list for method output_type
+	83, // [83:83] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }

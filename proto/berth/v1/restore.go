@@ -50,3 +50,6 @@ func (g *Group) TaskNamed(name string) *Task {
 	}
 	return nil
 }
+
+// TargetPlacePrefix precedes the name of a backup_target resource in the place of a VM backup.
+const TargetPlacePrefix = "target:"

@@ -1736,6 +1736,8 @@ func (x *Assignments) GetRemoved() []string {
 type StreamOrder struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	StreamId string                 `protobuf:"bytes,1,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
+	// Set if the place of a VM backup is a backup target.
+	BackupAccess *BackupAccess `protobuf:"bytes,200,opt,name=backup_access,json=backupAccess,proto3" json:"backup_access,omitempty"`
 	// Types that are valid to be assigned to Order:
 	//
 	//	*StreamOrder_Logs
@@ -1811,6 +1813,13 @@ func (x *StreamOrder) GetStreamId() string {
 		return x.StreamId
 	}
 	return ""
+}
+
+func (x *StreamOrder) GetBackupAccess() *BackupAccess {
+	if x != nil {
+		return x.BackupAccess
+	}
+	return nil
 }
 
 func (x *StreamOrder) GetOrder() isStreamOrder_Order {
@@ -3331,9 +3340,10 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf7\x0f\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xb5\x10\n" +
 	"\vStreamOrder\x12\x1b\n" +
-	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
+	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
+	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
 	"\x04exec\x18\x03 \x01(\v2\x13.berth.v1.ExecStartH\x00R\x04exec\x12;\n" +
 	"\n" +
@@ -3506,64 +3516,65 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*Problem)(nil),                    // 40: berth.v1.Problem
 	(*Job)(nil),                        // 41: berth.v1.Job
 	(*Alloc)(nil),                      // 42: berth.v1.Alloc
-	(*LogsRequest)(nil),                // 43: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 44: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 45: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 46: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 47: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 48: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 49: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 50: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 51: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 52: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 53: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 54: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 55: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 56: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 57: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 58: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 59: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 60: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 61: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 62: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 63: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 64: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 65: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 66: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 67: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 68: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 69: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),      // 70: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                // 71: berth.v1.VolumeOrder
-	(*Migration)(nil),                  // 72: berth.v1.Migration
-	(*LogFrame)(nil),                   // 73: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 74: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 75: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 76: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 77: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 78: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 79: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 80: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 81: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 82: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 83: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 84: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 85: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 86: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 87: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 88: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 89: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 90: berth.v1.BmcReport
-	(*VolumeResult)(nil),               // 91: berth.v1.VolumeResult
-	(*ResolveImageRequest)(nil),        // 92: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 93: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),            // 94: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),          // 95: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                      // 96: berth.v1.Image
-	(*ImageChunk)(nil),                 // 97: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                 // 98: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),               // 99: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),        // 100: berth.v1.CloseVolumeResponse
+	(*BackupAccess)(nil),               // 43: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                // 44: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 45: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 46: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 47: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 48: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 49: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 50: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 51: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 52: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 53: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 54: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 55: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 56: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 57: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 58: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 59: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 60: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 61: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 62: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 63: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 64: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 65: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 66: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 67: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 68: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 69: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 70: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),      // 71: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                // 72: berth.v1.VolumeOrder
+	(*Migration)(nil),                  // 73: berth.v1.Migration
+	(*LogFrame)(nil),                   // 74: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 75: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 76: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 77: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 78: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 79: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 80: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 81: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 82: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 83: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 84: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 85: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 86: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 87: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 88: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 89: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 90: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                  // 91: berth.v1.BmcReport
+	(*VolumeResult)(nil),               // 92: berth.v1.VolumeResult
+	(*ResolveImageRequest)(nil),        // 93: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 94: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),            // 95: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),          // 96: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                      // 97: berth.v1.Image
+	(*ImageChunk)(nil),                 // 98: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                 // 99: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 100: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),        // 101: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	5,   // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -3598,93 +3609,94 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	40,  // 29: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
 	41,  // 30: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
 	42,  // 31: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	43,  // 32: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	44,  // 33: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	45,  // 34: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	46,  // 35: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	47,  // 36: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	48,  // 37: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	49,  // 38: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	24,  // 39: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	50,  // 40: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	51,  // 41: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	52,  // 42: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	53,  // 43: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	54,  // 44: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	55,  // 45: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	56,  // 46: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	27,  // 47: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	57,  // 48: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	58,  // 49: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	59,  // 50: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	60,  // 51: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	60,  // 52: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	61,  // 53: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	60,  // 54: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	62,  // 55: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	63,  // 56: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	64,  // 57: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	65,  // 58: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	66,  // 59: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	67,  // 60: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	68,  // 61: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	69,  // 62: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	70,  // 63: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	71,  // 64: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	72,  // 65: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	29,  // 66: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	38,  // 67: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	73,  // 68: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	74,  // 69: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	75,  // 70: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	76,  // 71: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	77,  // 72: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	40,  // 73: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	31,  // 74: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	78,  // 75: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	79,  // 76: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	80,  // 77: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	81,  // 78: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	26,  // 79: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	28,  // 80: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	82,  // 81: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	83,  // 82: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	84,  // 83: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	85,  // 84: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	86,  // 85: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	87,  // 86: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	88,  // 87: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	89,  // 88: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	90,  // 89: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	91,  // 90: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	23,  // 91: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	4,   // 92: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	30,  // 93: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	25,  // 94: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	30,  // 95: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	92,  // 96: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	93,  // 97: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,   // 98: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	2,   // 99: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	94,  // 100: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	95,  // 101: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	95,  // 102: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	16,  // 103: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	30,  // 104: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	77,  // 105: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	30,  // 106: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	96,  // 107: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	97,  // 108: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,   // 109: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	3,   // 110: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	98,  // 111: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	99,  // 112: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	100, // 113: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	103, // [103:114] is the sub-list for method output_type
-	92,  // [92:103] is the sub-list for method input_type
-	92,  // [92:92] is the sub-list for extension type_name
-	92,  // [92:92] is the sub-list for extension extendee
-	0,   // [0:92] is the sub-list for field type_name
+	43,  // 32: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	44,  // 33: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	45,  // 34: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	46,  // 35: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	47,  // 36: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	48,  // 37: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	49,  // 38: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	50,  // 39: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	24,  // 40: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	51,  // 41: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	52,  // 42: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	53,  // 43: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	54,  // 44: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	55,  // 45: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	56,  // 46: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	57,  // 47: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	27,  // 48: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	58,  // 49: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	59,  // 50: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	60,  // 51: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	61,  // 52: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	61,  // 53: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	62,  // 54: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	61,  // 55: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	63,  // 56: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	64,  // 57: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	65,  // 58: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	66,  // 59: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	67,  // 60: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	68,  // 61: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	69,  // 62: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	70,  // 63: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	71,  // 64: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	72,  // 65: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	73,  // 66: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	29,  // 67: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	38,  // 68: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	74,  // 69: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	75,  // 70: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	76,  // 71: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	77,  // 72: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	78,  // 73: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	40,  // 74: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	31,  // 75: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	79,  // 76: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	80,  // 77: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	81,  // 78: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	82,  // 79: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	26,  // 80: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	28,  // 81: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	83,  // 82: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	84,  // 83: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	85,  // 84: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	86,  // 85: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	87,  // 86: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	88,  // 87: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	89,  // 88: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	90,  // 89: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	91,  // 90: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	92,  // 91: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	23,  // 92: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	4,   // 93: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	30,  // 94: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	25,  // 95: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	30,  // 96: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	93,  // 97: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	94,  // 98: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,   // 99: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	2,   // 100: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	95,  // 101: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	96,  // 102: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	96,  // 103: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	16,  // 104: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	30,  // 105: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	78,  // 106: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	30,  // 107: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	97,  // 108: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	98,  // 109: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,   // 110: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	3,   // 111: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	99,  // 112: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	100, // 113: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	101, // 114: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	104, // [104:115] is the sub-list for method output_type
+	93,  // [93:104] is the sub-list for method input_type
+	93,  // [93:93] is the sub-list for extension type_name
+	93,  // [93:93] is the sub-list for extension extendee
+	0,   // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }

@@ -613,6 +613,60 @@ func (x *OpenPoolRequest) GetName() string {
 	return ""
 }
 
+// BackupAccess is what a node needs to use a backup target.
+type BackupAccess struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Target *BackupTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// The items of the credentials.
+	Credentials   map[string]string `protobuf:"bytes,2,rep,name=credentials,proto3" json:"credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupAccess) Reset() {
+	*x = BackupAccess{}
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupAccess) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupAccess) ProtoMessage() {}
+
+func (x *BackupAccess) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupAccess.ProtoReflect.Descriptor instead.
+func (*BackupAccess) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *BackupAccess) GetTarget() *BackupTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *BackupAccess) GetCredentials() map[string]string {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
 var File_berth_v1_volume_order_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_order_proto_rawDesc = "" +
@@ -686,7 +740,13 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x13CloseVolumeResponse\">\n" +
 	"\x0fOpenPoolRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04nameB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xc9\x01\n" +
+	"\fBackupAccess\x12.\n" +
+	"\x06target\x18\x01 \x01(\v2\x16.berth.v1.BackupTargetR\x06target\x12I\n" +
+	"\vcredentials\x18\x02 \x03(\v2'.berth.v1.BackupAccess.CredentialsEntryR\vcredentials\x1a>\n" +
+	"\x10CredentialsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_volume_order_proto_rawDescOnce sync.Once
@@ -701,7 +761,7 @@ func file_berth_v1_volume_order_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_order_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_berth_v1_volume_order_proto_goTypes = []any{
 	(VolumeOrder_Action)(0),     // 0: berth.v1.VolumeOrder.Action
 	(*PoolAccess)(nil),          // 1: berth.v1.PoolAccess
@@ -711,35 +771,39 @@ var file_berth_v1_volume_order_proto_goTypes = []any{
 	(*OpenVolumeRequest)(nil),   // 5: berth.v1.OpenVolumeRequest
 	(*CloseVolumeResponse)(nil), // 6: berth.v1.CloseVolumeResponse
 	(*OpenPoolRequest)(nil),     // 7: berth.v1.OpenPoolRequest
-	nil,                         // 8: berth.v1.PoolAccess.CredentialsEntry
-	nil,                         // 9: berth.v1.VolumeOrder.BackupCredentialsEntry
-	nil,                         // 10: berth.v1.VolumeResult.HandleEntry
-	(*StoragePool)(nil),         // 11: berth.v1.StoragePool
-	(*Volume)(nil),              // 12: berth.v1.Volume
-	(*VolumeWriter)(nil),        // 13: berth.v1.VolumeWriter
-	(*BackupTarget)(nil),        // 14: berth.v1.BackupTarget
-	(*VolumeSnapshot)(nil),      // 15: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 16: berth.v1.VolumeBackup
+	(*BackupAccess)(nil),        // 8: berth.v1.BackupAccess
+	nil,                         // 9: berth.v1.PoolAccess.CredentialsEntry
+	nil,                         // 10: berth.v1.VolumeOrder.BackupCredentialsEntry
+	nil,                         // 11: berth.v1.VolumeResult.HandleEntry
+	nil,                         // 12: berth.v1.BackupAccess.CredentialsEntry
+	(*StoragePool)(nil),         // 13: berth.v1.StoragePool
+	(*Volume)(nil),              // 14: berth.v1.Volume
+	(*VolumeWriter)(nil),        // 15: berth.v1.VolumeWriter
+	(*BackupTarget)(nil),        // 16: berth.v1.BackupTarget
+	(*VolumeSnapshot)(nil),      // 17: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 18: berth.v1.VolumeBackup
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
-	11, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
-	8,  // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
-	12, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
+	13, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
+	9,  // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
+	14, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
 	1,  // 3: berth.v1.VolumeAccess.pool:type_name -> berth.v1.PoolAccess
 	0,  // 4: berth.v1.VolumeOrder.action:type_name -> berth.v1.VolumeOrder.Action
 	2,  // 5: berth.v1.VolumeOrder.access:type_name -> berth.v1.VolumeAccess
 	2,  // 6: berth.v1.VolumeOrder.source:type_name -> berth.v1.VolumeAccess
-	13, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
-	14, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
-	9,  // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
-	10, // 10: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	15, // 11: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	16, // 12: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	15, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
+	16, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
+	10, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
+	11, // 10: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	17, // 11: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	18, // 12: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	16, // 13: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	12, // 14: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
@@ -755,7 +819,7 @@ func file_berth_v1_volume_order_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_order_proto_rawDesc), len(file_berth_v1_volume_order_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,147 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	restic "github.com/berthd/berth/agent/internal/storage/backup"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// At a backup target, each backup is one restic snapshot with a manifest and full copies of the
+// disks. Restic uploads only the data that it lacks. A label holds the manifest without the job, so
+// that one command lists all backups.
+const (
+	labelVM       = "vm"
+	labelManifest = "manifest"
+)
+
+// At returns a Keeper that uses a backup target instead of the configured places, or k if target is nil.
+func (k *Keeper) At(target *berthv1.BackupAccess) *Keeper {
+	if target == nil {
+		return k
+	}
+	return &Keeper{Temp: k.Temp, target: target}
+}
+
+// targetLocation stores the backups of a VM in its namespace's restic repository.
+type targetLocation struct {
+	repository *restic.Repository
+	vm, temp   string
+	// snapshots is set by ids, and maps backup IDs to restic's snapshots.
+	snapshots map[string]targetBackup
+}
+
+type targetBackup struct {
+	snapshot, manifest string
+	backup             *berthv1.Backup
+}
+
+func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
+	r, err := restic.Open(k.target.GetTarget(), k.target.GetCredentials(), namespace, "")
+	return &targetLocation{repository: r, vm: vm, temp: k.Temp}, err
+}
+
+func (t *targetLocation) ids(ctx context.Context) (ids []string, err error) {
+	all, err := t.repository.Snapshots(ctx, restic.Labels{labelVM: t.vm})
+	t.snapshots = map[string]targetBackup{}
+	for _, s := range all {
+		if b, err := decodeManifest([]byte(s.Labels[labelManifest])); err == nil && t.snapshots[b.GetId()].snapshot == "" {
+			t.snapshots[b.GetId()], ids = targetBackup{s.ID, s.Labels[labelManifest], b}, append(ids, b.GetId())
+		}
+	}
+	return ids, err
+}
+
+func (t *targetLocation) size(_ context.Context, id, file string) (uint64, error) {
+	return fileNamed(t.snapshots[id].backup, file).GetSize(), nil // a snapshot has all of its files or does not exist
+}
+
+func (t *targetLocation) open(ctx context.Context, id, file string) (io.ReadCloser, error) {
+	if file == manifestFile {
+		return io.NopCloser(strings.NewReader(t.snapshots[id].manifest)), nil
+	}
+	r, w := io.Pipe()
+	go func() { // exits when r is closed
+		_ = w.CloseWithError(t.repository.Dump(ctx, t.snapshots[id].snapshot, "/"+file, w))
+	}()
+	return r, nil
+}
+
+// addJob completes a backup from its stored manifest.
+func (t *targetLocation) addJob(ctx context.Context, b *berthv1.Backup) error {
+	var text strings.Builder
+	if err := t.repository.Dump(ctx, t.snapshots[b.GetId()].snapshot, "/"+manifestFile, &text); err != nil {
+		return err
+	}
+	full, err := decodeManifest([]byte(text.String()))
+	b.Job = full.GetJob()
+	return err
+}
+
+func (t *targetLocation) local(ctx context.Context, b *berthv1.Backup, file, temp string, progress Tell) (string, error) {
+	path := filepath.Join(temp, file)
+	return path, checkFile(b, file, func(size uint64) (uint64, string, error) {
+		f, err := os.Create(path)
+		if err != nil {
+			return 0, "", writeError(err)
+		}
+		defer f.Close()
+		r, _ := t.open(ctx, b.GetId(), file) // errors arrive through r
+		defer r.Close()
+		return checksumReader(ctx, io.TeeReader(r, f), size, func(done, total uint64) { progress("fetching "+file, done, total) })
+	})
+}
+
+// lock does nothing, because restic locks the repository.
+func (*targetLocation) lock() (func(), error) { return func() {}, nil }
+
+func (t *targetLocation) begin(ctx context.Context, _ string) (string, error) {
+	if len(t.snapshots) == 0 {
+		if _, err := t.repository.Prepare(ctx, restic.Labels{labelVM: t.vm}); err != nil {
+			return "", err
+		}
+	}
+	dir, err := os.MkdirTemp(t.temp, "backup-")
+	if err != nil {
+		return "", writeError(err)
+	}
+	return dir, nil
+}
+
+func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error {
+	text, err := encodeManifest(b)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, manifestFile), text, 0o600); err != nil {
+		return writeError(err)
+	}
+	short := proto.CloneOf(b)
+	short.Job = nil
+	if text, err = encodeManifest(short); err != nil {
+		return err
+	}
+	label := strings.Join(strings.Fields(string(text)), " ")
+	const maxLabel = 40 << 10 // escaped, it must fit into one argument
+	if len(label) > maxLabel {
+		return problem.New(problem.Invalid, "", "the VM has too many snapshots for one backup (%d files)", len(b.Files())).WithRemedy("use -skip-snapshots")
+	}
+	progress("uploading", 0, 0)
+	_, _, err = t.repository.SaveDir(ctx, restic.Labels{labelVM: t.vm, labelManifest: label}, dir, "")
+	return err
+}
+
+func (t *targetLocation) remove(ctx context.Context, b *berthv1.Backup) error {
+	done, err := t.repository.Forget(ctx, t.snapshots[b.GetId()].snapshot)
+	if err == nil && !done {
+		return errBusy
+	}
+	return err
+}

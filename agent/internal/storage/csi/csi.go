@@ -1,0 +1,258 @@
+// Package csi is the storage backend for Container Storage Interface plugins. A job runs the plugin,
+// with its controller and node services, on every node of the pool. The backend asks it only for
+// block volumes. Every call has a timeout, so a hung plugin affects only its own volumes.
+package csi
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/window"
+	"github.com/berthd/berth/problem"
+)
+
+const (
+	// Root holds a directory for each plugin, which the plugin's task sees at the same path.
+	Root = "/run/berth/csi"
+	// handleID is the key of the plugin's volume ID in a handle. The keys of the volume's context
+	// follow handleContext.
+	handleID, handleContext = "volume_id", "context/"
+)
+
+// Backend implements storage.Backend.
+type Backend struct {
+	// Timeout limits each call to the plugin.
+	Timeout time.Duration
+	pool    storage.Pool
+	dir     string
+}
+
+var (
+	_ storage.Snapshotter = (*Backend)(nil)
+	_ storage.Cloner      = (*Backend)(nil)
+)
+
+// New returns the backend of a pool, without accessing it.
+func New(pool storage.Pool) (*Backend, error) { return NewAt(pool, Root) }
+
+// NewAt is like New, but finds the plugin under another directory than Root.
+func NewAt(pool storage.Pool, root string) (*Backend, error) {
+	job := pool.Spec.GetCsi().GetPlugin()
+	if strings.Count(job, "/") != 1 || !filepath.IsLocal(job) || filepath.Clean(job) != job {
+		return nil, problem.New(problem.Invalid, "csi.plugin", "invalid job %q", job).WithRemedy("use NAMESPACE/NAME")
+	}
+	return &Backend{Timeout: 2 * time.Minute, pool: pool, dir: filepath.Join(root, job)}, nil
+}
+
+// Capabilities implements storage.Backend.
+func (*Backend) Capabilities() storage.Capabilities { return storage.Capabilities{Shared: true} }
+
+// blockVolume is how Berth uses every volume.
+var blockVolume = &spec.VolumeCapability{
+	AccessType: &spec.VolumeCapability_Block{Block: &spec.VolumeCapability_BlockVolume{}},
+	AccessMode: &spec.VolumeCapability_AccessMode{Mode: spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER},
+}
+
+func volumeContext(handle map[string]string) map[string]string {
+	all := map[string]string{}
+	for key, value := range handle {
+		if name, ok := strings.CutPrefix(key, handleContext); ok {
+			all[name] = value
+		}
+	}
+	return all
+}
+
+// Probe implements storage.Backend. A plugin reports only its free space, so the capacity is unknown.
+func (b *Backend) Probe(ctx context.Context) (storage.Usage, error) {
+	if err := os.MkdirAll(b.dir, 0o700); err != nil { // the plugin's task mounts it
+		return storage.Usage{}, err
+	}
+	return storage.Usage{}, b.withPlugin(ctx, func(p *plugin) error {
+		r, err := p.identity.Probe(ctx, &spec.ProbeRequest{})
+		switch {
+		case err != nil:
+			return err
+		case r.GetReady() != nil && !r.GetReady().GetValue():
+			return problem.New(problem.Unavailable, "csi.plugin", "the plugin is not ready")
+		case !p.controllerCan(spec.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME):
+			return problem.New(problem.Unsupported, "csi.plugin", "the plugin cannot create volumes")
+		}
+		return nil
+	})
+}
+
+// create creates a volume. The name makes the call idempotent.
+func (b *Backend) create(ctx context.Context, p *plugin, name string, bytes int64, source *spec.VolumeContentSource) (map[string]string, error) {
+	q := &spec.CreateVolumeRequest{
+		Name: "berth-" + name, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapabilities: []*spec.VolumeCapability{blockVolume},
+		Parameters: b.pool.Spec.GetCsi().GetParameters(), Secrets: b.pool.Credentials, VolumeContentSource: source,
+	}
+	r, err := p.CreateVolume(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	if r.GetVolume().GetVolumeId() == "" {
+		return nil, problem.New(problem.Unavailable, "", "the plugin returned no volume ID")
+	}
+	handle := map[string]string{handleID: r.GetVolume().GetVolumeId()}
+	for key, value := range r.GetVolume().GetVolumeContext() {
+		handle[handleContext+key] = value
+	}
+	return handle, nil
+}
+
+// Create implements storage.Backend.
+func (b *Backend) Create(ctx context.Context, img storage.Image) (handle map[string]string, err error) {
+	if img.Thick {
+		return nil, problem.New(problem.Unsupported, "thick", "CSI cannot request a thick volume").WithRemedy("use the plugin's parameters in the pool")
+	}
+	err = b.withPlugin(ctx, func(p *plugin) (err error) {
+		handle, err = b.create(ctx, p, img.ID, img.Bytes, nil)
+		return err
+	})
+	return handle, err
+}
+
+func fromSnapshot(s storage.Snapshot) *spec.VolumeContentSource {
+	return &spec.VolumeContentSource{Type: &spec.VolumeContentSource_Snapshot{Snapshot: &spec.VolumeContentSource_SnapshotSource{SnapshotId: s.Handle}}}
+}
+
+// Clone implements storage.Cloner.
+func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storage.Snapshot) (handle map[string]string, err error) {
+	err = b.withPlugin(ctx, func(p *plugin) (err error) {
+		content := fromSnapshot(s)
+		if s.Name == "" {
+			if !p.controllerCan(spec.ControllerServiceCapability_RPC_CLONE_VOLUME) {
+				return errors.ErrUnsupported
+			}
+			content.Type = &spec.VolumeContentSource_Volume{Volume: &spec.VolumeContentSource_VolumeSource{VolumeId: source.Handle[handleID]}}
+		}
+		handle, err = b.create(ctx, p, img.ID, img.Bytes, content)
+		return err
+	})
+	return handle, err
+}
+
+// Stat implements storage.Backend. CSI cannot report a volume's size or usage.
+func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, error) {
+	if img.Handle[handleID] == "" {
+		return storage.Usage{}, problem.New(problem.NotFound, "", "volume %s has not been created", img.Label)
+	}
+	return storage.Usage{}, b.withPlugin(ctx, func(p *plugin) error {
+		_, err := p.ValidateVolumeCapabilities(ctx, &spec.ValidateVolumeCapabilitiesRequest{
+			VolumeId: img.Handle[handleID], VolumeContext: volumeContext(img.Handle), VolumeCapabilities: []*spec.VolumeCapability{blockVolume}, Secrets: b.pool.Credentials,
+		})
+		return err
+	})
+}
+
+// Grow implements storage.Backend.
+func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
+	return b.withPlugin(ctx, func(p *plugin) error {
+		if !p.controllerCan(spec.ControllerServiceCapability_RPC_EXPAND_VOLUME) {
+			return problem.New(problem.Unsupported, "size", "the plugin cannot grow volumes")
+		}
+		_, err := p.ControllerExpandVolume(ctx, &spec.ControllerExpandVolumeRequest{
+			VolumeId: img.Handle[handleID], CapacityRange: &spec.CapacityRange{RequiredBytes: img.Bytes}, VolumeCapability: blockVolume, Secrets: b.pool.Credentials,
+		})
+		if err != nil {
+			return err
+		}
+		if v := b.onNode(p, img.ID, img.Handle); v.isPublished() {
+			if err := v.expand(ctx, img.Bytes); err != nil {
+				return err
+			}
+		}
+		return window.Grow(window.Prefix(b.pool.NodeID, img.ID), img.Bytes)
+	})
+}
+
+// Destroy implements storage.Backend. The snapshots are deleted first, while their source is known.
+func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
+	id := img.Handle[handleID]
+	if id == "" {
+		return nil
+	}
+	return b.withPlugin(ctx, func(p *plugin) error {
+		if err := b.deleteSnapshots(ctx, p, id); err != nil {
+			return err
+		}
+		_, err := p.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: id, Secrets: b.pool.Credentials})
+		return ignoreNotFound(err)
+	})
+}
+
+func ignoreNotFound(err error) error {
+	if problem.Is(err, problem.NotFound) {
+		return nil
+	}
+	return err
+}
+
+func (b *Backend) deleteSnapshots(ctx context.Context, p *plugin, volumeID string) error {
+	if !p.controllerCan(spec.ControllerServiceCapability_RPC_LIST_SNAPSHOTS) {
+		return nil
+	}
+	var ids []string
+	for q := (&spec.ListSnapshotsRequest{SourceVolumeId: volumeID, Secrets: b.pool.Credentials}); ; {
+		r, err := p.ListSnapshots(ctx, q)
+		if err != nil {
+			return err
+		}
+		for _, e := range r.GetEntries() {
+			if e.GetSnapshot().GetSourceVolumeId() == volumeID {
+				ids = append(ids, e.GetSnapshot().GetSnapshotId())
+			}
+		}
+		if q.StartingToken = r.GetNextToken(); q.GetStartingToken() == "" {
+			break
+		}
+	}
+	for _, id := range ids {
+		if _, err := p.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: id, Secrets: b.pool.Credentials}); ignoreNotFound(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Snapshot implements storage.Snapshotter. It returns once the snapshot has been cut.
+func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) (handle string, err error) {
+	err = b.withPlugin(ctx, func(p *plugin) error {
+		if !p.controllerCan(spec.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT) {
+			return problem.New(problem.Unsupported, "", "the plugin has no snapshots")
+		}
+		r, err := p.CreateSnapshot(ctx, b.snapshotRequest(img, name))
+		handle = r.GetSnapshot().GetSnapshotId()
+		return err
+	})
+	return handle, err
+}
+
+func (b *Backend) snapshotRequest(img storage.Image, name string) *spec.CreateSnapshotRequest {
+	return &spec.CreateSnapshotRequest{SourceVolumeId: img.Handle[handleID], Name: "berth-" + img.ID + "-" + name, Secrets: b.pool.Credentials}
+}
+
+// DeleteSnapshot implements storage.Snapshotter.
+func (b *Backend) DeleteSnapshot(ctx context.Context, _ storage.Image, s storage.Snapshot) error {
+	if s.Handle == "" {
+		return nil
+	}
+	return b.withPlugin(ctx, func(p *plugin) error {
+		_, err := p.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: s.Handle, Secrets: b.pool.Credentials})
+		return ignoreNotFound(err)
+	})
+}
+
+// Revert implements storage.Snapshotter. CSI has no such call.
+func (*Backend) Revert(context.Context, storage.Image, storage.Snapshot) error {
+	return problem.New(problem.Unsupported, "", "CSI cannot revert a volume").WithRemedy("create a volume from the snapshot with -clone")
+}

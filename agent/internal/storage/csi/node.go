@@ -1,0 +1,212 @@
+package csi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"github.com/moby/locker"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/window"
+	"github.com/berthd/berth/problem"
+)
+
+// The plugin publishes a volume once on a node. Each attachment is a window on that device, and has
+// a file in the volume's directory. The last one to leave unpublishes the volume.
+
+// volumeLocks serializes the node calls for one volume, as the specification requires.
+var volumeLocks = locker.New()
+
+// nodeVolume is a volume on this node.
+type nodeVolume struct {
+	*plugin
+	id, dir          string
+	context, secrets map[string]string
+}
+
+func (b *Backend) onNode(p *plugin, name string, handle map[string]string) *nodeVolume {
+	return &nodeVolume{plugin: p, id: handle[handleID], dir: filepath.Join(b.dir, "volumes", name), context: volumeContext(handle), secrets: b.pool.Credentials}
+}
+
+func (v *nodeVolume) device() string { return filepath.Join(v.dir, "device") }
+
+// staging returns the staging directory, or "" if the plugin does not stage volumes.
+func (v *nodeVolume) staging() string {
+	if v.nodeCan(spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) {
+		return filepath.Join(v.dir, "staging")
+	}
+	return ""
+}
+
+func (v *nodeVolume) isPublished() bool {
+	_, err := os.Lstat(v.device())
+	return err == nil
+}
+
+func (v *nodeVolume) publish(ctx context.Context) error {
+	var published map[string]string
+	if v.controllerCan(spec.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME) {
+		info, err := v.NodeGetInfo(ctx, &spec.NodeGetInfoRequest{})
+		if err != nil {
+			return err
+		}
+		r, err := v.ControllerPublishVolume(ctx, &spec.ControllerPublishVolumeRequest{
+			VolumeId: v.id, NodeId: info.GetNodeId(), VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+		})
+		if err != nil {
+			return err
+		}
+		published = r.GetPublishContext()
+	}
+	if err := os.MkdirAll(filepath.Join(v.dir, "staging"), 0o700); err != nil {
+		return err
+	}
+	if v.staging() != "" {
+		_, err := v.NodeStageVolume(ctx, &spec.NodeStageVolumeRequest{
+			VolumeId: v.id, PublishContext: published, StagingTargetPath: v.staging(), VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	_, err := v.NodePublishVolume(ctx, &spec.NodePublishVolumeRequest{
+		VolumeId: v.id, PublishContext: published, StagingTargetPath: v.staging(), TargetPath: v.device(),
+		VolumeCapability: blockVolume, Secrets: v.secrets, VolumeContext: v.context,
+	})
+	return err
+}
+
+func (v *nodeVolume) unpublish(ctx context.Context) error {
+	_, err := v.NodeUnpublishVolume(ctx, &spec.NodeUnpublishVolumeRequest{VolumeId: v.id, TargetPath: v.device()})
+	if err = ignoreNotFound(err); err == nil && v.staging() != "" {
+		_, err = v.NodeUnstageVolume(ctx, &spec.NodeUnstageVolumeRequest{VolumeId: v.id, StagingTargetPath: v.staging()})
+	}
+	if err = ignoreNotFound(err); err != nil || !v.controllerCan(spec.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME) {
+		return err
+	}
+	info, err := v.NodeGetInfo(ctx, &spec.NodeGetInfoRequest{})
+	if err != nil {
+		return err
+	}
+	_, err = v.ControllerUnpublishVolume(ctx, &spec.ControllerUnpublishVolumeRequest{VolumeId: v.id, NodeId: info.GetNodeId(), Secrets: v.secrets})
+	return ignoreNotFound(err)
+}
+
+// expand makes the published device at least as large as bytes.
+func (v *nodeVolume) expand(ctx context.Context, bytes int64) error {
+	size, err := deviceSize(v.device())
+	if err == nil && size < bytes && v.nodeCan(spec.NodeServiceCapability_RPC_EXPAND_VOLUME) {
+		_, err = v.NodeExpandVolume(ctx, &spec.NodeExpandVolumeRequest{
+			VolumeId: v.id, VolumePath: v.device(), StagingTargetPath: v.staging(), CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapability: blockVolume, Secrets: v.secrets,
+		})
+		if err == nil {
+			size, err = deviceSize(v.device())
+		}
+	}
+	if err == nil && size < bytes {
+		return problem.New(problem.Unavailable, "", "the plugin's device %s has %d MiB instead of %d", v.device(), size>>20, bytes>>20).
+			WithRemedy("check that the plugin's task mounts its directory with the propagation rshared")
+	}
+	return err
+}
+
+func deviceSize(path string) (int64, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	return f.Seek(0, io.SeekEnd)
+}
+
+// attachment returns the name of the plugin's volume for a use, and of the use's window. A snapshot
+// can be read only through a temporary volume.
+func (b *Backend) attachment(img storage.Image, use storage.Use) (volume, name string) {
+	volume = img.ID
+	if use.Snapshot.Name != "" {
+		volume += "-at-" + use.Snapshot.Name
+	}
+	return volume, window.Name(b.pool.NodeID, volume, use.Dir)
+}
+
+// withAttachment calls do with the volume of a use, and the path of the use's file.
+func (b *Backend) withAttachment(ctx context.Context, img storage.Image, use storage.Use, do func(v *nodeVolume, user string) error) error {
+	volume, name := b.attachment(img, use)
+	volumeLocks.Lock(volume)
+	defer volumeLocks.Unlock(volume) //nolint:errcheck // it is locked
+	return b.withPlugin(ctx, func(p *plugin) (err error) {
+		handle := img.Handle
+		if use.Snapshot.Name != "" {
+			if handle, err = b.create(ctx, p, volume, img.Bytes, fromSnapshot(use.Snapshot)); err != nil {
+				return err
+			}
+		}
+		v := b.onNode(p, volume, handle)
+		return do(v, filepath.Join(v.dir, name+".user"))
+	})
+}
+
+// Attach implements storage.Backend.
+func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use) (device storage.Device, err error) {
+	if use.Snapshot.Name != "" {
+		err = b.withPlugin(ctx, func(p *plugin) error {
+			return awaitReady(ctx, func() (bool, error) {
+				r, err := p.CreateSnapshot(ctx, b.snapshotRequest(img, use.Snapshot.Name))
+				return r.GetSnapshot().GetReadyToUse(), err
+			})
+		})
+	} else if !use.Exclusive && !use.ReadOnly {
+		err = problem.New(problem.Unsupported, "", "a CSI volume can be open on only one node, so its VM cannot migrate live")
+	}
+	if err != nil {
+		return device, err
+	}
+	volume, name := b.attachment(img, use)
+	if err := os.MkdirAll(filepath.Join(b.dir, "volumes", volume), 0o700); err != nil {
+		return device, err
+	}
+	err = b.withAttachment(ctx, img, use, func(v *nodeVolume, user string) (err error) {
+		if err := errors.Join(os.MkdirAll(v.dir, 0o700), os.WriteFile(user, nil, 0o600)); err != nil {
+			return err
+		}
+		if err := v.publish(ctx); err != nil {
+			return err
+		}
+		if err := v.expand(ctx, img.Bytes); err != nil {
+			return err
+		}
+		device.Path, err = window.Window{Name: name, Device: v.device(), Bytes: img.Bytes, ReadOnly: use.ReadOnly || use.Snapshot.Name != ""}.Open()
+		return err
+	})
+	return device, err
+}
+
+// Detach implements storage.Backend.
+func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use) error {
+	volume, name := b.attachment(img, use)
+	if err := window.Close(name); err != nil {
+		return err
+	}
+	// A reboot removes the directory, but the storage still has the volume attached to this node.
+	if _, err := os.Stat(filepath.Join(b.dir, "volumes", volume)); err != nil && (use.Snapshot.Name != "" || img.Handle[handleID] == "") {
+		return nil
+	}
+	return b.withAttachment(ctx, img, use, func(v *nodeVolume, user string) error {
+		_ = os.Remove(user) // Attach may not have got that far
+		if others, _ := filepath.Glob(filepath.Join(v.dir, "*.user")); len(others) > 0 {
+			return nil
+		}
+		err := v.unpublish(ctx)
+		if err == nil && use.Snapshot.Name != "" {
+			_, err = v.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: v.id, Secrets: v.secrets})
+		}
+		if err != nil {
+			return err
+		}
+		return storage.RemoveDir(v.dir)
+	})
+}
