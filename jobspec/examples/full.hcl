@@ -130,6 +130,13 @@ job "example" {
     #   grace  = "1m"
     # }
 
+    # Back up the disks of the group's VMs.
+    # backup {
+    #   target   = "default"
+    #   schedule = "0 2 * * *"
+    #   keep     = 7
+    # }
+
     disk = "300MiB" # for the group's directory
 
     whole_node = false # nothing else runs on its nodes
