@@ -19,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
+	"github.com/berthd/berth/agent/internal/chassis"
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
@@ -44,6 +45,7 @@ type Agent struct {
 	catalog   *discovery.Catalog
 	resources *resources.Cache
 	volumes   *volume.Manager
+	chassis   *chassis.Chassis
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
 	rebooted  bool
@@ -94,6 +96,7 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
+	a.chassis = a.newChassis()
 	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()
 		return nil, err
@@ -174,6 +177,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	wg.Go(func() { a.watchNetwork(runCtx) })
+	wg.Go(func() { a.chassis.Run(runCtx) })
 	if a.cfg.MetricsAddress != "" {
 		wg.Go(func() { a.serveMetrics(runCtx) })
 	}

@@ -92,6 +92,8 @@ type Config struct {
 	MetricsAddress string
 	// Network configures the bridge and CNI.
 	Network Network
+	// OVN configures the node for tenant networks.
+	OVN OVN
 	// Metal, if set, makes the agent a conductor of bare-metal machines.
 	Metal *Metal
 	// Dialer replaces the network in tests.
@@ -163,6 +165,7 @@ func (c Config) applyDefaults() (Config, error) {
 		bad("dns.ttl", "%s is not a whole number of seconds", c.DNS.TTL)
 	}
 	checkStorage(c.Storage, bad)
+	c.OVN.check(bad)
 	seen := map[string]bool{}
 	for i, d := range c.Drivers {
 		name := d.Info().Name

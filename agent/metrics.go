@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
 )
 
@@ -35,6 +36,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry, mux := prometheus.NewRegistry(), http.NewServeMux()
 	registry.MustRegister(usageCollector{a.runner}, panics.Collector(panics.Runner, panics.Session, panics.Controller))
 	registry.MustRegister(controller.Collectors()...)
+	registry.MustRegister(ovn.Restarts)
 	if a.cfg.Devices != nil {
 		registry.MustRegister(a.devices.Manager)
 	}

@@ -187,6 +187,7 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	if ahead, skewed := a.clock.skew(); skewed {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
 	}
+	a.chassis.SetAttributes(n.Attributes)
 	n.Attributes[inventory.AttrAgentVersion] = a.cfg.Version
 	delete(n.Attributes, inventory.AttrDNSAddress)
 	if address := a.dnsAddress.Load(); address != nil && *address != "" {

@@ -43,6 +43,8 @@ var examples = map[string][]string{
 	"volume create": {"berth volume create -node n1 -owner 999:999 postgres"},
 	"image import":  {"berth image import debian-12 debian-12-generic-amd64.qcow2"},
 
+	"network enable": {"berth network enable", "berth network enable -underlay-mtu 9000"},
+
 	"node list":          {`berth node list -filter 'status == "down"'`},
 	"node drain":         {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -disable n1"},
 	"node taint":         {"berth node taint -add dedicated=gpu:keep_off n1", "berth node taint -remove dedicated n1"},

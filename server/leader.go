@@ -54,6 +54,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"external-schedulers": func(ctx context.Context) error { return broker.Run(ctx, loop) },
 		"ca":                  untilCancelled(s.trust.Lead),
 		"keyring":             untilCancelled(s.keyring.Run),
+		"ovn":                 untilCancelled(s.ovn.Lead),
 		"machines":            untilCancelled(s.api.RunMachines),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),

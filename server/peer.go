@@ -46,6 +46,10 @@ func (p keyringPeer) ForgetMember(_ context.Context, q *berthv1.ForgetMemberRequ
 	return &berthv1.ForgetMemberResponse{}, nil
 }
 
+func (p keyringPeer) SyncOVN(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1.SyncOVNResponse, error) {
+	return p.server.ovn.Sync(ctx, q)
+}
+
 // localPeer calls this server's keyringPeer without a connection.
 type localPeer struct{ peer keyringPeer }
 
@@ -59,6 +63,10 @@ func (l localPeer) StageSecret(ctx context.Context, q *berthv1.StageSecretReques
 
 func (l localPeer) ForgetMember(ctx context.Context, q *berthv1.ForgetMemberRequest, _ ...grpc.CallOption) (*berthv1.ForgetMemberResponse, error) {
 	return l.peer.ForgetMember(ctx, q)
+}
+
+func (l localPeer) SyncOVN(ctx context.Context, q *berthv1.SyncOVNRequest, _ ...grpc.CallOption) (*berthv1.SyncOVNResponse, error) {
+	return l.peer.SyncOVN(ctx, q)
 }
 
 // KeyringPeer implements trust.Cluster.

@@ -27,6 +27,7 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/ovndb"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/state"
 )
@@ -40,6 +41,7 @@ type Server struct {
 	cluster   *cluster
 	dispatch  *dispatch.Dispatcher
 	keyring   *keyring.Keyring
+	ovn       *ovndb.Service
 	leader    *leader
 	images    *images.Keeper // nil if this server has no data directory
 	api       *api.API
@@ -79,6 +81,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.keyring = s.newKeyring()
+	s.ovn = s.newOVN()
 	s.dispatch = s.newDispatcher()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.runTerm)
@@ -105,7 +108,7 @@ func (s *Server) openImages() error {
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger,
+		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, SignChassis: s.ovn.SignChassis,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages = s.images, s.images.Files()
@@ -189,6 +192,7 @@ func (s *Server) Run(ctx context.Context) error {
 		group.Go(func() error { return ignoreShutdown(s.images.Run(serving)) })
 	}
 	group.Go(func() error { return s.runTrust(serving) })
+	group.Go(func() error { s.ovn.Run(serving); return nil })
 	group.Go(func() error { return s.api.Run(serving) })
 	group.Go(func() error { return s.serveGRPC(serving) })
 	group.Go(func() error { return s.serveHTTP(serving) })
@@ -200,6 +204,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return err
 		case <-s.cluster.left:
 			s.log.Info("this server has left the cluster and is shutting down")
+			s.ovn.Leave(ctx)
 			select {
 			case <-ctx.Done():
 			case <-time.After(leaveResponseDelay):

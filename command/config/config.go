@@ -67,6 +67,7 @@ type Agent struct {
 	Disk      Disk              `cfg:"disk" doc:"Disk size enforcement and disk pressure on the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"Resources reserved for the operating system."`
 	Network   Network           `cfg:"network" doc:"Bridge and CNI networks of allocations."`
+	OVN       OVN               `cfg:"ovn" doc:"The node's part in tenant networks; see [ovn.md](../operate/ovn.md)."`
 	DNS       DNS               `cfg:"dns" doc:"DNS server for service and node names, such as web.default.berth."`
 	Metrics   Metrics           `cfg:"metrics" doc:"Prometheus metrics of the host, its tasks and its devices; see [monitoring.md](../operate/monitoring.md)."`
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](../workloads/devices.md)."`

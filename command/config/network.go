@@ -9,3 +9,10 @@ type Network struct {
 	CNIPath      []string `cfg:"cni_path" check:"path" doc:"Directories of CNI plugins. Default: /opt/cni/bin, /usr/lib/cni and /usr/libexec/cni."`
 	CNIConfigDir string   `cfg:"cni_config_dir" check:"path" doc:"Directory of the CNI network configurations for network mode cni/NAME. Default /etc/cni/net.d."`
 }
+
+// OVN configures the node for tenant networks.
+type OVN struct {
+	Address          string            `cfg:"address" check:"ip" doc:"IP address of the node's tunnels. Default: the node's address."`
+	PhysicalNetworks map[string]string `cfg:"physical_networks" doc:"Flat and VLAN networks that the node is connected to, by name: { public = \"eth1\" }. A value is an interface or an Open vSwitch bridge."`
+	AttachUnderlay   bool              `cfg:"attach_underlay" doc:"Let the userspace datapath send and receive tunnel packets on the interface that has the tunnel address. The interface keeps its addresses and routes. The kernel datapath ignores this setting."`
+}

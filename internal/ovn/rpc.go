@@ -2,11 +2,15 @@ package ovn
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -26,6 +30,40 @@ func call(ctx context.Context, socket, method string, params, result any) error 
 	if err != nil {
 		return fmt.Errorf("connecting to %s: %w", socket, err)
 	}
+	return exchange(ctx, conn, socket, method, params, result)
+}
+
+// Probe returns an error unless a server has a database. address is in OVN's notation, such as
+// "ssl:192.0.2.1:6641".
+func Probe(ctx context.Context, address string, config *tls.Config, database string) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	scheme, target, _ := strings.Cut(address, ":")
+	dial := new(net.Dialer).DialContext
+	if scheme == "ssl" {
+		scheme, dial = "tcp", (&tls.Dialer{Config: config}).DialContext
+	}
+	conn, err := dial(ctx, scheme, target)
+	if err != nil {
+		return fmt.Errorf("cannot connect to %s: %w", address, withoutAddresses(err))
+	}
+	var databases []string
+	if err = exchange(ctx, conn, address, "list_dbs", []any{}, &databases); err == nil && !slices.Contains(databases, database) {
+		return fmt.Errorf("%s does not serve %s", address, database)
+	}
+	return err
+}
+
+// withoutAddresses removes the local port from an error, so that repeated failures are equal.
+func withoutAddresses(err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Err
+	}
+	return err
+}
+
+// exchange makes one call and closes the connection.
+func exchange(ctx context.Context, conn net.Conn, peer, method string, params, result any) (err error) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	var response struct {
@@ -37,7 +75,7 @@ func call(ctx context.Context, socket, method string, params, result any) error 
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("calling %s on %s: %w", method, socket, err)
+		return fmt.Errorf("calling %s on %s: %w", method, peer, withoutAddresses(err))
 	case response.Error != nil:
 		return fmt.Errorf("%s: %v", method, response.Error)
 	}

@@ -42,9 +42,6 @@ func (s Switch) Database() Daemon {
 // Forwarder returns the daemon ovs-vswitchd.
 func (s Switch) Forwarder() Daemon {
 	d := Daemon{Dir: s.Dir, Name: "ovs-vswitchd", Program: "ovs-vswitchd", Args: []string{"unix:" + s.socket()}}
-	if s.Netdev {
-		d.Args = append(d.Args, "--disable-system")
-	}
 	d.Prepare = func(ctx context.Context) error {
 		_, err := s.Ctl(ctx, "--no-wait", "init")
 		return err

@@ -16,12 +16,21 @@ const (
 	// AttrDatapath is "kernel" or "userspace" on a node that can run attachments. The node's ID is
 	// the name of its chassis.
 	AttrDatapath = berthv1.AttributeOVNDatapath
+	// AttrChassis is the name of a node's chassis in an OVN that Berth does not run.
+	AttrChassis = "ovn.chassis"
+	// AttrAddress is the IP address of a node's tunnels.
+	AttrAddress = "ovn.address"
 	// AttrProblem is the reason why a node has no AttrDatapath although tenant networks are enabled.
 	AttrProblem = berthv1.AttributeOVNProblem
 	// AttrPhysical, followed by the name of a physical network, is "up" or "down" on a node that is
 	// connected to that network.
 	AttrPhysical = berthv1.AttributeOVNPhysical
 )
+
+// Chassis returns the name of a node's chassis.
+func Chassis(node *berthv1.Node) string {
+	return cmp.Or(node.GetAttributes()[AttrChassis], node.GetId())
+}
 
 // Overhead of Geneve with OVN's options on an IPv4 underlay.
 const geneveOverhead = 58

@@ -209,6 +209,7 @@ var permissions = map[string]rule{
 	"KeyringService/ExportServerKeys":         inCluster(acl.Admin).strict(),
 	"KeyringPeerService/GetSecretFingerprint": peerOnly(identity.Server),
 	"KeyringPeerService/StageSecret":          peerOnly(identity.Server).audited().strict(),
+	"KeyringPeerService/SyncOVN":              peerOnly(identity.Server),
 	"KeyringPeerService/ForgetMember":         peerOnly(identity.Server),
 
 	"AgentService/Session":         peerOnly(identity.Node),

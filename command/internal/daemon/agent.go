@@ -70,6 +70,10 @@ func (d *daemon) newAgent() error {
 		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
+		OVN: agent.OVN{
+			Address: cfg.Agent.OVN.Address, PhysicalNetworks: cfg.Agent.OVN.PhysicalNetworks, AttachUnderlay: cfg.Agent.OVN.AttachUnderlay,
+			Private: d.opts.Dev,
+		},
 		MayRestart: func() bool { return !hostStopping(d.opts.Getenv) },
 	})
 	if err != nil {

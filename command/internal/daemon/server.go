@@ -60,7 +60,7 @@ func (d *daemon) newServer() error {
 		ServerTLS: serverTLS, ClientTLS: clientTLS,
 		Keys: keys, CertificateHosts: cfg.Server.CertificateHosts, CertificateTTL: cfg.Server.CertificateTTL,
 		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL, Restart: cfg.Server.AgentRestartTimeout},
-		Version:  version, Logger: d.log, Auth: auth,
+		Version:  version, Logger: d.log, Auth: auth, Development: d.opts.Dev,
 	})
 	if err != nil {
 		return err

@@ -271,11 +271,282 @@ func (*ForgetMemberResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_keyring_peer_proto_rawDescGZIP(), []int{5}
 }
 
+type SyncOVNRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent: stop the daemons and delete the databases.
+	Status *OVNStatus `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
+	// IP address of the called server.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// Types that are valid to be assigned to Action:
+	//
+	//	*SyncOVNRequest_Create
+	//	*SyncOVNRequest_Join
+	//	*SyncOVNRequest_Remove
+	//	*SyncOVNRequest_Compile
+	Action        isSyncOVNRequest_Action `protobuf_oneof:"action"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncOVNRequest) Reset() {
+	*x = SyncOVNRequest{}
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncOVNRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncOVNRequest) ProtoMessage() {}
+
+func (x *SyncOVNRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncOVNRequest.ProtoReflect.Descriptor instead.
+func (*SyncOVNRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_keyring_peer_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SyncOVNRequest) GetStatus() *OVNStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+func (x *SyncOVNRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *SyncOVNRequest) GetAction() isSyncOVNRequest_Action {
+	if x != nil {
+		return x.Action
+	}
+	return nil
+}
+
+func (x *SyncOVNRequest) GetCreate() bool {
+	if x != nil {
+		if x, ok := x.Action.(*SyncOVNRequest_Create); ok {
+			return x.Create
+		}
+	}
+	return false
+}
+
+func (x *SyncOVNRequest) GetJoin() string {
+	if x != nil {
+		if x, ok := x.Action.(*SyncOVNRequest_Join); ok {
+			return x.Join
+		}
+	}
+	return ""
+}
+
+func (x *SyncOVNRequest) GetRemove() *OVNRemoval {
+	if x != nil {
+		if x, ok := x.Action.(*SyncOVNRequest_Remove); ok {
+			return x.Remove
+		}
+	}
+	return nil
+}
+
+func (x *SyncOVNRequest) GetCompile() bool {
+	if x != nil {
+		if x, ok := x.Action.(*SyncOVNRequest_Compile); ok {
+			return x.Compile
+		}
+	}
+	return false
+}
+
+type isSyncOVNRequest_Action interface {
+	isSyncOVNRequest_Action()
+}
+
+type SyncOVNRequest_Create struct {
+	// Create both clusters.
+	Create bool `protobuf:"varint,3,opt,name=create,proto3,oneof"`
+}
+
+type SyncOVNRequest_Join struct {
+	// Delete the copy of the database with this name, and join its cluster again.
+	Join string `protobuf:"bytes,4,opt,name=join,proto3,oneof"`
+}
+
+type SyncOVNRequest_Remove struct {
+	// Remove a server from a cluster.
+	Remove *OVNRemoval `protobuf:"bytes,5,opt,name=remove,proto3,oneof"`
+}
+
+type SyncOVNRequest_Compile struct {
+	// Wait until ovn-northd has processed the northbound database.
+	Compile bool `protobuf:"varint,6,opt,name=compile,proto3,oneof"`
+}
+
+func (*SyncOVNRequest_Create) isSyncOVNRequest_Action() {}
+
+func (*SyncOVNRequest_Join) isSyncOVNRequest_Action() {}
+
+func (*SyncOVNRequest_Remove) isSyncOVNRequest_Action() {}
+
+func (*SyncOVNRequest_Compile) isSyncOVNRequest_Action() {}
+
+type OVNRemoval struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Database string                 `protobuf:"bytes,1,opt,name=database,proto3" json:"database,omitempty"`
+	// IP address of the server.
+	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OVNRemoval) Reset() {
+	*x = OVNRemoval{}
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OVNRemoval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OVNRemoval) ProtoMessage() {}
+
+func (x *OVNRemoval) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OVNRemoval.ProtoReflect.Descriptor instead.
+func (*OVNRemoval) Descriptor() ([]byte, []int) {
+	return file_berth_v1_keyring_peer_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *OVNRemoval) GetDatabase() string {
+	if x != nil {
+		return x.Database
+	}
+	return ""
+}
+
+func (x *OVNRemoval) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type SyncOVNResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why a daemon is not running.
+	Problem string `protobuf:"bytes,1,opt,name=problem,proto3" json:"problem,omitempty"`
+	// Whether the server has OVN's programs.
+	Installed bool `protobuf:"varint,2,opt,name=installed,proto3" json:"installed,omitempty"`
+	// Has an entry for each database of which the server has a copy. The value is true if the copy is
+	// connected to its cluster's leader.
+	Connected map[string]bool `protobuf:"bytes,3,rep,name=connected,proto3" json:"connected,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Numbers of logical switches and of all objects in the northbound database. They are set only
+	// while OVNStatus.southbound is empty.
+	Switches      uint64 `protobuf:"varint,4,opt,name=switches,proto3" json:"switches,omitempty"`
+	Objects       uint64 `protobuf:"varint,5,opt,name=objects,proto3" json:"objects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncOVNResponse) Reset() {
+	*x = SyncOVNResponse{}
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncOVNResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncOVNResponse) ProtoMessage() {}
+
+func (x *SyncOVNResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncOVNResponse.ProtoReflect.Descriptor instead.
+func (*SyncOVNResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_keyring_peer_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SyncOVNResponse) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *SyncOVNResponse) GetInstalled() bool {
+	if x != nil {
+		return x.Installed
+	}
+	return false
+}
+
+func (x *SyncOVNResponse) GetConnected() map[string]bool {
+	if x != nil {
+		return x.Connected
+	}
+	return nil
+}
+
+func (x *SyncOVNResponse) GetSwitches() uint64 {
+	if x != nil {
+		return x.Switches
+	}
+	return 0
+}
+
+func (x *SyncOVNResponse) GetObjects() uint64 {
+	if x != nil {
+		return x.Objects
+	}
+	return 0
+}
+
 var File_berth_v1_keyring_peer_proto protoreflect.FileDescriptor
 
 const file_berth_v1_keyring_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/keyring_peer.proto\x12\bberth.v1\"\x1d\n" +
+	"\x1bberth/v1/keyring_peer.proto\x12\bberth.v1\x1a\x16berth/v1/network.proto\"\x1d\n" +
 	"\x1bGetSecretFingerprintRequest\"z\n" +
 	"\x1cGetSecretFingerprintResponse\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x128\n" +
@@ -285,11 +556,33 @@ const file_berth_v1_keyring_peer_proto_rawDesc = "" +
 	"\x13StageSecretResponse\"2\n" +
 	"\x13ForgetMemberRequest\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\"\x16\n" +
-	"\x14ForgetMemberResponse2\x96\x02\n" +
+	"\x14ForgetMemberResponse\"\xdd\x01\n" +
+	"\x0eSyncOVNRequest\x12+\n" +
+	"\x06status\x18\x01 \x01(\v2\x13.berth.v1.OVNStatusR\x06status\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
+	"\x06create\x18\x03 \x01(\bH\x00R\x06create\x12\x14\n" +
+	"\x04join\x18\x04 \x01(\tH\x00R\x04join\x12.\n" +
+	"\x06remove\x18\x05 \x01(\v2\x14.berth.v1.OVNRemovalH\x00R\x06remove\x12\x1a\n" +
+	"\acompile\x18\x06 \x01(\bH\x00R\acompileB\b\n" +
+	"\x06action\"B\n" +
+	"\n" +
+	"OVNRemoval\x12\x1a\n" +
+	"\bdatabase\x18\x01 \x01(\tR\bdatabase\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x85\x02\n" +
+	"\x0fSyncOVNResponse\x12\x18\n" +
+	"\aproblem\x18\x01 \x01(\tR\aproblem\x12\x1c\n" +
+	"\tinstalled\x18\x02 \x01(\bR\tinstalled\x12F\n" +
+	"\tconnected\x18\x03 \x03(\v2(.berth.v1.SyncOVNResponse.ConnectedEntryR\tconnected\x12\x1a\n" +
+	"\bswitches\x18\x04 \x01(\x04R\bswitches\x12\x18\n" +
+	"\aobjects\x18\x05 \x01(\x04R\aobjects\x1a<\n" +
+	"\x0eConnectedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x012\xd6\x02\n" +
 	"\x12KeyringPeerService\x12e\n" +
 	"\x14GetSecretFingerprint\x12%.berth.v1.GetSecretFingerprintRequest\x1a&.berth.v1.GetSecretFingerprintResponse\x12J\n" +
 	"\vStageSecret\x12\x1c.berth.v1.StageSecretRequest\x1a\x1d.berth.v1.StageSecretResponse\x12M\n" +
-	"\fForgetMember\x12\x1d.berth.v1.ForgetMemberRequest\x1a\x1e.berth.v1.ForgetMemberResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\fForgetMember\x12\x1d.berth.v1.ForgetMemberRequest\x1a\x1e.berth.v1.ForgetMemberResponse\x12>\n" +
+	"\aSyncOVN\x12\x18.berth.v1.SyncOVNRequest\x1a\x19.berth.v1.SyncOVNResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_keyring_peer_proto_rawDescOnce sync.Once
@@ -303,7 +596,7 @@ func file_berth_v1_keyring_peer_proto_rawDescGZIP() []byte {
 	return file_berth_v1_keyring_peer_proto_rawDescData
 }
 
-var file_berth_v1_keyring_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_berth_v1_keyring_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_berth_v1_keyring_peer_proto_goTypes = []any{
 	(*GetSecretFingerprintRequest)(nil),  // 0: berth.v1.GetSecretFingerprintRequest
 	(*GetSecretFingerprintResponse)(nil), // 1: berth.v1.GetSecretFingerprintResponse
@@ -311,19 +604,29 @@ var file_berth_v1_keyring_peer_proto_goTypes = []any{
 	(*StageSecretResponse)(nil),          // 3: berth.v1.StageSecretResponse
 	(*ForgetMemberRequest)(nil),          // 4: berth.v1.ForgetMemberRequest
 	(*ForgetMemberResponse)(nil),         // 5: berth.v1.ForgetMemberResponse
+	(*SyncOVNRequest)(nil),               // 6: berth.v1.SyncOVNRequest
+	(*OVNRemoval)(nil),                   // 7: berth.v1.OVNRemoval
+	(*SyncOVNResponse)(nil),              // 8: berth.v1.SyncOVNResponse
+	nil,                                  // 9: berth.v1.SyncOVNResponse.ConnectedEntry
+	(*OVNStatus)(nil),                    // 10: berth.v1.OVNStatus
 }
 var file_berth_v1_keyring_peer_proto_depIdxs = []int32{
-	0, // 0: berth.v1.KeyringPeerService.GetSecretFingerprint:input_type -> berth.v1.GetSecretFingerprintRequest
-	2, // 1: berth.v1.KeyringPeerService.StageSecret:input_type -> berth.v1.StageSecretRequest
-	4, // 2: berth.v1.KeyringPeerService.ForgetMember:input_type -> berth.v1.ForgetMemberRequest
-	1, // 3: berth.v1.KeyringPeerService.GetSecretFingerprint:output_type -> berth.v1.GetSecretFingerprintResponse
-	3, // 4: berth.v1.KeyringPeerService.StageSecret:output_type -> berth.v1.StageSecretResponse
-	5, // 5: berth.v1.KeyringPeerService.ForgetMember:output_type -> berth.v1.ForgetMemberResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	10, // 0: berth.v1.SyncOVNRequest.status:type_name -> berth.v1.OVNStatus
+	7,  // 1: berth.v1.SyncOVNRequest.remove:type_name -> berth.v1.OVNRemoval
+	9,  // 2: berth.v1.SyncOVNResponse.connected:type_name -> berth.v1.SyncOVNResponse.ConnectedEntry
+	0,  // 3: berth.v1.KeyringPeerService.GetSecretFingerprint:input_type -> berth.v1.GetSecretFingerprintRequest
+	2,  // 4: berth.v1.KeyringPeerService.StageSecret:input_type -> berth.v1.StageSecretRequest
+	4,  // 5: berth.v1.KeyringPeerService.ForgetMember:input_type -> berth.v1.ForgetMemberRequest
+	6,  // 6: berth.v1.KeyringPeerService.SyncOVN:input_type -> berth.v1.SyncOVNRequest
+	1,  // 7: berth.v1.KeyringPeerService.GetSecretFingerprint:output_type -> berth.v1.GetSecretFingerprintResponse
+	3,  // 8: berth.v1.KeyringPeerService.StageSecret:output_type -> berth.v1.StageSecretResponse
+	5,  // 9: berth.v1.KeyringPeerService.ForgetMember:output_type -> berth.v1.ForgetMemberResponse
+	8,  // 10: berth.v1.KeyringPeerService.SyncOVN:output_type -> berth.v1.SyncOVNResponse
+	7,  // [7:11] is the sub-list for method output_type
+	3,  // [3:7] is the sub-list for method input_type
+	3,  // [3:3] is the sub-list for extension type_name
+	3,  // [3:3] is the sub-list for extension extendee
+	0,  // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_keyring_peer_proto_init() }
@@ -331,13 +634,20 @@ func file_berth_v1_keyring_peer_proto_init() {
 	if File_berth_v1_keyring_peer_proto != nil {
 		return
 	}
+	file_berth_v1_network_proto_init()
+	file_berth_v1_keyring_peer_proto_msgTypes[6].OneofWrappers = []any{
+		(*SyncOVNRequest_Create)(nil),
+		(*SyncOVNRequest_Join)(nil),
+		(*SyncOVNRequest_Remove)(nil),
+		(*SyncOVNRequest_Compile)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_keyring_peer_proto_rawDesc), len(file_berth_v1_keyring_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	KeyringPeerService_GetSecretFingerprint_FullMethodName = "/berth.v1.KeyringPeerService/GetSecretFingerprint"
 	KeyringPeerService_StageSecret_FullMethodName          = "/berth.v1.KeyringPeerService/StageSecret"
 	KeyringPeerService_ForgetMember_FullMethodName         = "/berth.v1.KeyringPeerService/ForgetMember"
+	KeyringPeerService_SyncOVN_FullMethodName              = "/berth.v1.KeyringPeerService/SyncOVN"
 )
 
 // KeyringPeerServiceClient is the client API for KeyringPeerService service.
@@ -36,6 +37,8 @@ type KeyringPeerServiceClient interface {
 	StageSecret(ctx context.Context, in *StageSecretRequest, opts ...grpc.CallOption) (*StageSecretResponse, error)
 	// ForgetMember removes a dead server from the called server's list of members.
 	ForgetMember(ctx context.Context, in *ForgetMemberRequest, opts ...grpc.CallOption) (*ForgetMemberResponse, error)
+	// SyncOVN configures the called server's OVN databases, and returns their state.
+	SyncOVN(ctx context.Context, in *SyncOVNRequest, opts ...grpc.CallOption) (*SyncOVNResponse, error)
 }
 
 type keyringPeerServiceClient struct {
@@ -76,6 +79,16 @@ func (c *keyringPeerServiceClient) ForgetMember(ctx context.Context, in *ForgetM
 	return out, nil
 }
 
+func (c *keyringPeerServiceClient) SyncOVN(ctx context.Context, in *SyncOVNRequest, opts ...grpc.CallOption) (*SyncOVNResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SyncOVNResponse)
+	err := c.cc.Invoke(ctx, KeyringPeerService_SyncOVN_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // KeyringPeerServiceServer is the server API for KeyringPeerService service.
 // All implementations must embed UnimplementedKeyringPeerServiceServer
 // for forward compatibility.
@@ -88,6 +101,8 @@ type KeyringPeerServiceServer interface {
 	StageSecret(context.Context, *StageSecretRequest) (*StageSecretResponse, error)
 	// ForgetMember removes a dead server from the called server's list of members.
 	ForgetMember(context.Context, *ForgetMemberRequest) (*ForgetMemberResponse, error)
+	// SyncOVN configures the called server's OVN databases, and returns their state.
+	SyncOVN(context.Context, *SyncOVNRequest) (*SyncOVNResponse, error)
 	mustEmbedUnimplementedKeyringPeerServiceServer()
 }
 
@@ -106,6 +121,9 @@ func (UnimplementedKeyringPeerServiceServer) StageSecret(context.Context, *Stage
 }
 func (UnimplementedKeyringPeerServiceServer) ForgetMember(context.Context, *ForgetMemberRequest) (*ForgetMemberResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForgetMember not implemented")
+}
+func (UnimplementedKeyringPeerServiceServer) SyncOVN(context.Context, *SyncOVNRequest) (*SyncOVNResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncOVN not implemented")
 }
 func (UnimplementedKeyringPeerServiceServer) mustEmbedUnimplementedKeyringPeerServiceServer() {}
 func (UnimplementedKeyringPeerServiceServer) testEmbeddedByValue()                            {}
@@ -182,6 +200,24 @@ func _KeyringPeerService_ForgetMember_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KeyringPeerService_SyncOVN_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncOVNRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KeyringPeerServiceServer).SyncOVN(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KeyringPeerService_SyncOVN_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KeyringPeerServiceServer).SyncOVN(ctx, req.(*SyncOVNRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // KeyringPeerService_ServiceDesc is the grpc.ServiceDesc for KeyringPeerService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -200,6 +236,10 @@ var KeyringPeerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ForgetMember",
 			Handler:    _KeyringPeerService_ForgetMember_Handler,
+		},
+		{
+			MethodName: "SyncOVN",
+			Handler:    _KeyringPeerService_SyncOVN_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -33,8 +33,8 @@ type OVN struct {
 	UnderlayMtu uint32 `protobuf:"varint,2,opt,name=underlay_mtu,json=underlayMtu,proto3" json:"underlay_mtu,omitempty"`
 	// "auto" uses the kernel datapath where it exists, and otherwise the userspace datapath.
 	Datapath string `protobuf:"bytes,3,opt,name=datapath,proto3" json:"datapath,omitempty"`
-	// First of the three TCP ports of the databases on the servers: the southbound database, and
-	// the replication of the northbound and southbound databases.
+	// First of the five TCP ports of the databases on the servers. Nodes connect to the first, and
+	// only servers to the others. Changing it rebuilds the databases.
 	Port          uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -165,8 +165,21 @@ func (x *OVNExternal) GetCredentials() string {
 // OVNStatus is the state of the OVN deployment.
 type OVNStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Addresses of the southbound database, to which nodes connect.
-	Southbound    []string `protobuf:"bytes,1,rep,name=southbound,proto3" json:"southbound,omitempty"`
+	// Addresses of the southbound database, to which nodes connect. Empty while the databases are
+	// being built.
+	Southbound []string `protobuf:"bytes,1,rep,name=southbound,proto3" json:"southbound,omitempty"`
+	// Identifies the database clusters. It changes whenever they are created again.
+	Epoch string `protobuf:"bytes,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// ID of the server that creates the clusters.
+	Founder string `protobuf:"bytes,3,opt,name=founder,proto3" json:"founder,omitempty"`
+	// IP addresses of the servers that hold the databases, by server ID.
+	Members map[string]string `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// OVN.port when the clusters were created.
+	Port uint32 `protobuf:"varint,5,opt,name=port,proto3" json:"port,omitempty"`
+	// ID of the key in the keyring from which the certificate authorities are derived.
+	Authority string `protobuf:"bytes,6,opt,name=authority,proto3" json:"authority,omitempty"`
+	// Why servers do not serve the databases, by server name.
+	Problems      map[string]string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -204,6 +217,48 @@ func (*OVNStatus) Descriptor() ([]byte, []int) {
 func (x *OVNStatus) GetSouthbound() []string {
 	if x != nil {
 		return x.Southbound
+	}
+	return nil
+}
+
+func (x *OVNStatus) GetEpoch() string {
+	if x != nil {
+		return x.Epoch
+	}
+	return ""
+}
+
+func (x *OVNStatus) GetFounder() string {
+	if x != nil {
+		return x.Founder
+	}
+	return ""
+}
+
+func (x *OVNStatus) GetMembers() map[string]string {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *OVNStatus) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *OVNStatus) GetAuthority() string {
+	if x != nil {
+		return x.Authority
+	}
+	return ""
+}
+
+func (x *OVNStatus) GetProblems() map[string]string {
+	if x != nil {
+		return x.Problems
 	}
 	return nil
 }
@@ -1304,7 +1359,7 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\funderlay_mtu\x18\x02 \x01(\rB\x11\xea\xe0\x18\r:\x041500@\xf8\n" +
 	"H\xe8\xfb\x03R\vunderlayMtu\x12A\n" +
 	"\bdatapath\x18\x03 \x01(\tB%\xea\xe0\x18!2\x04auto2\x06kernel2\tuserspace:\x06\"auto\"R\bdatapath\x12%\n" +
-	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfd\xff\x03R\x04port\"w\n" +
+	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfb\xff\x03R\x04port\"w\n" +
 	"\vOVNExternal\x12&\n" +
 	"\n" +
 	"northbound\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
@@ -1312,11 +1367,23 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\n" +
 	"southbound\x18\x02 \x03(\tR\n" +
 	"southbound\x12 \n" +
-	"\vcredentials\x18\x03 \x01(\tR\vcredentials\"+\n" +
+	"\vcredentials\x18\x03 \x01(\tR\vcredentials\"\x81\x03\n" +
 	"\tOVNStatus\x12\x1e\n" +
 	"\n" +
 	"southbound\x18\x01 \x03(\tR\n" +
-	"southbound\"\x82\x02\n" +
+	"southbound\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\tR\x05epoch\x12\x18\n" +
+	"\afounder\x18\x03 \x01(\tR\afounder\x12:\n" +
+	"\amembers\x18\x04 \x03(\v2 .berth.v1.OVNStatus.MembersEntryR\amembers\x12\x12\n" +
+	"\x04port\x18\x05 \x01(\rR\x04port\x12\x1c\n" +
+	"\tauthority\x18\x06 \x01(\tR\tauthority\x12=\n" +
+	"\bproblems\x18\a \x03(\v2!.berth.v1.OVNStatus.ProblemsEntryR\bproblems\x1a:\n" +
+	"\fMembersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
+	"\rProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x02\n" +
 	"\rTenantNetwork\x12 \n" +
 	"\asubnets\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12\x16\n" +
@@ -1414,7 +1481,7 @@ func file_berth_v1_network_proto_rawDescGZIP() []byte {
 	return file_berth_v1_network_proto_rawDescData
 }
 
-var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_network_proto_goTypes = []any{
 	(*OVN)(nil),                   // 0: berth.v1.OVN
 	(*OVNExternal)(nil),           // 1: berth.v1.OVNExternal
@@ -1435,23 +1502,27 @@ var file_berth_v1_network_proto_goTypes = []any{
 	(*DNSZone)(nil),               // 16: berth.v1.DNSZone
 	(*DNSRecord)(nil),             // 17: berth.v1.DNSRecord
 	(*TrafficMirror)(nil),         // 18: berth.v1.TrafficMirror
-	nil,                           // 19: berth.v1.RouterStatus.PeersEntry
+	nil,                           // 19: berth.v1.OVNStatus.MembersEntry
+	nil,                           // 20: berth.v1.OVNStatus.ProblemsEntry
+	nil,                           // 21: berth.v1.RouterStatus.PeersEntry
 }
 var file_berth_v1_network_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.OVN.external:type_name -> berth.v1.OVNExternal
-	4,  // 1: berth.v1.TenantNetwork.physical:type_name -> berth.v1.PhysicalNetwork
-	4,  // 2: berth.v1.ExternalNetwork.physical:type_name -> berth.v1.PhysicalNetwork
-	9,  // 3: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
-	19, // 4: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
-	12, // 5: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
-	12, // 6: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
-	14, // 7: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
-	17, // 8: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	19, // 1: berth.v1.OVNStatus.members:type_name -> berth.v1.OVNStatus.MembersEntry
+	20, // 2: berth.v1.OVNStatus.problems:type_name -> berth.v1.OVNStatus.ProblemsEntry
+	4,  // 3: berth.v1.TenantNetwork.physical:type_name -> berth.v1.PhysicalNetwork
+	4,  // 4: berth.v1.ExternalNetwork.physical:type_name -> berth.v1.PhysicalNetwork
+	9,  // 5: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
+	21, // 6: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
+	12, // 7: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
+	12, // 8: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
+	14, // 9: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
+	17, // 10: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_network_proto_init() }
@@ -1467,7 +1538,7 @@ func file_berth_v1_network_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_network_proto_rawDesc), len(file_berth_v1_network_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -48,15 +48,10 @@ func (k *Keyring) enable(ctx context.Context) error {
 
 // PrepareJob creates the first key if a task of the job has an identity. It runs on the leader.
 func (k *Keyring) PrepareJob(ctx context.Context, job *berthv1.Job) error {
-	if !hasIdentity(job) || k.current() != nil {
+	if !hasIdentity(job) {
 		return nil
 	}
-	return k.update(ctx, func(ring *berthv1.Keyring) error {
-		if ring.Active() != nil {
-			return nil
-		}
-		return k.addKey(ring)
-	})
+	return k.Ensure(ctx)
 }
 
 // Rotate activates a new key and re-encrypts all variables. If the rotation is interrupted, Run
