@@ -134,7 +134,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 }
 
 func sameHardware(a, b *berthv1.Node) bool {
-	if a.GetMinPort() != b.GetMinPort() || a.GetMaxPort() != b.GetMaxPort() || len(a.GetReservedPorts()) != len(b.GetReservedPorts()) {
+	if a.GetVolumeMib() != b.GetVolumeMib() || a.GetMinPort() != b.GetMinPort() || a.GetMaxPort() != b.GetMaxPort() || len(a.GetReservedPorts()) != len(b.GetReservedPorts()) {
 		return false
 	}
 	for i, p := range a.GetReservedPorts() {

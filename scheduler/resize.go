@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/fit"
 )
@@ -18,6 +19,11 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
 	}
 	n, old := &f.nodes[slot], a.GetAssignment()
+	for _, v := range g.checks.bound {
+		if why := v.refuses(n.node); why != "" && old.Volume(v.Grant.GetNamespace(), v.Grant.GetName()) == nil {
+			return nil, misfitOf(problem.New(problem.Conflict, "assignment", "%s", why))
+		}
+	}
 	f.release(slot, old)
 	to, err := fit.Resize(g.req, n.usage, n.node, old)
 	if err != nil {

@@ -23,9 +23,10 @@ type staticChecks struct {
 	archs         []string
 	drivers       []string
 	volumes       []*berthv1.VolumeGrant
-	network       string   // network mode; empty for host networking
-	physical      []string // physical networks of the attachments
-	hostAddresses []string // addresses on which ports are published
+	bound         []*BoundVolume // the volumes in pools
+	network       string         // network mode; empty for host networking
+	physical      []string       // physical networks of the attachments
+	hostAddresses []string       // addresses on which ports are published
 	constraints   []constraint.Check
 	affinities    []affinity
 	tolerations   []toleration
@@ -63,6 +64,9 @@ func (s *staticChecks) computeKey() {
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
+	}
+	for _, v := range s.bound {
+		b.WriteString(v.key())
 	}
 	if s.machine != nil {
 		fmt.Fprintf(&b, " machine=%q", s.machine.Key())
@@ -109,6 +113,11 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	}
 	for _, v := range s.volumes {
 		if why := VolumeRefuses(n, v); why != "" && !yield("volume", why) {
+			return
+		}
+	}
+	for _, v := range s.bound {
+		if why := v.refuses(n); why != "" && !yield("volume", why) {
 			return
 		}
 	}

@@ -53,5 +53,5 @@ func (r *nodeFinder) volumeRemedies() (remedies []string) {
 			remedies = append(remedies, "no node has "+claim.Describe()+": run berth volume create -namespace "+claim.GetNamespace()+" "+claim.GetName())
 		}
 	}
-	return remedies
+	return append(remedies, r.poolRemedies()...)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -26,10 +27,10 @@ func amendSnapshot(r io.Reader, w io.Writer) (bool, error) {
 func distrust(store *state.Store) bool {
 	changed, view := metal.Distrust(store), store.View()
 	for v := range view.Volumes("") {
-		if v.GetIntent() != nil {
-			v = proto.CloneOf(v)
-			v.Intent, changed = nil, true
-			store.Update(view.Revision(), time.Now(), func(tx *state.Tx) { tx.PutVolume(v) })
+		next := proto.CloneOf(volumes.Distrust(v))
+		if next.Intent = nil; !proto.Equal(next, v) {
+			changed = true
+			store.Update(view.Revision(), time.Now(), func(tx *state.Tx) { tx.PutVolume(next) })
 		}
 	}
 	return changed

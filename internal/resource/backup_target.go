@@ -1,6 +1,13 @@
 package resource
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"cmp"
+	"regexp"
+	"strings"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
 // BackupTarget is the kind "backup_target".
 var BackupTarget = &Kind[*berthv1.BackupTarget]{
@@ -8,5 +15,22 @@ var BackupTarget = &Kind[*berthv1.BackupTarget]{
 		Name: "backup_target", Description: "A place for backups.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
 	},
-	Example: &berthv1.BackupTarget{Location: "/mnt/backups", Credentials: "default/backups"},
+	Example:  &berthv1.BackupTarget{Location: "/mnt/backups", Credentials: "default/backups"},
+	Validate: validateTarget,
+	Columns:  []Column[*berthv1.BackupTarget]{{"location", (*berthv1.BackupTarget).GetLocation}},
+}
+
+var s3Location = regexp.MustCompile(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128}){0,8}/?$`)
+
+func validateTarget(t *berthv1.BackupTarget) error {
+	var err error
+	switch location := t.GetLocation(); {
+	case strings.HasPrefix(location, "/"):
+		err = checkDirectory("location", location)
+	case strings.Contains(location, "@"): // the error must not repeat a password
+		err = problem.New(problem.Invalid, "location", "the location contains credentials").WithRemedy("put them in the variable that credentials names")
+	default:
+		err = matchAll("location", s3Location, "s3:https://s3.example.com/bucket/berth", location)
+	}
+	return cmp.Or(err, matchAll("credentials", objectRef, "default/backups", t.GetCredentials()), matchAll("namespaces", validName, "default", t.GetNamespaces()...))
 }

@@ -1,12 +1,173 @@
 package resource
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
 
-// StoragePool is the kind "storage_pool".
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// StoragePool is the kind "storage_pool". Its values reach command lines and mount options on every
+// node, so each must match a narrow pattern.
 var StoragePool = &Kind[*berthv1.StoragePool]{
 	Info: Info{
 		Name: "storage_pool", Description: "Storage in which volumes are created.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"storage_pool"},
 	},
-	Example: &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.11"}}, Credentials: "default/ceph"},
+	Example:  &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.11"}}, Credentials: "default/ceph"},
+	Validate: validatePool,
+	Columns: []Column[*berthv1.StoragePool]{
+		{"type", PoolType},
+		{"storage", func(p *berthv1.StoragePool) string {
+			return cmp.Or(p.GetLocal().GetPath(), p.GetRbd().GetPool(), p.GetFilesystem().GetSource(), p.GetCsi().GetPlugin(), strconv.Itoa(len(p.GetLun().GetWwids()))+" LUNs")
+		}},
+	},
+}
+
+// maxPoolItems limits each list in a pool.
+const maxPoolItems = 512
+
+const (
+	hostPattern = `([A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?|\[[0-9A-Fa-f:.]{2,45}\])`
+	portPattern = `(:[0-9]{1,5})?`
+	pathPattern = `/[A-Za-z0-9._+@/-]{0,512}`
+)
+
+var (
+	storagePath  = regexp.MustCompile(`^` + pathPattern + `$`)
+	objectRef    = regexp.MustCompile(`^[a-z0-9-]{1,64}/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	cephMonitor  = regexp.MustCompile(`^` + hostPattern + portPattern + `$`)
+	cephName     = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
+	mountOption  = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
+	lunWWID      = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
+	lunTarget    = regexp.MustCompile(`^(iscsi|nvme\+tcp)://` + hostPattern + portPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
+	csiParameter = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
+	// mountSources has the pattern and an example for each type of filesystem.
+	mountSources = map[string]struct {
+		pattern *regexp.Regexp
+		example string
+	}{
+		"nfs":     {regexp.MustCompile(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
+		"cephfs":  {regexp.MustCompile(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `){0,8}:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
+		"cifs":    {regexp.MustCompile(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
+		"mounted": {storagePath, "/mnt/shared"},
+	}
+	// secretOptions would show a secret in the API, and unsafeOptions change what is mounted, or let
+	// writes fail or get lost.
+	secretOptions = []string{"pass", "password", "password2", "secret", "secretfile", "credentials", "cred", "key"}
+	unsafeOptions = []string{"bind", "rbind", "move", "remount", "loop", "helper", "uhelper", "suid", "dev", "ro", "bg", "soft", "softerr", "conf"}
+)
+
+// PoolType returns the name of a pool's backend block, or "" if it has none.
+func PoolType(p *berthv1.StoragePool) string { return strings.Join(poolTypes(p), ",") }
+
+func poolTypes(p *berthv1.StoragePool) (types []string) {
+	for name, set := range map[string]bool{
+		"local": p.GetLocal() != nil, "rbd": p.GetRbd() != nil, "filesystem": p.GetFilesystem() != nil, "lun": p.GetLun() != nil, "csi": p.GetCsi() != nil,
+	} {
+		if set {
+			types = append(types, name)
+		}
+	}
+	slices.Sort(types)
+	return types
+}
+
+// matchAll returns an error unless the values match a pattern and differ from each other.
+func matchAll(field string, pattern *regexp.Regexp, example string, values ...string) error {
+	if len(values) > maxPoolItems {
+		return problem.New(problem.Invalid, field, "the list has %d items; the limit is %d", len(values), maxPoolItems)
+	}
+	for i, value := range values {
+		if !pattern.MatchString(value) || slices.Contains(strings.Split(value, "/"), "..") {
+			return problem.New(problem.Invalid, field, "invalid value %.80q", value).WithRemedy("use a value such as %q", example)
+		}
+		if slices.Contains(values[:i], value) {
+			return problem.New(problem.Invalid, field, "%q is listed twice", value)
+		}
+	}
+	return nil
+}
+
+// checkDirectory returns an error unless dir is a clean, absolute path outside the system's directories.
+func checkDirectory(field, dir string) error {
+	if err := matchAll(field, storagePath, "/mnt/storage", dir); err != nil {
+		return err
+	}
+	top, _, _ := strings.Cut(dir[1:], "/")
+	if path.Clean(dir) != dir || slices.Contains([]string{"", "bin", "boot", "dev", "etc", "lib", "proc", "sbin", "sys", "usr"}, top) {
+		return problem.New(problem.Invalid, field, "%q is not a clean path, or belongs to the operating system", dir).WithRemedy(`use a directory such as "/mnt/storage"`)
+	}
+	return nil
+}
+
+func validatePool(p *berthv1.StoragePool) (err error) {
+	if types := poolTypes(p); len(types) != 1 {
+		return problem.New(problem.Invalid, "spec", "the pool has %d of the blocks local, rbd, filesystem, lun and csi", len(types)).WithRemedy("give it exactly one")
+	}
+	switch {
+	case p.GetLocal() != nil:
+		if err = checkDirectory("local.path", p.GetLocal().GetPath()); err == nil && p.GetCredentials() != "" {
+			err = problem.New(problem.Invalid, "credentials", "a local pool has no credentials")
+		}
+	case p.GetRbd() != nil:
+		rbd := p.GetRbd()
+		err = cmp.Or(matchAll("rbd.monitors", cephMonitor, "192.0.2.11:3300", rbd.GetMonitors()...), checkPorts("rbd.monitors", rbd.GetMonitors()),
+			matchAll("rbd.pool", cephName, "rbd", cmp.Or(rbd.GetPool(), "rbd")), matchAll("rbd.user", cephName, "berth", cmp.Or(rbd.GetUser(), "admin")))
+	case p.GetFilesystem() != nil:
+		err = validateFilesystem(p.GetFilesystem())
+	case p.GetLun() != nil:
+		err = cmp.Or(matchAll("lun.wwids", lunWWID, "36001405a1b2c3d4e5f60718293a4b5c6", p.GetLun().GetWwids()...),
+			matchAll("lun.targets", lunTarget, "iscsi://192.0.2.21:3260/iqn.2020-01.com.example:disks", p.GetLun().GetTargets()...))
+	default:
+		err = cmp.Or(matchAll("csi.plugin", objectRef, "default/plugin", p.GetCsi().GetPlugin()),
+			matchAll("csi.parameters", csiParameter, "fstype", slices.Sorted(maps.Keys(p.GetCsi().GetParameters()))...))
+	}
+	if err == nil && p.GetCredentials() != "" {
+		err = matchAll("credentials", objectRef, "default/ceph", p.GetCredentials())
+	}
+	return cmp.Or(err, matchAll("namespaces", validName, "default", p.GetNamespaces()...))
+}
+
+// checkPorts checks the ports, and the addresses in brackets, of values that match cephMonitor.
+func checkPorts(field string, addresses []string) error {
+	for _, address := range addresses {
+		host, port := address, "1"
+		if i := strings.LastIndexByte(address, ':'); i > strings.LastIndexByte(address, ']') {
+			host, port = address[:i], address[i+1:]
+		}
+		n, portErr := strconv.ParseUint(port, 10, 16)
+		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); portErr != nil || n == 0 || host[0] == '[' && err != nil {
+			return problem.New(problem.Invalid, field, "invalid address %q", address)
+		}
+	}
+	return nil
+}
+
+func validateFilesystem(fs *berthv1.FilesystemPool) error {
+	source, known := mountSources[fs.GetType()]
+	if !known {
+		return problem.New(problem.Invalid, "filesystem.type", "unknown type %.80q", fs.GetType())
+	}
+	for _, option := range fs.GetOptions() {
+		switch name, _, _ := strings.Cut(option, "="); {
+		case slices.Contains(secretOptions, name):
+			return problem.New(problem.Invalid, "filesystem.options", "the option %s would expose a secret", name).WithRemedy("put it in the variable that credentials names")
+		case slices.Contains(unsafeOptions, name):
+			return problem.New(problem.Invalid, "filesystem.options", "the option %s is not safe for volumes", name).WithRemedy("remove it")
+		case fs.GetType() == "mounted":
+			return problem.New(problem.Invalid, "filesystem.options", `Berth does not mount a filesystem of the type "mounted"`).WithRemedy("remove the options")
+		}
+	}
+	if fs.GetType() == "mounted" {
+		return checkDirectory("filesystem.source", fs.GetSource())
+	}
+	return cmp.Or(matchAll("filesystem.source", source.pattern, source.example, fs.GetSource()), matchAll("filesystem.options", mountOption, "vers=4.1", fs.GetOptions()...))
 }

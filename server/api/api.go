@@ -35,6 +35,7 @@ import (
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/internal/usage"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -109,6 +110,7 @@ type API struct {
 	images     *images.Store
 	keyring    *keyring.Keyring
 	metal      *metal.Controller
+	volumes    *volumes.Manager
 	exportKeys func() []byte
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
@@ -155,7 +157,7 @@ func New(c Config) (*API, error) {
 	if a.cluster = c.Cluster; a.cluster == nil {
 		a.cluster = &trust.Service{Store: c.Store}
 	}
-	a.metal = a.newMachineController()
+	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}

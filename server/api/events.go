@@ -13,6 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -187,6 +188,9 @@ func eventOf(c state.Change) *berthv1.Event {
 		}
 		if machine, ok := item.(*berthv1.Machine); ok {
 			item = machine.Public()
+		}
+		if v, ok := item.(*berthv1.Volume); ok {
+			item = volumerules.Public(v)
 		}
 		m := item.ProtoReflect()
 		for i := range eventItems.Len() {

@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -56,7 +57,9 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 			}
 		}
 	}
-	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: used.Quota()}, nil
+	total := used.Quota()
+	total.StorageMib = volumerules.NamespaceMiB(view, ns.GetName())
+	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: total}, nil
 }
 
 func findNamespace(view *state.View, name string) (*berthv1.Namespace, error) {

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -120,7 +121,8 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 		planned = q.GetPlanned()
 	}
 	change := &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}
-	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), q.GetPlanned())); err != nil {
+	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), q.GetPlanned()),
+		volumerules.CheckResource(view, change)); err != nil {
 		return nil, err
 	}
 	stored := withColumns(kind, view.Resource(ref))

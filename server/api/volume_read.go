@@ -10,7 +10,10 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 type volumeService struct {
@@ -31,14 +34,17 @@ func (s volumeService) ListVolumes(ctx context.Context, q *berthv1.ListVolumesRe
 		namespace = ""
 	}
 	return read(ctx, s.a, q, volumeTopics, func(view *state.View) (*berthv1.ListVolumesResponse, error) {
-		all := slices.AppendSeq(hostVolumes(view), view.Volumes(namespace))
+		all := slices.AppendSeq(hostVolumes(view), volumerules.Live(view, namespace))
+		if q.GetDeleted() {
+			all = volumes.Bin(view, namespace)
+		}
 		all = slices.DeleteFunc(all, func(v *berthv1.Volume) bool {
 			return !strings.HasPrefix(v.GetName(), p.prefix) || volumeKey(v) < p.from
 		})
 		slices.SortFunc(all, func(a, b *berthv1.Volume) int { return cmp.Compare(volumeKey(a), volumeKey(b)) })
 		page, next, err := p.page(ctx, func(yield func(*berthv1.Volume) bool) {
 			for _, v := range all {
-				if !yield(describeVolume(view, v)) {
+				if !yield(s.withUsage(describeVolume(view, v))) {
 					return
 				}
 			}
@@ -52,8 +58,12 @@ func volumeKey(v *berthv1.Volume) string {
 }
 
 func (s volumeService) GetVolume(ctx context.Context, q *berthv1.GetVolumeRequest) (*berthv1.Volume, error) {
+	if v := volumerules.Find(s.a.store.View(), namespaceOf(q), q.GetName()); v != nil && q.GetIndex() == 0 && !q.GetStale() {
+		s.a.volumes.Stat(ctx, v)
+	}
 	return read(ctx, s.a, q, volumeTopics, func(view *state.View) (*berthv1.Volume, error) {
-		return findVolume(view, namespaceOf(q), q.GetName(), q.GetNode())
+		v, err := findVolume(view, namespaceOf(q), q.GetName(), q.GetNode())
+		return s.withUsage(v), err
 	})
 }
 
@@ -73,10 +83,21 @@ func hostVolumes(view *state.View) (all []*berthv1.Volume) {
 // describeVolume returns a copy of v with its claims. The copy is marked unavailable if its node
 // is not ready.
 func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
-	v = proto.CloneOf(v)
-	v.Claims = view.VolumeClaims(v)
+	if v = proto.CloneOf(volumerules.Public(v)); v.GetSpec() == nil {
+		v.Claims = view.VolumeClaims(v)
+	}
+	for _, c := range volumerules.Claims(view, v) {
+		v.Claims = append(v.Claims, &berthv1.VolumeClaim{AllocId: c.Alloc.GetId(), AllocName: c.Alloc.Name(), Namespace: v.GetNamespace(), Access: c.Access})
+	}
+	if due := volumes.BackupDue(v); !due.IsZero() {
+		v.State.BackupDueTime = timestamppb.New(due)
+	}
 	switch node := view.Node(v.GetNodeId()); {
 	case v.GetStatus() != berthv1.Volume_ready:
+	case v.GetSpec() != nil && (node != nil || v.GetNodeId() == ""):
+		if reason := volumes.Unavailable(view, v); reason != "" {
+			v.Status, v.StatusReason = berthv1.Volume_unavailable, reason
+		}
 	case node == nil:
 		v.Status, v.StatusReason = berthv1.Volume_unavailable, "the node was removed"
 	case node.GetStatus() != berthv1.Node_ready:

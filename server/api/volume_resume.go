@@ -20,9 +20,11 @@ const (
 	volumePoll = 2 * time.Second
 	// volumeOrderTimeout limits one attempt. Deleting many files is slow.
 	volumeOrderTimeout = 10 * time.Minute
-	volumeWorkers      = 8
+	// volumeWorkers allows for orders that copy a volume or wait for a hung pool.
+	volumeWorkers = 64
 )
 
+// volumeID identifies a named volume. nodeID is empty for a volume in a pool.
 type volumeID struct{ namespace, name, nodeID string }
 
 func idOfVolume(v *berthv1.Volume) volumeID {
@@ -47,11 +49,13 @@ func (l *volumeLocks) tryLock(key volumeID) (unlock func(), busy <-chan struct{}
 	return func() { l.held.Delete(key); close(released) }, nil
 }
 
-// RunVolumes finishes interrupted creations and deletions of volumes until ctx is cancelled. The
-// leader runs it in each term.
+// RunVolumes reconciles the volumes in pools, and finishes interrupted creations and deletions of
+// other volumes, until ctx is cancelled. The leader runs it in each term.
 func (a *API) RunVolumes(ctx context.Context) {
 	addUnfinished := func(v *berthv1.Volume, add func(volumeID)) {
-		if v.GetIntent() != nil {
+		if v.GetSpec() != nil {
+			add(volumeID{namespace: v.GetNamespace(), name: v.GetName()})
+		} else if v.GetIntent() != nil {
 			add(idOfVolume(v))
 		}
 	}
@@ -71,11 +75,17 @@ func (a *API) RunVolumes(ctx context.Context) {
 		Name: "volumes", Log: a.logger, Workers: volumeWorkers, MaxBackoff: 10 * time.Second,
 		Reconcile: volumeService{a: a}.resume, Sources: []controller.Source[volumeID]{feed.Run},
 	}
+	var wg sync.WaitGroup
+	wg.Go(func() { a.volumes.Run(ctx) })
 	c.Run(ctx)
+	wg.Wait()
 }
 
 // resume repeats the order for a volume that has an intent.
 func (s volumeService) resume(ctx context.Context, key volumeID) (time.Duration, error) {
+	if key.nodeID == "" {
+		return s.a.volumes.Reconcile(ctx, key.namespace, key.name)
+	}
 	unlock, _ := s.a.volumeLocks.tryLock(key)
 	if unlock == nil {
 		return volumePoll, nil

@@ -25,6 +25,9 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 	if _, err := findNamespace(view, q.GetNamespace()); err != nil {
 		return nil, err
 	}
+	if q.GetSpec() != nil {
+		return s.createInPool(ctx, view, q)
+	}
 	node, err := nodeForVolume(view, q.GetNode())
 	if err != nil {
 		return nil, err
@@ -33,7 +36,7 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 		if err := checkUnsizedVolume(ctx, view, q.GetNamespace()); err != nil {
 			return nil, err
 		}
-		if err := checkCount(ctx, view, "volume", q.GetNamespace(), view.Volumes(q.GetNamespace())); err != nil {
+		if err := checkVolumeCount(ctx, view, q.GetNamespace()); err != nil {
 			return nil, err
 		}
 	}
@@ -78,6 +81,9 @@ func (s volumeService) DeleteVolume(ctx context.Context, q *berthv1.DeleteVolume
 	switch {
 	case err != nil:
 		return nil, err
+	case v.GetSpec() != nil:
+		kept, err := s.a.volumes.Delete(ctx, v, q.GetPurge(), q.GetForce())
+		return &berthv1.DeleteVolumeResponse{DataKept: kept}, err
 	case v.GetType() == berthv1.VolumeHost:
 		return nil, problem.New(problem.Invalid, "name", "%q is a host volume, which Berth never deletes", v.GetName()).
 			WithRemedy("remove it from host_volumes in the configuration of node %s", v.GetNodeName())

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/rows"
 	"github.com/berthd/berth/server/state"
 )
@@ -113,6 +114,9 @@ func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool
 				return nil
 			}
 		}
+	}
+	if volumes.UsesImage(view, id, image) {
+		return nil
 	}
 	return problem.New(problem.Denied, "image", "no allocation on node %s uses image %q", id, image)
 }

@@ -25,6 +25,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -118,6 +119,7 @@ type Dispatcher struct {
 	reports       *reports
 	liveness      *liveness
 	streams       *streams
+	volumes       *volumes.Manager
 	startRevision uint64 // lower bound on the revision of every session
 	// encodeSlots limits the sessions that encode assignments concurrently. Without it, updates for a
 	// thousand nodes make a thousand goroutines runnable, and the next proposal waits behind them.
@@ -146,6 +148,9 @@ func New(cfg Config) *Dispatcher {
 		encodeSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
 		sessions: map[string]*session{}, closed: map[string]struct{}{},
 	}
+	d.volumes = volumes.New(volumes.Config{Store: cfg.Store, Keyring: cfg.Keyring, Propose: func(ctx context.Context, e *berthv1.LogEntry) (fsm.Result, error) {
+		return d.cfg.Proposer.Propose(ctx, e)
+	}})
 	d.reports = newReports(d.log, d.proposeReports)
 	return d
 }

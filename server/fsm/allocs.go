@@ -61,6 +61,7 @@ func (a *applier) applyPlan(p *berthv1.Plan) error {
 	if err := a.checkRows(p.GetRows()); err != nil {
 		return err
 	}
+	defer a.deductVolumes()
 	if p.GetAtomic() {
 		if err := a.applyGang(p); err != nil {
 			return err
@@ -171,6 +172,9 @@ func (a *applier) reserve(alloc *berthv1.Alloc) error {
 	if err := a.checkAttachments(job.GroupNamed(alloc.GetGroup()), alloc, alloc.GetAssignment().GetAttachments()); err != nil {
 		return err
 	}
+	if _, err := a.bindVolumes(alloc, nil); err != nil {
+		return err
+	}
 	alloc.NodeName = node.GetName()
 	return a.grants.hold(alloc)
 }
@@ -209,6 +213,8 @@ func (a *applier) placeableNode(id string) (*berthv1.Node, error) {
 // place stores an allocation that passed reserve. The allocation belongs to the log entry, so it
 // is not copied.
 func (a *applier) place(n *berthv1.Alloc) {
+	volumes, _ := a.bindVolumes(n, nil) // reserve has checked them
+	a.recordClaims(volumes)
 	n.CreateRevision, n.ModifyRevision, n.AssignRevision = a.Revision(), a.Revision(), a.Revision()
 	n.CreateTime = a.timestamp
 	n.ModifyTime = a.timestamp
@@ -285,7 +291,8 @@ func (a *applier) changeAlloc(c *berthv1.AllocChange) {
 // lists them.
 func (a *applier) collect(cmd *berthv1.Collected) {
 	for _, id := range cmd.GetAllocIds() {
-		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) {
+		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) &&
+			!a.movesVolume(alloc.Namespace(), alloc.Assignment()) {
 			a.DeleteAlloc(id)
 		}
 	}

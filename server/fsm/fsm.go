@@ -176,6 +176,8 @@ type applier struct {
 	timestamp *timestamppb.Timestamp // time of the entry, shared by all objects that it writes
 	refused   []Refusal
 	reserved  map[string]*berthv1.Reservation // by node; nil until first needed
+	// resizedNodes holds the nodes whose volumes in the local pool have changed; see deductVolumes.
+	resizedNodes map[string]bool
 }
 
 func (a *applier) apply(entry *berthv1.LogEntry) error {
@@ -225,6 +227,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.scheduleRun(f.ScheduleRun)
 	case *berthv1.LogEntry_VolumeChanged:
 		return a.changeVolume(f.VolumeChanged)
+	case *berthv1.LogEntry_PoolVolumeChanged:
+		return a.changePoolVolume(f.PoolVolumeChanged)
 	case *berthv1.LogEntry_ImageRegistered:
 		return a.registerImage(f.ImageRegistered)
 	case *berthv1.LogEntry_ImageDeleted:

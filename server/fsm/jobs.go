@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/depends"
+	"github.com/berthd/berth/server/internal/volumerules"
 )
 
 func timestamp(t time.Time) *timestamppb.Timestamp { return timestamppb.New(t) }
@@ -208,6 +209,10 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
 	for v := range a.Volumes(cmd.GetName()) {
+		if volumerules.Deleted(v) {
+			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
+				WithRemedy("run berth recycle delete -namespace %s %s", cmd.GetName(), v.GetState().GetId())
+		}
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
 			WithRemedy("run berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}

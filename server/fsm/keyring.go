@@ -28,6 +28,11 @@ func (a *applier) setKeyring(next *berthv1.Keyring) error {
 			return err
 		}
 	}
+	for v := range a.Volumes("") {
+		if err := checkVolumeKey(next, v); err != nil {
+			return err
+		}
+	}
 	a.PutKeyring(next)
 	return nil
 }

@@ -10,6 +10,9 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	if node.GetId() == "" || node.GetName() == "" {
 		return problem.New(problem.Invalid, "node", "the node has no ID or no name")
 	}
+	if mib := a.volumeMiB(node.GetId()); mib != node.GetVolumeMib() {
+		node = cloneWith(node, func(n *berthv1.Node) { n.VolumeMib = mib })
+	}
 	hardware, err := a.grants.hardware.Of(node)
 	if err != nil {
 		return err

@@ -22,7 +22,16 @@ func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if err := a.checkAttachments(job.GroupNamed(stored.GetGroup()), stored, c.GetAssignment().GetAttachments()); err != nil {
 		return err
 	}
-	return a.grants.swap(stored, c.GetAssignment())
+	next := stored.ShallowCopy()
+	next.Assignment, next.JobVersion, next.Incoming = c.GetAssignment(), c.GetJobVersion(), false
+	volumes, err := a.bindVolumes(next, stored.GetAssignment())
+	if err == nil {
+		err = a.grants.swap(stored, c.GetAssignment())
+	}
+	if err == nil {
+		a.recordClaims(volumes)
+	}
+	return err
 }
 
 // swap replaces an allocation's grant, and keeps the old one on error. Any increase is charged to

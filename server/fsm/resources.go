@@ -1,17 +1,19 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/volumerules"
 )
 
 func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 	stored := a.Resource(cmd.GetRef())
-	if err := resourcerules.Check(a, cmd, nil); err != nil {
+	if err := cmp.Or(resourcerules.Check(a, cmd, nil), volumerules.CheckResource(a, cmd)); err != nil {
 		return err
 	}
 	next := &berthv1.Resource{

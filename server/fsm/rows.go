@@ -73,6 +73,7 @@ type placerGrant struct {
 	claims      []*berthv1.VolumeGrant
 	use         scheduler.Use // only if the namespace has a quota
 	err         error
+	pooled      bool // a claim is on a volume in a pool
 }
 
 // placeRows places rows that have already been validated.
@@ -138,6 +139,7 @@ func (p *rowPlacer) Grant(a *berthv1.Assignment, wire string) {
 	g := &p.grants[len(p.grants)-1]
 	g.number, g.claims = p.writer.Grant(a, wire), a.GetVolumes()
 	g.attachments = a.GetAttachments()
+	g.pooled = slices.ContainsFunc(g.claims, inPool)
 	if p.applier.grants.quotas.Counts(p.cohort.Namespace) {
 		g.use = scheduler.UseOf(a)
 	}
@@ -165,6 +167,12 @@ func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv
 	if err == nil {
 		err = p.reserve(n, g)
 	}
+	var volumes []*berthv1.Volume
+	if err == nil && g.pooled {
+		if volumes, err = p.bindVolumes(p.claimant(id, n, g, index, extra), nil); err != nil {
+			n.usage.Remove(&g.Grant)
+		}
+	}
 	if err == nil && !p.writer.Place(id, &n.OnNode, index, g.number, extra) {
 		n.usage.Remove(&g.Grant)
 		err = errAllocExists(id.String())
@@ -177,9 +185,18 @@ func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv
 		p.refused = append(p.refused, Refusal{AllocID: id.String(), Reason: err})
 		return
 	}
+	p.recordClaims(volumes)
 	p.applier.grants.quotas.HoldUse(p.cohort.Namespace, n.ID, &g.use)
 	if !extra.GetIncoming() {
 		p.setSuccessor(extra.GetPreviousAlloc(), id.String)
+	}
+}
+
+// claimant returns the fields of a row that bindVolumes reads.
+func (p *rowPlacer) claimant(id rows.ID, n *placerNode, g *placerGrant, index uint32, extra *berthv1.Alloc) *berthv1.Alloc {
+	return &berthv1.Alloc{
+		Id: id.String(), Namespace: p.cohort.Namespace, Job: p.cohort.Job, JobVersion: p.cohort.JobVersion, Group: p.cohort.Group, Index: index,
+		NodeId: n.ID, Assignment: &berthv1.Assignment{Volumes: g.claims}, PreviousAlloc: extra.GetPreviousAlloc(), Incoming: extra.GetIncoming(),
 	}
 }
 

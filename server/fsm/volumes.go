@@ -15,6 +15,8 @@ import (
 func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	stored := a.Volume(cmd.GetNamespace(), cmd.GetName(), cmd.GetNodeId())
 	switch action := cmd.GetAction(); {
+	case stored.GetSpec() != nil:
+		return problem.New(problem.Exists, "name", "volume %q already exists in a pool", cmd.GetName()).WithRemedy("choose another name")
 	case action == berthv1.VolumeChanged_create:
 		if err := a.reserveVolume(cmd, stored); err != nil {
 			return err
@@ -62,7 +64,7 @@ func (a *applier) reserveVolume(cmd *berthv1.VolumeChanged, stored *berthv1.Volu
 
 // inService reports whether jobs that name the volume resolve to v.
 func inService(v *berthv1.Volume) bool {
-	return v.GetStatus() == berthv1.Volume_ready || v.GetStatus() == berthv1.Volume_unavailable
+	return v.GetSpec() != nil || v.GetStatus() == berthv1.Volume_ready || v.GetStatus() == berthv1.Volume_unavailable
 }
 
 func (a *applier) newVolume(namespace, name string, node *berthv1.Node) *berthv1.Volume {
@@ -134,7 +136,7 @@ func (a *applier) syncVolumes(node *berthv1.Node) {
 	}
 	for _, v := range slices.Collect(a.VolumesOn(node.GetId())) {
 		switch status := v.GetStatus(); {
-		case node.Volume(v.GetNamespace(), v.GetName()) != nil:
+		case v.GetSpec() != nil, node.Volume(v.GetNamespace(), v.GetName()) != nil:
 		case status == berthv1.Volume_deleting, status == berthv1.Volume_conflict:
 			a.DeleteVolume(v)
 		case status == berthv1.Volume_ready:
@@ -155,6 +157,9 @@ func (a *applier) syncVolumes(node *berthv1.Node) {
 // recordVolume records that a node has a named volume, and returns the volume's status.
 func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) berthv1.Volume_Status {
 	v := a.Volume(reported.GetNamespace(), reported.GetName(), node.GetId())
+	if v.GetSpec() != nil {
+		return berthv1.Volume_conflict
+	}
 	if v == nil {
 		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)
 	}
@@ -173,7 +178,7 @@ func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) ber
 func (a *applier) checkVolumes(nodeID string, claims []*berthv1.VolumeGrant) error {
 	for _, claim := range claims {
 		node := a.Node(nodeID)
-		if reason := scheduler.VolumeRefuses(node, claim); reason != "" {
+		if reason := scheduler.VolumeRefuses(node, claim); reason != "" && !inPool(claim) {
 			return problem.New(problem.Conflict, "node "+node.GetName(), "%s", reason)
 		}
 	}

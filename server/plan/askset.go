@@ -11,7 +11,9 @@ import (
 
 // askSet is a set of asks that the scheduler can treat as interchangeable.
 type askSet struct {
-	group      *scheduler.Group
+	group *scheduler.Group
+	// unbound is the group before it was bound to volumes in pools, or nil if it has none.
+	unbound    *scheduler.Group
 	asks       []reconcile.Ask // placed in this order
 	remaining  int             // number of instances
 	compileErr error           // why the group does not compile

@@ -98,6 +98,7 @@ func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
 
 func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bool) {
 	l.noteFreedCapacity(c)
+	l.wakeVolumeJobs(c, now)
 	switch c.Table {
 	case state.TableNodes:
 		before, _ := c.Before().(*berthv1.Node)
@@ -126,6 +127,9 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		if j := l.jobs[jobKey{after.GetNamespace(), after.GetJob()}]; j != nil && deploymentChanged(before, after) {
 			l.schedule(j, now, berthv1.Evaluation_job_changed)
 		}
+	case state.TableVolumes:
+		v, _ := c.Before().(*berthv1.Volume)
+		l.drains.allocEnded(v.GetNodeId())
 	case state.TableNamespaces:
 		l.quotas.changed[c.Key()] = true
 	case state.TableReservations:

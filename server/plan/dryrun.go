@@ -75,7 +75,11 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
-	sets := groupAsks(result.Asks, compiler(j, next))
+	sets := splitByVolume(view, j.key.namespace, groupAsks(result.Asks, compiler(j, next)))
+	d.binder = binder{view: view, fleet: fleet, now: now, listening: in.Listening}
+	for _, set := range sets {
+		d.binder.bindSet(set)
+	}
 	if sets = d.withholdUnaddressed(view, sets); len(sets) == 0 {
 		return result.Groups, nil
 	}
@@ -93,6 +97,7 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 			if set = d.resize(set); set.remaining == 0 {
 				continue
 			}
+			d.binder.bindSet(set)
 		}
 		d.place([]*askSet{set}, set.group.Gang)
 	}
@@ -180,6 +185,7 @@ func (d *dryRun) resize(set *askSet) *askSet {
 
 // dryRun holds a private fleet and the outcomes of the placements on it.
 type dryRun struct {
+	binder    binder
 	occupancy *occupancy
 	spec      *berthv1.Job
 	config    *berthv1.SchedulerConfig

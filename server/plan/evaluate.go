@@ -54,7 +54,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,
 		changes: result.Changes, evals: j.evals, now: now,
-		asks:       groupAsks(result.Asks, compiler(j, spec)),
+		asks:       splitByVolume(l.view, j.key.namespace, groupAsks(result.Asks, compiler(j, spec))),
 		deployment: result.Deployment, unplaced: result.Held,
 	}
 	for _, g := range result.Groups {
@@ -104,6 +104,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 	w.changes = w.changes[n:]
 	for n < slice && len(w.asks) > 0 {
 		set := w.asks[0]
+		l.bindVolumes(j, w.asks[:1])
 		if set.resizes && set.compileErr == nil && !l.paused {
 			n += l.resize(j, b, set, slice-n)
 			if set.remaining == 0 {
@@ -130,6 +131,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			l.block(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})
 			w.asks = w.asks[1:]
 		case w.spec.GetGang():
+			l.bindVolumes(j, w.asks[1:])
 			n += l.placeGang(j, b, w.asks)
 			w.asks = nil
 		case set.group.Gang:

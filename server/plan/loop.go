@@ -168,6 +168,8 @@ type queueState struct {
 	head *head
 	// claims holds the claims by node.
 	claims map[string][]*claim
+	// volumeJobs holds the jobs that may be waiting for volumes. See volumes.go.
+	volumeJobs map[jobKey]bool
 	// claimants holds the jobs that have claims.
 	claimants map[*job]struct{}
 	// tick counts the changes that free capacity or quota.
@@ -181,7 +183,7 @@ type queueState struct {
 func newQueueState() queueState {
 	return queueState{
 		blocked: queue.New(), dirtyNodes: map[string]*change{}, dirtyQuotas: map[string]*change{}, yielded: map[*job]struct{}{},
-		claims: map[string][]*claim{}, claimants: map[*job]struct{}{}, epoch: 1,
+		claims: map[string][]*claim{}, volumeJobs: map[jobKey]bool{}, claimants: map[*job]struct{}{}, epoch: 1,
 	}
 }
 

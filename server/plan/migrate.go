@@ -117,6 +117,9 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 	if err != nil {
 		return none, err
 	}
+	if usesPools(l.view, spec.GetNamespace(), g) {
+		compiled = l.binder(time.Now()).bind(compiled, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Incoming: true}, nil)
+	}
 	ask := &scheduler.Ask{Group: compiled, Count: 1, Excluded: []string{a.GetNodeId()}, Leaving: []string{a.GetNodeId()}}
 	if node != "" {
 		if node == a.GetNodeId() {

@@ -23,6 +23,9 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 	case hold.isHead:
 		limit = 1 // check each instance against the quota held for the job at the head of the queue
 	}
+	if set.unbound != nil {
+		limit = 1 // the next instance depends on this one's claims
+	}
 	onPreferred := l.placePreferred(j, b, set)
 	if o := j.work.outcomes[name]; o != nil {
 		o.Placed += uint32(onPreferred)

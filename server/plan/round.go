@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -24,7 +25,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		Node:       view.Node,
 		Feasible: func(g *berthv1.Group) []string {
 			if compiled, err := j.compile(spec, g); err == nil {
-				return fleet.Feasible(compiled)
+				return fleet.Feasible(bindForSystemJob(view, compiled, g))
 			}
 			return nil
 		},
@@ -32,6 +33,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 			compiled, err := j.compile(spec, g)
 			return err == nil && fleet.Allows(compiled, node)
 		},
+		Fences:     func(a *berthv1.Alloc) bool { return volumerules.Fences(view, a) },
 		Occupied:   occupied(view),
 		Now:        now,
 		NoRestarts: view.FeatureLevel() < 2,

@@ -84,7 +84,7 @@ func cellInto(g *topology.Grant, c *berthv1.CellGrant) error {
 // Machine converts a node's inventory. An error names the invalid part.
 func Machine(n *berthv1.Node) (*topology.Machine, error) {
 	hw := n.GetHardware()
-	m := topology.Machine{DiskMiB: hw.GetDiskMib(), BareMetal: n.IsMachine()}
+	m := topology.Machine{DiskMiB: hw.GetDiskMib() - min(hw.GetDiskMib(), n.GetVolumeMib()), BareMetal: n.IsMachine()}
 	if n.GetMinPort() > 65535 || n.GetMaxPort() > 65535 || m.DiskMiB > MaxMemory {
 		return nil, invalid("node "+n.GetName(), "port range %d-%d or disk size %d MiB is out of range", n.GetMinPort(), n.GetMaxPort(), m.DiskMiB)
 	}

@@ -177,3 +177,13 @@ func (req *Request) compileSplit(cells int) error {
 func invalid(field, format string, args ...any) error {
 	return problem.New(problem.Invalid, field, format, args...)
 }
+
+// WithVolumes returns a copy of the request with other claims.
+func (req *Request) WithVolumes(grants []*berthv1.VolumeGrant) *Request {
+	c := *req
+	c.Volumes, c.claims = grants, convert.AppendVolumeClaims(nil, grants...)
+	for _, grant := range grants {
+		c.Key += " " + grant.GetName() + " " + grant.GetPool()
+	}
+	return &c
+}

@@ -16,16 +16,20 @@ func machineLabel(m *berthv1.Machine) string { return "BMC password " + m.GetId(
 // SealBMCPassword returns a machine's password in its stored form. Like variables, it is stored in
 // plain text, without a key ID, until the cluster is secured.
 func (k *Keyring) SealBMCPassword(view *state.View, m *berthv1.Machine, password string) (*berthv1.Ciphertext, error) {
-	ring := view.Keyring()
+	return k.sealBytes(view.Keyring(), []byte(password), machineLabel(m))
+}
+
+// sealBytes encrypts a secret with the active key, if ring has one for that.
+func (k *Keyring) sealBytes(ring *berthv1.Keyring, secret []byte, label string) (*berthv1.Ciphertext, error) {
 	if !ring.Encrypts() {
-		return &berthv1.Ciphertext{Data: []byte(password)}, nil
+		return &berthv1.Ciphertext{Data: secret}, nil
 	}
 	id := ring.Active().GetId()
 	key, err := k.unwrap(ring, ring.Active().GetEncryptionKey(), encryptionLabel(id))
 	if err != nil {
 		return nil, err
 	}
-	data, err := seal(key, []byte(password), machineLabel(m))
+	data, err := seal(key, secret, label)
 	return &berthv1.Ciphertext{KeyId: id, Data: data}, err
 }
 

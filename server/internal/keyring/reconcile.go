@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumerules"
 )
 
 const (
@@ -39,7 +40,7 @@ func (k *Keyring) reconcile(ctx context.Context) error {
 	return cmp.Or(k.reencrypt(ctx), ignoreConflict(k.update(ctx, k.prune)))
 }
 
-// reencrypt encrypts every variable and BMC password with the active key.
+// reencrypt encrypts every variable, BMC password and volume key with the active key.
 func (k *Keyring) reencrypt(ctx context.Context) error {
 	view := k.cfg.Store.View()
 	ring := view.Keyring()
@@ -68,6 +69,11 @@ func (k *Keyring) reencrypt(ctx context.Context) error {
 	for m := range view.Machines("") {
 		if m.GetCredential().GetKeyId() != ring.Active().GetId() && ctx.Err() == nil {
 			group.Go(func() error { return k.reencryptMachine(ctx, view, m) })
+		}
+	}
+	for v := range view.Volumes("") {
+		if c := volumerules.Key(v); c != nil && c.GetKeyId() != ring.Active().GetId() && ctx.Err() == nil {
+			group.Go(func() error { return k.reencryptVolume(ctx, view, v) })
 		}
 	}
 	return cmp.Or(group.Wait(), ctx.Err())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -83,7 +84,7 @@ func Metadata(v *berthv1.Variable) *berthv1.Variable {
 	return v
 }
 
-// usage counts the variables and BMC passwords by the ID of their key, which is empty for plain text.
+// usage counts the variables, BMC passwords and volume keys by the ID of their key, which is empty for plain text.
 func usage(view *state.View) map[string]uint32 {
 	counts := map[string]uint32{}
 	for v := range view.VariablesFrom("", "") {
@@ -91,6 +92,11 @@ func usage(view *state.View) map[string]uint32 {
 	}
 	for m := range view.Machines("") {
 		counts[m.GetCredential().GetKeyId()]++
+	}
+	for v := range view.Volumes("") {
+		if c := volumerules.Key(v); c != nil {
+			counts[c.GetKeyId()]++
+		}
 	}
 	return counts
 }

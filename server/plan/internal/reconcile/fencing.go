@@ -5,6 +5,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumerules"
 )
 
 // An instance of a stateful group on an unreachable node may still be running. Its successor is
@@ -17,11 +18,13 @@ import (
 //   - All its data is on shared storage, and both disconnectMargin and the wait for the node
 //     (disconnect.go) have passed. The instance may still run, but the successor's agent waits for
 //     the storage lease before it starts.
+//   - All its data is in volumes whose pools have a fence, and the margin has passed. The instance is
+//     cut off from its volumes before the successor can open them.
 //
 // Without stop_after, the successor waits for the node or for an operator.
 
 // disconnectMargin allows for clock skew between servers and for slow agents.
-const disconnectMargin = 30 * time.Second
+const disconnectMargin = volumerules.SilenceMargin
 
 // mayRun reports whether an allocation that should have stopped may still be running.
 func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
@@ -47,7 +50,7 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 		return false
 	}
 	if !r.waitUntil(deadline, ok) {
-		r.change(a, lost(unreachableReason(g.spec)))
+		r.change(a, lost(r.unreachableReason(g, a)))
 		g.outcome.Stopped++
 		return false
 	}
@@ -55,7 +58,7 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 	if a.GetStatus() != berthv1.Alloc_unknown {
 		reason := reasonMayRun
 		if ok {
-			reason = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", deadline.UTC().Format(time.RFC3339), describeFence(g.spec))
+			reason = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", deadline.UTC().Format(time.RFC3339), r.describeFence(g, a))
 		}
 		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reason})
 	}
@@ -82,43 +85,41 @@ func (r *reconciler) fencedAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
 	if spec == nil {
 		spec = g.spec
 	}
-	after := spec.GetOnDisconnect().GetStopAfter().AsDuration()
-	down := r.Node(a.GetNodeId()).GetStatusTime().AsTime()
-	if spec.Leased() {
+	node := r.Node(a.GetNodeId())
+	switch down := node.GetStatusTime().AsTime(); {
+	case spec.Leased():
 		return down.Add(disconnectMargin), true // allows time for an agent that is only restarting
+	case r.fencedByPools(g, a):
+		return latest(latest(down, r.Listening).Add(disconnectMargin), r.defaultWait(node).turn.At), true
 	}
-	if after <= 0 {
-		return time.Time{}, false
-	}
-	return down.Add(after + maxStopTime(spec) + disconnectMargin), true
+	return volumerules.StoppedBy(spec, node)
+}
+
+// fencedByPools reports whether all of an allocation's data is in volumes whose pools have a fence.
+func (r *reconciler) fencedByPools(g *group, a *berthv1.Alloc) bool {
+	return r.Fences != nil && !g.keepsDisks() && r.Fences(a)
 }
 
 // describeFence describes the event that ends the wait for an instance on an unreachable node.
-func describeFence(g *berthv1.Group) string {
-	if g.Leased() {
+func (r *reconciler) describeFence(g *group, a *berthv1.Alloc) string {
+	if r.fencedByPools(g, a) {
+		return "it is cut off from its volumes"
+	}
+	if g.spec.Leased() {
 		return "a successor can wait for the lease on its disks"
 	}
 	return "its agent has stopped it (on_disconnect.stop_after)"
 }
 
 // unreachableReason returns the reason for marking an instance on an unreachable node as lost.
-func unreachableReason(g *berthv1.Group) string {
-	if g.Leased() {
+func (r *reconciler) unreachableReason(g *group, a *berthv1.Alloc) string {
+	if r.fencedByPools(g, a) {
+		return reasonNodeDown + "; it is cut off from its volumes before a successor opens them"
+	}
+	if g.spec.Leased() {
 		return reasonLeaseDecides
 	}
 	return reasonStoppedAway
-}
-
-// defaultKillTimeout matches the default in the schema.
-const defaultKillTimeout = 5 * time.Second
-
-// maxStopTime returns the longest time that an agent needs to stop a group's tasks in sequence.
-func maxStopTime(g *berthv1.Group) time.Duration {
-	d := g.GetShutdownDelay().AsDuration()
-	for _, t := range g.GetTasks() {
-		d += durationOr(t.GetKillTimeout(), defaultKillTimeout) + t.GetShutdownDelay().AsDuration()
-	}
-	return d
 }
 
 // explainHeld explains why an instance waits for a predecessor that may still be running.
@@ -134,7 +135,7 @@ func (r *reconciler) explainHeld(g *group, holder *berthv1.Alloc) *berthv1.Expla
 		Remedies: []string{fmt.Sprintf("reconnect %s, so that its agent reports the allocation's status", name)},
 	}
 	if at, ok := r.fencedAt(g, holder); ok {
-		x.Remedies = append(x.Remedies, fmt.Sprintf("wait until %s: by then %s", at.UTC().Format(time.RFC3339), describeFence(g.spec)))
+		x.Remedies = append(x.Remedies, fmt.Sprintf("wait until %s: by then %s", at.UTC().Format(time.RFC3339), r.describeFence(g, holder)))
 	}
 	x.Remedies = append(x.Remedies,
 		fmt.Sprintf("if the node is permanently gone: berth node remove %s", name),

@@ -33,6 +33,9 @@ type Input struct {
 	// Occupied reports whether a draining node has live allocations other than those of system
 	// jobs. It may be nil.
 	Occupied func(nodeID string) bool
+	// Fences reports whether storage pools can cut off an allocation from all volumes that it writes
+	// to. It may be nil.
+	Fences func(*berthv1.Alloc) bool
 	// Told reports whether a log entry in flight stops an allocation. It may be nil.
 	Told func(allocID string) bool
 	Now  time.Time

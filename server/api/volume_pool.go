@@ -1,0 +1,148 @@
+package api
+
+import (
+	"cmp"
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/state"
+)
+
+func (a *API) newVolumeManager() *volumes.Manager {
+	return volumes.New(volumes.Config{
+		Store: a.store, Propose: a.proposer.Propose, Keyring: a.keyring, VerifyLeader: a.leadership.VerifyLeader, Log: a.logger,
+		Open: func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (volumes.Stream, error) {
+			return a.streams.Open(ctx, nodeID, order)
+		},
+	})
+}
+
+// optionalNode returns a node, or nil if nameOrID is empty.
+func optionalNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	if nameOrID == "" {
+		return nil, nil
+	}
+	return findNode(view, nameOrID)
+}
+
+// describe returns the result of a change as the API shows it.
+func (s volumeService) describe(v *berthv1.Volume, err error) (*berthv1.Volume, error) {
+	if err != nil {
+		return nil, err
+	}
+	if v == nil {
+		return nil, problem.New(problem.NotFound, "name", "the volume was deleted meanwhile")
+	}
+	return s.withUsage(describeVolume(s.a.store.View(), v)), nil
+}
+
+// withUsage sets the last known usage in the result of describeVolume.
+func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
+	if v.GetState() != nil {
+		v.State.UsedMib = s.a.volumes.UsedMiB(v)
+	}
+	return v
+}
+
+func (s volumeService) createInPool(ctx context.Context, view *state.View, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
+	spec := proto.CloneOf(q.GetSpec())
+	spec.Owner, spec.Mode = cmp.Or(spec.GetOwner(), q.GetOwner()), cmp.Or(spec.GetMode(), q.GetMode())
+	node, err := optionalNode(view, q.GetNode())
+	if err = cmp.Or(err, checkVolumeCount(ctx, view, q.GetNamespace())); err == nil && !q.GetDryRun() {
+		err = s.a.limitShare(ctx, q.GetNamespace())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
+}
+
+func checkVolumeCount(ctx context.Context, view *state.View, namespace string) error {
+	return checkCount(ctx, view, "volume", namespace, volumerules.Live(view, namespace))
+}
+
+func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolumeRequest) (*berthv1.Volume, error) {
+	view := s.a.store.View()
+	v, err := volumes.Find(view, namespaceOf(q), q.GetName())
+	node, nodeErr := optionalNode(view, q.GetNode())
+	if err = cmp.Or(err, nodeErr); err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.volumes.Update(ctx, v, volumes.Change{
+		Spec: q.GetSpec(), Previous: q.GetPrevious(), Node: node, DryRun: q.GetDryRun(),
+		Migrate: func(ctx context.Context, a *berthv1.Alloc, nodeID string) error {
+			_, err := s.a.planner.Migrate(ctx, a, nodeID, false)
+			return err
+		},
+	}))
+}
+
+func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	view := s.a.store.View()
+	v, err := volumes.FindDeleted(view, namespaceOf(q), q.GetName(), q.GetItem())
+	if err = cmp.Or(err, checkVolumeCount(ctx, view, namespaceOf(q))); err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.volumes.Restore(ctx, v))
+}
+
+func (s volumeService) operate(ctx context.Context, q *berthv1.VolumeRef, action berthv1.VolumeOperation_Action) (*berthv1.Volume, string, error) {
+	v, err := volumes.Find(s.a.store.View(), namespaceOf(q), q.GetName())
+	if err != nil {
+		return nil, "", err
+	}
+	return s.a.volumes.Operate(ctx, v, action, q.GetItem())
+}
+
+func (s volumeService) SnapshotVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeSnapshot, error) {
+	v, name, err := s.operate(ctx, q, berthv1.VolumeOperation_snapshot)
+	snapshot := volumerules.SnapshotOf(v, name)
+	if err == nil && snapshot == nil {
+		err = volumerules.NoSnapshot(v, name)
+	}
+	return snapshot, err
+}
+
+func (s volumeService) DeleteVolumeSnapshot(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	v, _, err := s.operate(ctx, q, berthv1.VolumeOperation_delete_snapshot)
+	return s.describe(v, err)
+}
+
+func (s volumeService) RevertVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	v, _, err := s.operate(ctx, q, berthv1.VolumeOperation_revert)
+	return s.describe(v, err)
+}
+
+func (s volumeService) BackupVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeBackup, error) {
+	v, err := volumes.Find(s.a.store.View(), namespaceOf(q), q.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return s.a.volumes.Backup(ctx, v, q.GetTarget())
+}
+
+func (s volumeService) ListVolumeBackups(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.ListVolumeBackupsResponse, error) {
+	m, namespace := s.a.volumes, namespaceOf(q)
+	if _, err := findNamespace(s.a.store.View(), namespace); err != nil {
+		return nil, err
+	}
+	backups, err := m.Backups(ctx, namespace, q.GetName(), m.TargetFor(namespace, q.GetName(), q.GetTarget()))
+	return &berthv1.ListVolumeBackupsResponse{Backups: backups}, err
+}
+
+func (s volumeService) VerifyVolumeBackup(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeBackup, error) {
+	m, namespace := s.a.volumes, namespaceOf(q)
+	if _, err := findNamespace(s.a.store.View(), namespace); err != nil {
+		return nil, err
+	}
+	return m.Verify(ctx, namespace, q.GetName(), m.TargetFor(namespace, q.GetName(), q.GetTarget()), q.GetItem())
+}
+
+func (s volumeService) ListPools(ctx context.Context, q *berthv1.ListPoolsRequest) (*berthv1.ListPoolsResponse, error) {
+	return &berthv1.ListPoolsResponse{Pools: s.a.volumes.Pools(ctx, q.GetName())}, nil
+}

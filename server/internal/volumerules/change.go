@@ -1,0 +1,191 @@
+package volumerules
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The kinds of content.
+const (
+	Filesystem = "filesystem"
+	Disk       = "disk"
+)
+
+// New returns the record of a volume that has yet to be created. spec must have its pool and size.
+func New(namespace, name, id string, spec *berthv1.VolumeSpec, node *berthv1.Node) *berthv1.Volume {
+	spec = proto.CloneOf(spec)
+	if spec.GetImage() != "" {
+		spec.Content = cmp.Or(spec.GetContent(), Disk)
+	}
+	spec.Content = cmp.Or(spec.GetContent(), Filesystem)
+	return &berthv1.Volume{
+		Namespace: namespace, Name: name, Type: berthv1.VolumeNamed, NodeId: node.GetId(), NodeName: node.GetName(),
+		Status: berthv1.Volume_creating, Spec: spec,
+		State: &berthv1.VolumeState{
+			Id: id, Pool: spec.GetPool(), SizeMib: spec.GetSizeMib(),
+			Blank: spec.GetContent() == Disk && spec.GetImage()+spec.GetClone()+spec.GetRestore() == "",
+		},
+	}
+}
+
+// CloneSource returns the volume and the snapshot, which may be "", that a spec clones.
+func CloneSource(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.Volume, string, error) {
+	name, snapshot, _ := strings.Cut(spec.GetClone(), "@")
+	source := Find(s, namespace, name)
+	switch {
+	case source == nil || source.GetStatus() != berthv1.Volume_ready:
+		return nil, "", problem.New(problem.NotFound, "clone", "volume %q does not exist in a pool, or is not ready", name).WithRemedy("see %s", problem.Command("berth volume list"))
+	case snapshot != "" && SnapshotOf(source, snapshot) == nil:
+		return nil, "", NoSnapshot(source, snapshot)
+	}
+	return source, snapshot, nil
+}
+
+// InheritFromClone completes a spec from the volume that it clones, and returns that volume.
+func InheritFromClone(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.Volume, error) {
+	source, snapshot, err := CloneSource(s, namespace, spec)
+	if err != nil {
+		return nil, err
+	}
+	size, from := cmp.Or(SnapshotOf(source, snapshot).GetSizeMib(), Size(source)), source.GetSpec()
+	spec.Pool, spec.SizeMib, spec.Content = cmp.Or(spec.GetPool(), source.GetState().GetPool()), cmp.Or(spec.GetSizeMib(), size), cmp.Or(spec.GetContent(), from.GetContent())
+	switch {
+	case spec.GetPool() != source.GetState().GetPool():
+		return nil, problem.New(problem.Invalid, "pool", "a clone is created in the pool of its source, %s", source.GetState().GetPool()).WithRemedy("omit the pool, and move the clone afterwards")
+	case spec.GetSizeMib() < size:
+		return nil, problem.New(problem.Invalid, "size", "the clone cannot be smaller than its source, which has %d MiB", size).WithRemedy("omit the size")
+	case spec.GetContent() != from.GetContent():
+		return nil, problem.New(problem.Invalid, "content", "volume %s is a %s, and so is its clone", source.GetName(), from.GetContent()).WithRemedy("omit the content")
+	case spec.GetEncrypted() && !from.GetEncrypted():
+		return nil, problem.New(problem.Invalid, "encrypted", "volume %s is not encrypted, so its clone cannot be", source.GetName()).WithRemedy("restore a backup into an encrypted volume")
+	}
+	spec.Encrypted = from.GetEncrypted()
+	return source, nil
+}
+
+// SnapshotOf returns a volume's snapshot, or nil.
+func SnapshotOf(v *berthv1.Volume, name string) *berthv1.VolumeSnapshot {
+	for _, snapshot := range v.GetState().GetSnapshots() {
+		if snapshot.GetName() == name {
+			return snapshot
+		}
+	}
+	return nil
+}
+
+// NoSnapshot returns the error for a missing snapshot.
+func NoSnapshot(v *berthv1.Volume, name string) error {
+	return problem.New(problem.NotFound, "item", "volume %s has no snapshot %.80q", v.GetName(), name).WithRemedy("see %s %s", problem.Command("berth volume status"), v.GetName())
+}
+
+// Busy returns an error if a volume has an unfinished change, or nil.
+func Busy(v *berthv1.Volume) *problem.Error {
+	var activity string
+	switch x := v.GetState(); {
+	case v.GetStatus() != berthv1.Volume_ready:
+		activity = "is " + v.GetStatus().String()
+	case x.GetMove() != nil || slices.ContainsFunc(x.GetLeftovers(), func(c *berthv1.VolumeCopy) bool { return c.GetMethod() == berthv1.VolumeCopy_mirror }):
+		activity = "is being moved"
+	case x.GetOperation() != nil:
+		activity = "is busy with the operation " + x.GetOperation().GetAction().String()
+	default:
+		return nil
+	}
+	return problem.New(problem.Conflict, "name", "volume %s %s", v.GetName(), activity).WithRemedy("wait for it; see %s %s", problem.Command("berth volume status"), v.GetName())
+}
+
+// Immovable returns why a volume cannot start to move now, or nil.
+func Immovable(v *berthv1.Volume) *problem.Error {
+	if n := len(v.GetState().GetSnapshots()); n > 0 {
+		return problem.New(problem.Conflict, "name", "volume %s cannot move, because it would lose its snapshots (%d)", v.GetName(), n).
+			WithRemedy("delete them with %s %s SNAPSHOT", problem.Command("berth volume snapshot delete"), v.GetName())
+	}
+	return Busy(v)
+}
+
+// HasLeftover reports whether an earlier move has left a copy in a place.
+func HasLeftover(v *berthv1.Volume, place Place) bool {
+	return slices.ContainsFunc(v.GetState().GetLeftovers(), func(c *berthv1.VolumeCopy) bool { return PlaceOfCopy(c) == place })
+}
+
+// CheckChange returns an error if next cannot replace stored, which may be nil, because of other
+// objects: its name is taken, or it exceeds a quota or a pool's capacity.
+func CheckChange(s State, stored, next *berthv1.Volume) error {
+	namespace := next.GetNamespace()
+	if s.Namespace(namespace) == nil {
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", namespace).WithRemedy("create it with berth namespace apply %s", namespace)
+	}
+	for other := range s.VolumesNamed(namespace, next.GetName()) {
+		if stored.GetName() != other.GetName() {
+			return problem.New(problem.Exists, "name", "volume %q already exists", next.GetName()).
+				WithRemedy("choose another name, or inspect it with %s %s", problem.Command("berth volume status"), next.GetName())
+		}
+	}
+	growth := Size(next) - min(Size(next), Size(stored))
+	if err := checkQuota(s, namespace, growth); err != nil {
+		return err
+	}
+	place, mib := PlaceOf(next), growth
+	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
+		place, mib = PlaceOfCopy(move), Size(next)
+	}
+	if mib == 0 {
+		return nil
+	}
+	pool, err := UsablePool(s, namespace, place.Pool)
+	if err != nil {
+		return err
+	}
+	return SpaceOf(s, pool).Check(place.NodeID, mib)
+}
+
+func checkQuota(s State, namespace string, more uint64) error {
+	quota := s.Namespace(namespace).EffectiveQuota().GetStorageMib()
+	if more == 0 || quota == 0 {
+		return nil
+	}
+	if used := NamespaceMiB(s, namespace); used+more > quota {
+		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its storage quota of %d MiB, and needs %d MiB more", namespace, used, quota, more).
+			WithRemedy("delete volumes and remove them from the recycle bin, or ask an operator to raise the quota")
+	}
+	return nil
+}
+
+// CheckWriters returns an error if next has a new writer that another writer excludes.
+func CheckWriters(s State, stored, next *berthv1.Volume) error {
+	for _, w := range next.GetState().GetWriters() {
+		if WriterOf(stored, w.GetAllocId()) != nil {
+			continue
+		}
+		a := s.Alloc(w.GetAllocId())
+		grant := a.GetAssignment().Volume(next.GetNamespace(), next.GetName())
+		if grant == nil || a.Ended() || Blocker(s, next, Claim{a, grant.GetAccess()}) != nil {
+			return problem.New(problem.Conflict, "alloc_id", "allocation %s may not open volume %s now", w.GetAllocId(), next.GetName())
+		}
+	}
+	return nil
+}
+
+// Key returns a volume's key in its stored form, or nil.
+func Key(v *berthv1.Volume) *berthv1.Ciphertext {
+	c := &berthv1.Ciphertext{}
+	if sealed := v.GetState().GetSealedKey(); len(sealed) == 0 || proto.Unmarshal(sealed, c) != nil {
+		return nil
+	}
+	return c
+}
+
+// Public returns a volume without its key. It does not modify v.
+func Public(v *berthv1.Volume) *berthv1.Volume {
+	if v.GetState().GetSealedKey() != nil {
+		v = proto.CloneOf(v)
+		v.State.SealedKey = nil
+	}
+	return v
+}

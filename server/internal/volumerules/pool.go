@@ -1,0 +1,239 @@
+package volumerules
+
+import (
+	"cmp"
+	"iter"
+	"math"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// LocalPool is the pool that every node has on its own disk.
+const LocalPool = berthv1.LocalStorage
+
+// Pool is a storage pool.
+type Pool struct {
+	Name string
+	// Spec is nil for LocalPool and for storage in the agents' configuration.
+	Spec *berthv1.StoragePool
+}
+
+// PoolNamed returns a pool without checking that it exists.
+func PoolNamed(s State, name string) Pool {
+	return Pool{name, resource.StoragePool.Spec(s.Resource(resource.StoragePool.Ref("", name)))}
+}
+
+// UsablePool returns a pool in which a namespace may create volumes.
+func UsablePool(s State, namespace, name string) (Pool, error) {
+	p, r := PoolNamed(s, name), s.Resource(resource.StoragePool.Ref("", name))
+	exists := name == LocalPool || r != nil
+	for n := range s.Nodes("") {
+		if exists = exists || NodePool(n, name) != nil; exists {
+			break
+		}
+	}
+	switch allowed := p.Spec.GetNamespaces(); {
+	case !exists || r.GetDeleteTime() != nil:
+		return p, problem.New(problem.NotFound, "pool", "storage pool %.80q does not exist", name).WithRemedy("list the pools with berth volume pools")
+	case len(allowed) > 0 && !slices.Contains(allowed, namespace):
+		return p, problem.New(problem.Denied, "pool", "namespace %q may not use storage pool %q", namespace, name).
+			WithRemedy("use another pool, or ask an operator to add the namespace to the pool")
+	}
+	return p, nil
+}
+
+// Local reports whether each node has its own instance of the pool.
+func (p Pool) Local() bool { return p.Name == LocalPool || p.Spec.GetLocal() != nil }
+
+// NodePool returns a node's report on a pool, or nil.
+func NodePool(n *berthv1.Node, pool string) *berthv1.NodePool {
+	for _, p := range n.GetStoragePools() {
+		if p.GetName() == pool {
+			return p
+		}
+	}
+	return nil
+}
+
+// Serves reports whether a node, which may be nil, can perform an order in the pool now.
+func (p Pool) Serves(n *berthv1.Node) bool {
+	return n != nil && n.GetStatus() == berthv1.Node_ready && scheduler.PoolRefuses(n, p.Name) == ""
+}
+
+// Place is a pool, and for a local pool also a node.
+type Place struct{ Pool, NodeID string }
+
+// PlaceOf returns where a volume's data is.
+func PlaceOf(v *berthv1.Volume) Place { return Place{v.GetState().GetPool(), v.GetNodeId()} }
+
+// PlaceOfCopy returns where a copy is.
+func PlaceOfCopy(c *berthv1.VolumeCopy) Place { return Place{c.GetPool(), c.GetNodeId()} }
+
+// Places iterates over the places of a volume's data and of its copies.
+func Places(v *berthv1.Volume) iter.Seq[Place] {
+	return func(yield func(Place) bool) {
+		if v.GetSpec() == nil || !yield(PlaceOf(v)) {
+			return
+		}
+		if move := v.GetState().GetMove(); move != nil && !yield(PlaceOfCopy(move)) {
+			return
+		}
+		for _, c := range v.GetState().GetLeftovers() {
+			if !yield(PlaceOfCopy(c)) {
+				return
+			}
+		}
+	}
+}
+
+// Size returns the space that a volume, which may be nil, is entitled to.
+func Size(v *berthv1.Volume) uint64 { return max(v.GetSpec().GetSizeMib(), v.GetState().GetSizeMib()) }
+
+// Provisioned returns the total size of the volumes in each place, including deleted ones.
+func Provisioned(s State) map[Place]uint64 {
+	sums := map[Place]uint64{}
+	for v := range s.Volumes("") {
+		for place := range Places(v) {
+			sums[place] += Size(v)
+		}
+	}
+	return sums
+}
+
+// NamespaceMiB returns the total size of a namespace's volumes, including deleted ones.
+func NamespaceMiB(s State, namespace string) (sum uint64) {
+	for v := range s.Volumes(namespace) {
+		sum += Size(v)
+	}
+	return sum
+}
+
+// Space computes the free capacity of a pool.
+type Space struct {
+	Pool
+	// Granted returns the disk space of a node's allocations, which share the disk with LocalPool.
+	Granted func(nodeID string) uint64
+
+	s           State
+	provisioned map[Place]uint64
+}
+
+// SpaceOf returns the space in a pool.
+func SpaceOf(s State, p Pool) *Space {
+	return &Space{Pool: p, s: s, provisioned: Provisioned(s), Granted: func(nodeID string) (sum uint64) {
+		for row := range s.AllocRowsByNode(nodeID) {
+			if row.HoldsGrant() {
+				sum += row.Assignment().GetDiskMib()
+			}
+		}
+		return sum
+	}}
+}
+
+// Capacity returns the size of a pool, or 0 if no node has reported it. nodeID is empty for a shared pool.
+func (p Pool) Capacity(s State, nodeID string) (mib uint64) {
+	switch {
+	case p.Name == LocalPool:
+		return s.Node(nodeID).GetHardware().GetDiskMib()
+	case p.Local():
+		return NodePool(s.Node(nodeID), p.Name).GetCapacityMib()
+	}
+	for n := range s.Nodes("") {
+		if !Silent(n) {
+			mib = max(mib, NodePool(n, p.Name).GetCapacityMib())
+		}
+	}
+	return mib
+}
+
+// Overcommit returns the total size that volumes may have, as a percentage of the capacity.
+func (p Pool) Overcommit() uint32 { return cmp.Or(p.Spec.GetOvercommitPercent(), 100) }
+
+// Free returns the size of the largest volume that fits. nodeID is empty for a shared pool.
+func (x *Space) Free(nodeID string) uint64 {
+	capacity, taken := x.Capacity(x.s, nodeID), x.provisioned[Place{x.Name, nodeID}]
+	if x.Name == LocalPool {
+		taken += x.Granted(nodeID)
+		for _, d := range x.s.Node(nodeID).GetRetainedDisks() {
+			taken += d.GetBytes() >> 20
+		}
+	} else if capacity == 0 {
+		return math.MaxUint64
+	}
+	limit := min(capacity, 1<<48) * uint64(x.Overcommit()) / 100
+	return limit - min(limit, taken)
+}
+
+// Check returns an error unless the pool has space for more. nodeID is empty for a shared pool.
+func (x *Space) Check(nodeID string, mib uint64) error {
+	free, where := x.Free(nodeID), ""
+	if mib <= free {
+		return nil
+	}
+	if nodeID != "" {
+		where = " on node " + x.s.Node(nodeID).GetName()
+	}
+	return problem.New(problem.Exhausted, "size", "storage pool %s%s has %d MiB left, and the volume needs %d MiB", x.Name, where, free, mib).
+		WithRemedy("use a smaller size or another pool, or delete volumes; deleted volumes count until they leave the recycle bin")
+}
+
+// CheckResource returns an error if a change would take a pool or a backup target away from its volumes.
+func CheckResource(s State, change *berthv1.ResourceChanged) error {
+	ref, set := change.GetRef(), change.GetSet()
+	if ref.GetKind() == resource.BackupTarget.Name && change.GetDelete() {
+		for v := range Live(s, "") {
+			if v.GetSpec().GetBackup().GetTarget() == ref.GetName() {
+				return problem.New(problem.Conflict, "name", "backup_target %q is used by volume %s/%s", ref.GetName(), v.GetNamespace(), v.GetName()).
+					WithRemedy("change the volume's backup settings first")
+			}
+		}
+	}
+	if ref.GetKind() != resource.StoragePool.Name || set == nil && !change.GetDelete() {
+		return nil
+	}
+	action := "deleted"
+	if set != nil {
+		next := resource.StoragePool.Spec(&berthv1.Resource{Spec: set.GetSpec()})
+		if ref.GetName() == LocalPool {
+			return problem.New(problem.Invalid, "name", "the pool %q is built in", LocalPool).WithRemedy("choose another name")
+		}
+		if _, err := scheduler.FailedConstraint(nil, next.GetConstraints()); err != nil {
+			return err
+		}
+		if action = "pointed at other storage"; sameStorage(PoolNamed(s, ref.GetName()).Spec, next) {
+			return nil
+		}
+	}
+	for v := range s.Volumes("") {
+		for place := range Places(v) {
+			if place.Pool == ref.GetName() {
+				return problem.New(problem.Conflict, "name", "storage_pool %q holds volume %s/%s, and cannot be %s", ref.GetName(), v.GetNamespace(), Name(v), action).
+					WithRemedy("move or delete its volumes, and remove them from the recycle bin")
+			}
+		}
+	}
+	return nil
+}
+
+// sameStorage reports whether a new spec still reaches the data of the old one, which may be nil.
+// Ceph monitors can be replaced, but not all at once.
+func sameStorage(old, next *berthv1.StoragePool) bool {
+	switch {
+	case old.GetRbd() != nil:
+		kept := func(monitor string) bool { return slices.Contains(next.GetRbd().GetMonitors(), monitor) }
+		return old.GetRbd().GetPool() == next.GetRbd().GetPool() && slices.ContainsFunc(old.GetRbd().GetMonitors(), kept)
+	case old.GetFilesystem() != nil:
+		return old.GetFilesystem().GetType() == next.GetFilesystem().GetType() && old.GetFilesystem().GetSource() == next.GetFilesystem().GetSource()
+	case old.GetLun() != nil:
+		return !slices.ContainsFunc(old.GetLun().GetWwids(), func(wwid string) bool { return !slices.Contains(next.GetLun().GetWwids(), wwid) })
+	case old.GetCsi() != nil:
+		return old.GetCsi().GetPlugin() == next.GetCsi().GetPlugin()
+	}
+	return old != nil && proto.Equal(old.GetLocal(), next.GetLocal())
+}

@@ -1,0 +1,84 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// writerWorkers allows for fences that each wait for a lease.
+	writerWorkers = 64
+	backupWorkers = 8
+)
+
+// Run runs the controllers for writers, backups, pools and usage until ctx is cancelled. The leader runs
+// it in each term.
+func (m *Manager) Run(ctx context.Context) {
+	m.renewed.Clear()
+	m.failures.Clear()
+	writers := &controller.Controller[controller.Key]{
+		Name: "volume-writers", Log: m.cfg.Log, Workers: writerWorkers, MaxBackoff: writerPoll, Reconcile: m.reconcileWriters,
+		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }),
+	}
+	backups := &controller.Controller[controller.Key]{
+		Name: "volume-backups", Log: m.cfg.Log, Workers: backupWorkers, Resync: 10 * time.Minute, Reconcile: m.reconcileBackups,
+		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return v.GetSpec().GetBackup().GetSchedule() != "" }),
+	}
+	usage := &controller.Controller[struct{}]{Name: "volume-usage", Log: m.cfg.Log, Reconcile: m.pollUsage, Sources: []controller.Source[struct{}]{controller.Once}}
+	pools := controllers.ForKind[*berthv1.StoragePool]{Kind: resource.StoragePool, Name: resource.StoragePool.Name, Apply: m.poolStatus}.
+		Controller(controllers.Leader{Store: m.cfg.Store, Propose: m.cfg.Propose, Log: m.cfg.Log})
+	pools.Sources = append(pools.Sources, controllers.Feed[controller.Key]{
+		Store: m.cfg.Store, Tables: []state.Table{state.TableNodes}, All: func(*state.View, func(controller.Key)) {}, Changed: poolsOfNode,
+	}.Run)
+	var wg sync.WaitGroup
+	for _, run := range []func(context.Context){writers.Run, backups.Run, usage.Run, pools.Run} {
+		wg.Go(func() { run(ctx) })
+	}
+	wg.Wait()
+}
+
+// volumesWhere returns the source of the volumes that match.
+func (m *Manager) volumesWhere(match func(*berthv1.Volume) bool) []controller.Source[controller.Key] {
+	addMatch := func(v *berthv1.Volume, add func(controller.Key)) {
+		if match(v) {
+			add(controller.Key{Namespace: v.GetNamespace(), Name: v.GetName()})
+		}
+	}
+	return []controller.Source[controller.Key]{controllers.Feed[controller.Key]{
+		Store: m.cfg.Store, Tables: []state.Table{state.TableVolumes},
+		All: func(view *state.View, add func(controller.Key)) {
+			for v := range view.Volumes("") {
+				addMatch(v, add)
+			}
+		},
+		Changed: func(c *state.Change, add func(controller.Key)) {
+			before, _ := c.Before().(*berthv1.Volume)
+			// A failure that only changes the reason must not cut its own backoff short.
+			if v, _ := c.Item().(*berthv1.Volume); !proto.Equal(before.GetState(), v.GetState()) || !proto.Equal(before.GetSpec(), v.GetSpec()) || before.GetStatus() != v.GetStatus() {
+				addMatch(v, add)
+			}
+		},
+	}.Run}
+}
+
+// poolsOfNode adds the pools whose health a node's change affects.
+func poolsOfNode(c *state.Change, add func(controller.Key)) {
+	before, _ := c.Before().(*berthv1.Node)
+	after, _ := c.Item().(*berthv1.Node)
+	if before.GetStatus() == after.GetStatus() && slices.EqualFunc(before.GetStoragePools(), after.GetStoragePools(), func(a, b *berthv1.NodePool) bool { return proto.Equal(a, b) }) {
+		return
+	}
+	for _, p := range slices.Concat(before.GetStoragePools(), after.GetStoragePools()) {
+		add(controller.Key{Name: p.GetName()})
+	}
+}
