@@ -1,0 +1,185 @@
+package stack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/problem"
+)
+
+const (
+	// minXFSBytes is the smallest size that mkfs.xfs accepts.
+	minXFSBytes = 300 << 20
+	// unmountTimeout limits the final writeback. The export is then killed, which fails the remaining writes.
+	unmountTimeout = 2 * time.Minute
+)
+
+// Mountpoint returns the directory at which Mount mounts the filesystem.
+func (s *Stack) Mountpoint() string { return s.private("fs") }
+
+// Signature returns the type of the filesystem, partition table or other content that blkid finds in
+// a file or device, or "".
+func Signature(ctx context.Context, path string) (string, error) {
+	out, err := storage.Run(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", "-s", "PTTYPE", path)
+	const nothing, ambivalent = 2, 8
+	switch storage.ExitCode(err) {
+	case nothing: // also the status for a device that cannot be read
+		_, err = storage.Run(ctx, "dd", "if="+path, "of="+os.DevNull, "bs=64k", "count=1")
+		return "", err
+	case ambivalent:
+		return "several signatures", nil
+	}
+	return strings.Join(strings.Fields(string(out)), " and "), err
+}
+
+// Format creates a filesystem, unless the device has a signature. It leaves the filesystem mounted.
+func (s *Stack) Format(ctx context.Context) error {
+	path, err := s.Open(ctx)
+	if err != nil {
+		return err
+	}
+	if found, err := Signature(ctx, path); err != nil {
+		return err
+	} else if found != "" {
+		return problem.New(problem.Conflict, "", "the device already holds data (%s), so it is not formatted", found)
+	}
+	device, err := openDevice(path, !s.daemon().Started())
+	if err != nil {
+		return err
+	}
+	defer device.Close()
+	// 4 KiB sectors work on every device that the volume may move to.
+	line := []string{"mkfs.ext4", "-q", "-b", "4096", "-m", "0", "-E", "nodiscard"}
+	if s.Bytes >= minXFSBytes && storage.Need("mkfs.xfs") == nil {
+		line = []string{"mkfs.xfs", "-q", "-K", "-s", "size=4096"}
+	}
+	if _, err := storage.Run(ctx, line[0], append(line[1:], device.Name())...); err != nil {
+		return err
+	}
+	if err := s.mountDevice(ctx, device.Name()); err != nil {
+		return err
+	}
+	// Programs such as initdb need an empty directory. e2fsck creates this one when it needs it.
+	if err := os.Remove(filepath.Join(s.Mountpoint(), "lost+found")); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Mount mounts the filesystem, and grows it if the device has grown. It never formats.
+func (s *Stack) Mount(ctx context.Context) error {
+	if storage.MountAt(s.Mountpoint()) != nil {
+		return nil
+	}
+	path, err := s.open(ctx, s.ReadOnly)
+	if err != nil {
+		return err
+	}
+	if inUse(path) {
+		return problem.New(problem.Unavailable, "", "%s is already in use on this host", path)
+	}
+	device, err := openDevice(path, !s.daemon().Started())
+	if err != nil {
+		return err
+	}
+	defer device.Close()
+	return s.mountDevice(ctx, device.Name())
+}
+
+// OpenForMount starts the layers that Mount needs, without writing to the device.
+func (s *Stack) OpenForMount(ctx context.Context) error {
+	_, err := s.open(ctx, s.ReadOnly)
+	return err
+}
+
+func (s *Stack) mountDevice(ctx context.Context, device string) error {
+	kind, err := Signature(ctx, device)
+	if err != nil {
+		return err
+	}
+	options, ok := map[string]string{"xfs": "nouuid", "ext4": "errors=remount-ro"}[kind] // a clone has its source's UUID
+	if !ok {
+		return problem.New(problem.Conflict, "", "the volume holds no XFS or ext4 filesystem (found: %q)", kind).WithRemedy("revert it to a snapshot, or restore a backup")
+	}
+	flags := uintptr(unix.MS_NODEV | unix.MS_NOSUID)
+	if s.ReadOnly {
+		flags |= unix.MS_RDONLY
+	} else if !s.Thick {
+		options += ",discard"
+	}
+	if kind == "ext4" && !s.ReadOnly {
+		if err := growExt4Offline(ctx, device); err != nil {
+			return err
+		}
+	}
+	if err := os.MkdirAll(s.Mountpoint(), 0o700); err != nil {
+		return err
+	}
+	if err := unix.Mount(device, s.Mountpoint(), kind, flags, options); err != nil {
+		return fmt.Errorf("mounting the %s filesystem: %w", kind, err)
+	}
+	if kind == "xfs" && !s.ReadOnly && storage.Need("xfs_growfs") == nil {
+		_, err = storage.Run(ctx, "xfs_growfs", "-d", s.Mountpoint())
+	}
+	return err
+}
+
+func (s *Stack) unmount(ctx context.Context) error {
+	dir := s.Mountpoint()
+	if storage.MountAt(dir) != nil {
+		limited, cancel := context.WithTimeout(ctx, unmountTimeout)
+		defer cancel()
+		err := storage.Abandonable(limited, func() (err error) {
+			s.Thaw()
+			storage.Poll(limited, 3*time.Second, func() bool { // a starting process may hold an inherited descriptor
+				err = unix.Unmount(dir, 0)
+				return !errors.Is(err, unix.EBUSY)
+			})
+			return err
+		})
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			err = errors.Join(errors.New("the pool is not responding"), s.daemon().Stop(ctx, 0))
+		}
+		if err != nil {
+			return fmt.Errorf("unmounting %s: %w", dir, err)
+		}
+	}
+	// Removing the mount point also unmounts the copies that other mount namespaces have inherited.
+	if err := os.Remove(dir); errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if s.daemon().Started() && !s.daemon().Running() || storage.Poll(ctx, 10*time.Second, func() bool { return !inUse(s.path()) }) {
+		return nil
+	}
+	_ = os.Mkdir(dir, 0o700) // the next call checks again
+	return errors.Join(errors.New("the filesystem is still mounted in another namespace, or is being written back"), ctx.Err())
+}
+
+// Check returns the filesystem's usage, or an error that wraps storage.ErrLost.
+func (s *Stack) Check() (storage.Usage, error) {
+	if s.daemon().Started() && !s.daemon().Running() {
+		return storage.Usage{}, fmt.Errorf("%w: qemu-storage-daemon has exited", storage.ErrLost)
+	}
+	if storage.MountAt(s.Mountpoint()) == nil {
+		return storage.Usage{}, fmt.Errorf("%w: the filesystem was unmounted", storage.ErrLost)
+	}
+	var st unix.Statfs_t
+	_, err := os.Stat(s.Mountpoint())
+	if err == nil {
+		err = unix.Statfs(s.Mountpoint(), &st)
+	}
+	if errors.Is(err, unix.EIO) || st.Flags&unix.ST_RDONLY != 0 && !s.ReadOnly {
+		return storage.Usage{}, fmt.Errorf("%w: the filesystem has shut down after an I/O error; the pool may be full, or the node fenced", storage.ErrLost)
+	}
+	return storage.Usage{Bytes: int64(st.Blocks) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize}, err
+}
