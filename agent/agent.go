@@ -24,6 +24,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook/volume"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/agent/session"
@@ -46,6 +47,7 @@ type Agent struct {
 	resources *resources.Cache
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
+	pools     *manager.Manager
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
 	rebooted  bool
@@ -105,6 +107,8 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
+	a.pools = a.newPools()
+	volumes.UsePools(a.pools)
 	a.network.ConfigureStandby(a.standbyConfig())
 	a.hostPorts.permanent = cfg.ServerPorts
 	a.clock.log = cfg.Logger
@@ -183,6 +187,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(a.volumes.Resume)
+	wg.Go(func() { a.pools.Run(runCtx) })
+	wg.Go(func() { a.pools.Controller(a.resources).Run(runCtx) })
 	wg.Go(func() { a.watch(runCtx, responded) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	connected, stopConductor := a.runConductor(sessionCtx)
@@ -232,7 +238,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}
@@ -263,7 +269,10 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return m.StopAll(ctx, "the agent is stopping its workloads")
+	if err := m.StopAll(ctx, "the agent is stopping its workloads"); err != nil {
+		return err
+	}
+	return a.pools.Stop(ctx)
 }
 
 // detectReboot detects whether the host has rebooted since the agent last ran.

@@ -37,6 +37,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry.MustRegister(usageCollector{a.runner}, panics.Collector(panics.Runner, panics.Session, panics.Controller))
 	registry.MustRegister(controller.Collectors()...)
 	registry.MustRegister(ovn.Restarts)
+	registry.MustRegister(a.pools)
 	if a.cfg.Devices != nil {
 		registry.MustRegister(a.devices.Manager)
 	}

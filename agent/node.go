@@ -58,6 +58,7 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	infos, responded := a.probe(ctx)
 	storages := a.storages.attributes(ctx)
 	a.volumes.Probe(ctx)
+	a.pools.Probe(ctx)
 	if ctx.Err() != nil && a.node.Load() != nil {
 		return responded // the reading may be incomplete
 	}
@@ -180,7 +181,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 // addAgentState adds the agent's settings and conditions to the node.
 func (a *Agent) addAgentState(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
-	n.Volumes = a.volumes.List()
+	n.Volumes, n.StoragePools = a.volumes.List(), a.pools.Pools()
 	settings := a.reloadable.Load()
 	n.Meta, n.Taints = settings.meta, a.withPressureTaint(settings.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)

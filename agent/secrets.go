@@ -37,18 +37,25 @@ func (a *Agent) secretsDir() string {
 	return ""
 }
 
-func makeSecretsDir(root, nodeID string) (string, error) {
+func makeSecretsRoot(root string) error {
 	var fsStat unix.Statfs_t
 	if unix.Statfs(filepath.Dir(root), &fsStat) != nil || fsStat.Type != unix.TMPFS_MAGIC {
-		return "", fmt.Errorf("%s is not a tmpfs", filepath.Dir(root))
+		return fmt.Errorf("%s is not a tmpfs", filepath.Dir(root))
 	}
 	if err := os.Mkdir(root, 0o711); err != nil && !errors.Is(err, fs.ErrExist) {
-		return "", err
+		return err
 	}
 	// Verify the owner and mode, because any user can create entries in /dev/shm.
 	var st unix.Stat_t
 	if unix.Lstat(root, &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o022 != 0 {
-		return "", fmt.Errorf("%s is not a directory that only this user can modify", root)
+		return fmt.Errorf("%s is not a directory that only this user can modify", root)
+	}
+	return nil
+}
+
+func makeSecretsDir(root, nodeID string) (string, error) {
+	if err := makeSecretsRoot(root); err != nil {
+		return "", err
 	}
 	dir := filepath.Join(root, nodeID, "secrets")
 	return dir, os.MkdirAll(dir, 0o700)

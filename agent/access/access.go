@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
@@ -35,6 +36,7 @@ type Server struct {
 	disks   Copies
 	devices Devices
 	volumes *volumeOrders
+	pools   *manager.Manager
 	log     *slog.Logger
 
 	conductor Conductor
@@ -113,6 +115,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.readFile(ctx, o.ReadFile, out)
 	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume:
 		return s.volumes.serve(order)
+	case *berthv1.StreamOrder_Volume:
+		return s.servePool(ctx, o.Volume, out, in)
 	case *berthv1.StreamOrder_Signal:
 		return s.allocs.Signal(ctx, o.Signal.GetAllocId(), o.Signal.GetTask(), o.Signal.GetSignal())
 	case *berthv1.StreamOrder_Restart:

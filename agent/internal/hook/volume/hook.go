@@ -16,8 +16,17 @@ import (
 // Name implements hook.Hook.
 func (*Manager) Name() string { return "volume" }
 
-// Setup takes the allocation's claims and returns the task's mounts.
-func (m *Manager) Setup(ctx context.Context, t *hook.Task) (result hook.Result, err error) {
+// Setup takes the allocation's claims and returns the task's mounts and disks.
+func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
+	return m.setup(ctx, t, false)
+}
+
+// Update opens the disks that a running VM has gained. It leaves the other volumes as they are.
+func (m *Manager) Update(ctx context.Context, t *hook.Task) (hook.Result, error) {
+	return m.setup(ctx, t, true)
+}
+
+func (m *Manager) setup(ctx context.Context, t *hook.Task, running bool) (result hook.Result, err error) {
 	if len(t.Group.GetVolumes()) == 0 {
 		return result, nil
 	}
@@ -25,7 +34,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (result hook.Result, 
 		return result, hook.Transient(err)
 	}
 	for _, spec := range t.Spec.GetVolumeMounts() {
-		mount, err := m.mount(ctx, t, spec)
+		mount, err := m.mount(ctx, t, spec, running)
 		if err != nil {
 			return hook.Result{}, err
 		}
@@ -33,12 +42,16 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (result hook.Result, 
 	}
 	// Parents come first, so that they do not hide nested mounts.
 	slices.SortFunc(result.Mounts, func(a, b drivers.Mount) int { return cmp.Compare(a.Destination, b.Destination) })
-	return result, nil
+	result.Volumes, err = m.disks(ctx, t, running)
+	return result, err
 }
 
 // Recover restores the claims of a running task.
 func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
 	if claims := claimsOf(t); len(claims) > 0 {
+		if m.pools != nil {
+			m.pools.Recover(t.ID, t.Fail)
+		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.claims[t.ID] = claims
@@ -46,10 +59,15 @@ func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
 	return nil
 }
 
-// Teardown releases the allocation's subpaths and claims.
-func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
+// Teardown releases the allocation's subpaths, volumes and claims.
+func (m *Manager) Teardown(ctx context.Context, a *hook.Alloc) error {
 	if err := m.unmountSubpaths(a.ID); err != nil {
 		return err
+	}
+	if m.pools != nil {
+		if err := m.pools.Close(ctx, a.ID); err != nil {
+			return err
+		}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,7 +110,7 @@ func (m *Manager) holder(except string, match func(*berthv1.VolumeGrant) bool) s
 	return ""
 }
 
-func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeMount) (drivers.Mount, error) {
+func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeMount, running bool) (drivers.Mount, error) {
 	if !t.Driver.Has(drivers.CapMounts) && !t.Driver.Has(drivers.CapRootFS) {
 		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "driver %q cannot mount volumes", t.Driver.Name).
 			WithRemedy("use the container or exec driver")
@@ -110,17 +128,16 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 		return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.destination", "invalid mount point %q", destination).
 			WithRemedy(`use an absolute path such as "/data"`)
 	}
-	source, err := m.source(claim)
-	if err == nil {
-		err = m.probe(ctx, source)
-	}
+	source, err := m.rootOf(ctx, t, claim, running)
 	if err != nil {
-		return drivers.Mount{}, fmt.Errorf("%s is unavailable: %w", claim.Describe(), err)
+		return drivers.Mount{}, err
 	}
 	writable := claim.GetAccess() != berthv1.AccessReadOnly
 	if spec.GetSubpath() != "" {
 		subpath, err := t.Expand("volume_mount.subpath", spec.GetSubpath())
-		if err == nil {
+		if err == nil && running {
+			source = m.subpathTarget(t.ID, source, subpath)
+		} else if err == nil {
 			source, err = m.mountSubpath(t.ID, source, subpath, writable)
 		}
 		if err != nil {
@@ -133,7 +150,25 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 	}, nil
 }
 
-// source returns the directory of a claimed volume.
+// rootOf returns the directory of any claimed volume, and checks it unless the task is running.
+func (m *Manager) rootOf(ctx context.Context, t *hook.Task, claim *berthv1.VolumeGrant, running bool) (string, error) {
+	if claim.GetPool() != "" {
+		return m.poolDir(ctx, t, claim, running)
+	}
+	source, err := m.source(claim)
+	if running {
+		return source, nil // the task has its mount, even if the configuration has changed
+	}
+	if err == nil {
+		err = m.probe(ctx, source)
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s is unavailable: %w", claim.Describe(), err)
+	}
+	return source, nil
+}
+
+// source returns the directory of a claimed volume that is not in a pool.
 func (m *Manager) source(claim *berthv1.VolumeGrant) (string, error) {
 	if claim.GetNamespace() != "" {
 		return m.path(claim.GetNamespace(), claim.GetName())

@@ -28,7 +28,7 @@ func (m *Manager) mountSubpath(alloc, volume, subpath string, create bool) (stri
 		return "", fmt.Errorf("cannot open subpath %q: %w", subpath, err)
 	}
 	defer unix.Close(fd)
-	target := filepath.Join(m.subpaths, alloc, fmt.Sprintf("%x", sha256.Sum256([]byte(volume+"/"+subpath))))
+	target := m.subpathTarget(alloc, volume, subpath)
 	var mounted unix.Stat_t
 	if unix.Stat(target, &mounted) == nil && mounted.Dev == st.Dev && mounted.Ino == st.Ino {
 		return target, nil
@@ -46,6 +46,10 @@ func (m *Manager) mountSubpath(alloc, volume, subpath string, create bool) (stri
 		return "", fmt.Errorf("cannot mount subpath %q: %w", subpath, err)
 	}
 	return target, nil
+}
+
+func (m *Manager) subpathTarget(alloc, volume, subpath string) string {
+	return filepath.Join(m.subpaths, alloc, fmt.Sprintf("%x", sha256.Sum256([]byte(volume+"/"+subpath))))
 }
 
 // openSubpath returns an O_PATH descriptor of a directory or regular file, without following any

@@ -2,11 +2,10 @@
 //
 // A named volume is the directory NAMESPACE/NAME under the Manager's root. The directories are the
 // only record of the volumes. The agent reports the directories that exist, and deletes a volume
-// only on an explicit request.
+// only on an explicit request. Volumes in pools are opened through package manager.
 package volume
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,13 +13,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
 	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,6 +32,7 @@ type Manager struct {
 	hosts    []*berthv1.Volume // as configured
 	log      *slog.Logger
 	probes   singleflight.Group
+	pools    *manager.Manager // may be nil
 
 	opMu sync.Mutex // serializes Create, Delete and Resume
 
@@ -103,7 +103,7 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 	if err != nil {
 		return err
 	}
-	uid, gid, mode, err := permissions(q)
+	uid, gid, mode, err := manager.Permissions(q.GetOwner(), q.GetMode())
 	if err != nil {
 		return err
 	}
@@ -130,25 +130,6 @@ func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
 		return fmt.Errorf("creating volume %q: %w", q.GetName(), err)
 	}
 	return nil
-}
-
-// permissions parses the owner and mode of a request. Without an owner, uid and gid are -1.
-func permissions(q *berthv1.CreateVolumeRequest) (uid, gid int, mode uint32, err error) {
-	uid, gid, fallback := -1, -1, "0777"
-	if q.GetOwner() != "" {
-		user, group, _ := strings.Cut(q.GetOwner(), ":")
-		u, userErr := strconv.ParseUint(user, 10, 31)
-		g, groupErr := strconv.ParseUint(group, 10, 31)
-		if userErr != nil || groupErr != nil {
-			return 0, 0, 0, problem.New(problem.Invalid, "owner", "invalid owner %.80q", q.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
-		}
-		uid, gid, fallback = int(u), int(g), "0700"
-	}
-	bits, err := strconv.ParseUint(cmp.Or(q.GetMode(), fallback), 8, 12)
-	if err != nil {
-		return 0, 0, 0, problem.New(problem.Invalid, "mode", "invalid mode %.80q", q.GetMode()).WithRemedy("use octal permissions, such as 0750")
-	}
-	return uid, gid, uint32(bits), nil
 }
 
 // Delete deletes a named volume and its data, unless an allocation on this node uses it.

@@ -1,0 +1,185 @@
+// Package extents reads and writes the data of a sparse file or a block device.
+//
+// A child process does the I/O. If the agent had a file open on hung storage, every process that it
+// starts would hang while closing its inherited descriptor. The child is this binary; the package's
+// init function runs it. It exchanges frames with the agent: an offset, a length and the data.
+package extents
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/storage"
+)
+
+// MaxChunk is the size of the aligned chunks in which data is read.
+const MaxChunk = 256 << 10
+
+const childName = "berth-volume-io"
+
+var zeros = make([]byte, MaxChunk)
+
+// The arguments are the mode, the path and the size.
+func init() {
+	if len(os.Args) != 4 || os.Args[0] != childName {
+		return
+	}
+	size, err := strconv.ParseInt(os.Args[3], 10, 64)
+	if err == nil && os.Args[1] == "read" {
+		err = read(os.Args[2], size, os.Stdout)
+	} else if err == nil {
+		err = write(os.Args[2], size, os.Args[1] == "overwrite", os.Stdin)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+func child(ctx context.Context, mode, path string, size int64) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", mode, path, strconv.FormatInt(size, 10))
+	cmd.Args[0] = childName
+	return cmd
+}
+
+// Read calls emit, in order, with each chunk of the first size bytes that is not all zeros. Equal
+// content yields equal chunks.
+func Read(ctx context.Context, path string, size int64, emit func(offset int64, data []byte) error) error {
+	cmd := child(ctx, "read", path, size)
+	r, w := io.Pipe()
+	cmd.Stdout = w
+	go func() { w.CloseWithError(storage.Wait(ctx, cmd)) }()
+	defer r.Close() // the child's next write fails
+	for {
+		offset, data, err := readFrame(r)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil {
+			err = emit(offset, data)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Write writes the chunks from next, whose offsets must ascend, until it returns io.EOF. It then syncs.
+// With overwrite, it also zeroes the rest of the first size bytes.
+func Write(ctx context.Context, path string, size int64, overwrite bool, next func() (offset int64, data []byte, err error)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	cmd := child(ctx, map[bool]string{false: "write", true: "overwrite"}[overwrite], path, size)
+	r, w := io.Pipe()
+	cmd.Stdin = r
+	done := make(chan error, 1)
+	go func() {
+		done <- storage.Wait(ctx, cmd)
+		r.Close()
+	}()
+	for {
+		offset, data, err := next()
+		if err != nil && !errors.Is(err, io.EOF) {
+			cancel()
+			w.Close()
+			<-done
+			return err
+		}
+		if err != nil || writeFrame(w, offset, data) != nil {
+			w.Close()
+			return <-done
+		}
+	}
+}
+
+func readFrame(r io.Reader) (offset int64, data []byte, err error) {
+	var header [12]byte
+	if _, err := io.ReadFull(r, header[:]); err != nil {
+		return 0, nil, err
+	}
+	data = make([]byte, min(binary.BigEndian.Uint32(header[8:]), MaxChunk))
+	if _, err = io.ReadFull(r, data); errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	return int64(binary.BigEndian.Uint64(header[:])), data, err
+}
+
+func writeFrame(w io.Writer, offset int64, data []byte) error {
+	_, err := w.Write(append(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, uint64(offset)), uint32(len(data))), data...))
+	return err
+}
+
+func read(path string, size int64, out io.Writer) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if actual, err := f.Seek(0, io.SeekEnd); err != nil || actual < size {
+		return errors.Join(err, fmt.Errorf("%s has %d bytes instead of %d", path, actual, size))
+	}
+	buffer := make([]byte, MaxChunk)
+	for offset, hole := int64(0), int64(0); offset < size; offset += MaxChunk {
+		if offset >= hole {
+			start, err := f.Seek(offset, unix.SEEK_DATA)
+			if errors.Is(err, unix.ENXIO) || err == nil && start >= size {
+				return nil
+			} else if err == nil {
+				offset = start / MaxChunk * MaxChunk
+				hole, err = f.Seek(start, unix.SEEK_HOLE)
+			}
+			if err != nil { // a block device has no holes
+				hole = size
+			}
+		}
+		data := buffer[:min(MaxChunk, size-offset)]
+		if _, err := f.ReadAt(data, offset); err != nil {
+			return err
+		}
+		if !bytes.Equal(data, zeros[:len(data)]) {
+			if err := writeFrame(out, offset, data); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func write(path string, size int64, overwrite bool, in io.Reader) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	for end := int64(0); ; {
+		offset, data, err := readFrame(in)
+		last := errors.Is(err, io.EOF)
+		if last {
+			offset = size
+		} else if err != nil {
+			return err
+		}
+		for ; overwrite && end < offset; end += MaxChunk {
+			if _, err := f.WriteAt(zeros[:min(MaxChunk, offset-end)], end); err != nil {
+				return err
+			}
+		}
+		if last {
+			return f.Sync()
+		}
+		if _, err := f.WriteAt(data, offset); err != nil {
+			return err
+		}
+		end = offset + int64(len(data))
+	}
+}

@@ -1,0 +1,225 @@
+package manager
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	if err := v.needKey(); err != nil {
+		return nil, err
+	}
+	return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) {
+		switch {
+		case order.GetSource() != nil:
+			return m.clone(ctx, v, order.GetSource(), order.GetName())
+		case v.spec.GetImage() != "":
+			return m.createFromImage(ctx, v)
+		case v.spec.GetRestore() != "":
+			return nil, problem.New(problem.Unsupported, "restore", "the agent cannot restore backups")
+		case v.isDisk() && !v.spec.GetEncrypted():
+			return m.build(ctx, v, recipe{})
+		}
+		return m.fill(ctx, v, func(string) error { return nil })
+	})
+}
+
+// Fill creates a volume whose content write provides, unless the volume is complete. The argument
+// of write is the root of an empty filesystem or, for a disk, a file or block device of at least the
+// volume's size. A disk may not read as zeros, and must not be written with O_DIRECT.
+func (m *Manager) Fill(ctx context.Context, access *berthv1.VolumeAccess, write func(path string) error) (*berthv1.VolumeResult, error) {
+	v, err := m.resolve(access)
+	if err == nil {
+		err = v.needKey()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.fill(ctx, v, write) })
+}
+
+func (m *Manager) fill(ctx context.Context, v *volume, write func(path string) error) (*berthv1.VolumeResult, error) {
+	if v.isDisk() {
+		return m.fillDevice(ctx, v, write)
+	}
+	uid, gid, mode, err := Permissions(v.spec.GetOwner(), v.spec.GetMode())
+	if err != nil {
+		return nil, err
+	}
+	return m.build(ctx, v, recipe{fill: func(a *attachment) error {
+		s := a.stack()
+		err := a.writeHeader(ctx)
+		if err == nil {
+			err = s.Format(ctx)
+		}
+		if err == nil {
+			err = errors.Join(os.Chown(s.Mountpoint(), uid, gid), unix.Chmod(s.Mountpoint(), mode))
+		}
+		if err == nil {
+			err = write(s.Mountpoint())
+		}
+		if err == nil { // an unmount does not report write errors
+			_, err = storage.Run(ctx, "sync", "-f", s.Mountpoint())
+		}
+		return err
+	}})
+}
+
+// fillDevice builds a volume from the bytes of its decrypted content.
+func (m *Manager) fillDevice(ctx context.Context, v *volume, write func(path string) error) (*berthv1.VolumeResult, error) {
+	return m.build(ctx, v, recipe{fill: func(a *attachment) error {
+		if err := a.writeHeader(ctx); err != nil {
+			return err
+		}
+		path, err := a.stack().Open(ctx)
+		if err == nil {
+			err = write(path)
+		}
+		if err == nil {
+			_, err = storage.Run(ctx, "sync", path)
+		}
+		return err
+	}})
+}
+
+func (a *attachment) writeHeader(ctx context.Context) error {
+	if !a.volume.spec.GetEncrypted() {
+		return nil
+	}
+	return a.stack().WriteHeader(ctx)
+}
+
+// Permissions parses the owner and mode of a new volume. Without an owner, uid and gid are -1.
+func Permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
+	uid, gid, fallback := -1, -1, "0777"
+	if owner != "" {
+		user, group, _ := strings.Cut(owner, ":")
+		u, userErr := strconv.ParseUint(user, 10, 31)
+		g, groupErr := strconv.ParseUint(group, 10, 31)
+		if userErr != nil || groupErr != nil {
+			return 0, 0, 0, problem.New(problem.Invalid, "owner", "invalid owner %.80q", owner).WithRemedy("use numeric IDs, such as 999:999")
+		}
+		uid, gid, fallback = int(u), int(g), "0700"
+	}
+	parsed, err := strconv.ParseUint(cmp.Or(mode, fallback), 8, 12)
+	if err != nil {
+		return 0, 0, 0, problem.New(problem.Invalid, "mode", "invalid mode %.80q", mode).WithRemedy("use octal permissions, such as 0750")
+	}
+	return uid, gid, uint32(parsed), nil
+}
+
+// fit gives a volume without a size that of its initial content, and refuses one that is too small.
+func (v *volume) fit(bytes int64, what string) error {
+	needed := uint64(bytes+1<<20-1) >> 20
+	if v.bytes() == 0 {
+		return v.setSize(needed)
+	}
+	if v.bytes() < bytes {
+		return problem.New(problem.Invalid, "size", "%s has %d MiB, and the volume only %d MiB", what, needed, v.bytes()>>20).WithRemedy("use a size of at least %d MiB", needed)
+	}
+	return nil
+}
+
+// convertInto returns the function that copies an image file into the volume's device.
+func (v *volume) convertInto(ctx context.Context, source, format string) func(string) error {
+	return func(path string) error {
+		args := []string{"convert", "-n", "-U", "-t", "writeback", "-f", format, "-O", "raw"}
+		if v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted() {
+			args = append(args, "--target-is-zero")
+		}
+		_, err := storage.Run(ctx, "qemu-img", append(args, source, path)...)
+		return err
+	}
+}
+
+func (m *Manager) createFromImage(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+	name := v.spec.GetImage()
+	if strings.Contains(name, "/") {
+		return nil, problem.New(problem.Invalid, "image", "%.80q is not the name of a cluster image", name)
+	}
+	store, err := m.images()
+	if err != nil {
+		return nil, err
+	}
+	base, release, err := store.Ensure(ctx, image.Source{Ref: name, Format: "auto"}, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		release()
+		_, _ = store.Tidy(ctx) // the next image tries again
+	}()
+	if err := v.fit(base.VirtualSize, "the image"); err != nil {
+		return nil, err
+	}
+	return m.fillDevice(ctx, v, v.convertInto(ctx, base.Path, base.Format))
+}
+
+// clone lets the backend share the source's data if it can, and otherwise copies the content.
+func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAccess, snapshot string) (result *berthv1.VolumeResult, err error) {
+	source, err := m.resolve(from)
+	if err != nil {
+		return nil, err
+	}
+	if source.key == v.key {
+		return nil, problem.New(problem.Invalid, "clone", "a volume cannot be a clone of itself")
+	}
+	s, err := source.snapshot(snapshot)
+	if err == nil {
+		err = errors.Join(source.needKey(), v.fit(source.bytesAt(s), "the source"))
+	}
+	if err != nil {
+		return nil, err
+	}
+	cloner, ok := v.backend.(storage.Cloner)
+	if ok && from.GetPool().GetName() == v.access.GetPool().GetName() && source.headerBytes() == v.headerBytes() && bytes.Equal(from.GetKey(), v.access.GetKey()) {
+		result, err = m.build(ctx, v, recipe{cloned: true, allocate: func() (map[string]string, error) {
+			return locked(ctx, m, source.key, func() (handle map[string]string, err error) {
+				do := func(ctx context.Context) (err error) {
+					handle, err = cloner.Clone(ctx, v.image, source.image, s)
+					return err
+				}
+				if s.Name != "" {
+					err = do(ctx)
+				} else {
+					err = m.quiesced(ctx, source, do)
+				}
+				return handle, err
+			})
+		}})
+		if !errors.Is(err, errors.ErrUnsupported) {
+			return result, err
+		}
+	}
+	return m.fillDevice(ctx, v, func(target string) error {
+		return m.read(ctx, source, s, func(a *attachment) error {
+			path, err := a.stack().Open(ctx)
+			if err != nil {
+				return err
+			}
+			return v.convertInto(ctx, path, "raw")(target)
+		})
+	})
+}
+
+// bytesAt returns the size of the content in a snapshot.
+func (v *volume) bytesAt(s storage.Snapshot) int64 {
+	for _, known := range v.state.GetSnapshots() {
+		if known.GetName() == s.Name && known.GetSizeMib() > 0 {
+			return int64(min(known.GetSizeMib(), maxSizeMiB)) << 20
+		}
+	}
+	return v.bytes()
+}

@@ -1,0 +1,216 @@
+// Package manager runs the storage pools of a node. It probes them, serves the leader's volume
+// orders, and attaches volumes for the volume hook.
+//
+// Each attachment is a directory with a record, in a runtime directory that a reboot empties along
+// with the mounts and daemons. The record is written before the host is changed, so a restarted
+// agent can use or undo every attachment without a server.
+//
+// Work on a volume runs in a goroutine that holds only that volume's lock. If the pool hangs, the
+// caller returns when its context is cancelled, and later calls wait for the lock.
+package manager
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"path/filepath"
+	"regexp"
+	"sync"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/stack"
+	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// localPool is the name of the pool that every node has.
+const localPool = "local"
+
+// Servers is the part of the agent's session that the Manager uses.
+type Servers interface {
+	OpenPool(context.Context, *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error)
+	OpenVolume(context.Context, *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error)
+	CloseVolume(context.Context, *berthv1.OpenVolumeRequest) error
+}
+
+// Config configures a Manager.
+type Config struct {
+	NodeID, NodeName string
+	// DataDir is the agent's data directory, which holds the pool "local".
+	DataDir string
+	// RunDir holds secrets and mount points. It must be memory-backed and outside DataDir.
+	RunDir string
+	// Storage maps the names of the agent's shared storage to directories.
+	Storage map[string]string
+	Servers Servers
+	Images  image.Cluster
+	// OnChange is called when the result of Pools has changed.
+	OnChange func()
+	Log      *slog.Logger
+}
+
+// Manager is safe for concurrent use.
+type Manager struct {
+	cfg    Config
+	log    *slog.Logger
+	images func() (*image.Store, error)
+	wake   chan struct{} // signals the monitor that there is an attachment
+	orders *orderCounter
+
+	mu      sync.Mutex
+	locks   map[string]chan struct{} // held locks; closed on release
+	pools   map[string]*poolState
+	watches map[string]*watch       // by attachment
+	fail    map[string]func(string) // Claim.Fail by allocation
+	stopped bool
+}
+
+// New returns a Manager without changing the host.
+func New(cfg Config) *Manager {
+	m := &Manager{
+		cfg: cfg, log: cfg.Log, wake: make(chan struct{}, 1), orders: newOrderCounter(), locks: map[string]chan struct{}{},
+		pools: map[string]*poolState{}, watches: map[string]*watch{}, fail: map[string]func(string){},
+	}
+	m.images = sync.OnceValues(func() (*image.Store, error) { // MaxBytes: it keeps nothing
+		return image.New(image.Config{Dir: filepath.Join(cfg.DataDir, "volume-images"), MaxBytes: 1, Cluster: cfg.Images, Log: cfg.Log})
+	})
+	m.pools[localPool] = &poolState{access: &berthv1.PoolAccess{Name: localPool}}
+	for name := range cfg.Storage {
+		m.pools[name] = &poolState{access: &berthv1.PoolAccess{Name: name}, problem: notProbed}
+	}
+	return m
+}
+
+// tryLock returns the function that releases a lock, or a channel that is closed when it is free.
+func (m *Manager) tryLock(key string) (unlock func(), free <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if held := m.locks[key]; held != nil {
+		return nil, held
+	}
+	held := make(chan struct{})
+	m.locks[key] = held
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.locks, key)
+		close(held)
+	}, nil
+}
+
+// locked runs f with a lock. f keeps the lock if it outlives the call.
+func locked[T any](ctx context.Context, m *Manager, key string, f func() (T, error)) (result T, err error) {
+	unlock, free := m.tryLock(key)
+	for unlock == nil {
+		select {
+		case <-free:
+			unlock, free = m.tryLock(key)
+		case <-ctx.Done():
+			return result, context.Cause(ctx)
+		}
+	}
+	var value T
+	err = storage.Abandonable(ctx, func() (err error) {
+		defer unlock()
+		panicked := panics.Catch(m.log, panics.Controller, func() { value, err = f() }, "volume", key)
+		return cmp.Or(panicked, err)
+	})
+	if err != nil {
+		return result, err
+	}
+	return value, nil
+}
+
+// do is locked for a function without a result.
+func (m *Manager) do(ctx context.Context, key string, f func() error) error {
+	_, err := locked(ctx, m, key, func() (struct{}, error) { return struct{}{}, f() })
+	return err
+}
+
+// volume is a volume with its backend.
+type volume struct {
+	access  *berthv1.VolumeAccess
+	spec    *berthv1.VolumeSpec
+	state   *berthv1.VolumeState
+	backend storage.Backend
+	image   storage.Image
+	// key is the name of the volume's lock and of its writable attachment.
+	key string
+}
+
+var validID = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
+
+// resolve validates a volume without accessing its pool. Its size is that of its state.
+func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
+	v := &volume{access: access, spec: access.GetVolume().GetSpec(), state: access.GetVolume().GetState()}
+	if !validID.MatchString(v.state.GetId()) {
+		return nil, problem.New(problem.Invalid, "state.id", "invalid volume ID %.80q", v.state.GetId())
+	}
+	var err error
+	if v.backend, err = m.backend(access.GetPool()); err != nil {
+		return nil, err
+	}
+	v.key = access.GetPool().GetName() + "." + v.state.GetId()
+	v.image = storage.Image{
+		ID: v.state.GetId(), Label: access.GetVolume().GetNamespace() + "/" + access.GetVolume().GetName(),
+		Thick: v.spec.GetThick(), Handle: v.state.GetHandle(),
+	}
+	return v, v.setSize(cmp.Or(v.state.GetSizeMib(), v.spec.GetSizeMib()))
+}
+
+// maxSizeMiB is 1 PiB.
+const maxSizeMiB = 1 << 30
+
+func (v *volume) setSize(mib uint64) error {
+	if mib > maxSizeMiB {
+		return problem.New(problem.Invalid, "size", "%d MiB exceeds the limit of 1 PiB", mib)
+	}
+	v.image.Bytes = int64(mib)<<20 + v.headerBytes()
+	return nil
+}
+
+func (v *volume) headerBytes() int64 {
+	if v.spec.GetEncrypted() {
+		return stack.HeaderBytes
+	}
+	return 0
+}
+
+// bytes returns the size of the content.
+func (v *volume) bytes() int64 { return v.image.Bytes - v.headerBytes() }
+
+func (v *volume) isDisk() bool {
+	return v.spec.GetContent() == "disk" || v.spec.GetContent() == "" && v.spec.GetImage() != ""
+}
+
+// needKey refuses to treat an encrypted volume as plain data.
+func (v *volume) needKey() error {
+	if v.spec.GetEncrypted() && len(v.access.GetKey()) == 0 {
+		return problem.New(problem.Unavailable, "", "the key of volume %s is missing", v.image.Label)
+	}
+	return nil
+}
+
+// snapshot returns the reference to a snapshot; "" is the current content.
+func (v *volume) snapshot(name string) (storage.Snapshot, error) {
+	if name != "" && !berthv1.ValidVolumeName(name) {
+		return storage.Snapshot{}, problem.New(problem.Invalid, "snapshot", "invalid snapshot name %.80q", name)
+	}
+	for _, s := range v.state.GetSnapshots() {
+		if s.GetName() == name {
+			return storage.Snapshot{Name: name, Handle: s.GetHandle()}, nil
+		}
+	}
+	return storage.Snapshot{Name: name}, nil
+}
+
+// capability returns an optional interface of the volume's backend.
+func capability[T any](v *volume, what string) (T, error) {
+	c, ok := v.backend.(T)
+	if !ok {
+		return c, problem.New(problem.Unsupported, "", "pool %q does not support %s", v.access.GetPool().GetName(), what)
+	}
+	return c, nil
+}

@@ -1,0 +1,220 @@
+package manager
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	// callTimeout limits a call to the servers.
+	callTimeout = 15 * time.Second
+	// openTimeout limits one attempt to attach or detach a volume. The hook then retries.
+	openTimeout = 5 * time.Minute
+)
+
+// Claim is an allocation's use of a volume.
+type Claim struct {
+	Alloc string
+	// Name is the volume's name in the allocation's namespace.
+	Name string
+	// Access is VolumeGrant.access.
+	Access string
+	// Incoming is set for the target of a live migration.
+	Incoming bool
+	// Fail stops the allocation when the volume is lost.
+	Fail func(reason string) `json:"-"`
+}
+
+// Opened is a volume that an allocation can use. Exactly one field is set.
+type Opened struct {
+	// Dir is the root of a filesystem.
+	Dir string
+	// Disk has no Name.
+	Disk *drivers.Volume
+}
+
+// Open attaches a volume once the servers admit the allocation. It must be called before each start
+// of a task. A volume that is still attached needs no server, unless the start creates a new client.
+func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
+	m.Recover(c.Alloc, c.Fail)
+	ctx, cancel := context.WithTimeoutCause(ctx, openTimeout, problem.New(problem.Unavailable, "", "the pool is not responding"))
+	defer cancel()
+	var v *volume
+	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {
+		v = a.volume
+	} else {
+		access, err := m.admit(ctx, c, nil)
+		if err == nil {
+			v, err = m.resolve(access)
+		}
+		if err != nil {
+			return Opened{}, err
+		}
+	}
+	if err := v.needKey(); err != nil {
+		return Opened{}, err
+	}
+	return locked(ctx, m, v.key, func() (Opened, error) {
+		defer m.wakeMonitor()
+		a, err := m.join(ctx, v, c)
+		if err != nil {
+			return Opened{}, err
+		}
+		return a.opened(c)
+	})
+}
+
+// Lookup returns a volume that the allocation has opened. It does not block.
+func (m *Manager) Lookup(c Claim) (_ Opened, found bool, err error) {
+	a := m.find(c)
+	if a == nil || !a.Ready {
+		return Opened{}, false, nil
+	}
+	opened, err := a.opened(c)
+	return opened, true, err
+}
+
+// Recover registers the function that stops an allocation whose volume is lost.
+func (m *Manager) Recover(alloc string, fail func(reason string)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.fail[alloc] = fail
+}
+
+func (m *Manager) find(c Claim) *attachment {
+	all, _ := m.attachments("") // join reports an unreadable record
+	for _, a := range all {
+		if user, ok := a.Users[c.Alloc]; ok && user.Name == c.Name {
+			return a
+		}
+	}
+	return nil
+}
+
+// admit has the servers record the allocation as a writer.
+func (m *Manager) admit(ctx context.Context, c Claim, clients []string) (*berthv1.VolumeAccess, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return m.cfg.Servers.OpenVolume(ctx, &berthv1.OpenVolumeRequest{NodeId: m.cfg.NodeID, AllocId: c.Alloc, Name: c.Name, Clients: clients})
+}
+
+// join adds an allocation to the attachment that suits its claim, and completes that attachment.
+func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, error) {
+	a, err := m.choose(v, c)
+	if err != nil {
+		return nil, err
+	}
+	if a.Ready && a.Lost == "" {
+		m.inspect(ctx, a, false)
+	}
+	if a.Lost != "" {
+		return nil, problem.New(problem.Unavailable, "", "%s", a.Lost)
+	}
+	if !a.Ready {
+		if err := a.detach(ctx); err != nil { // undoes an interrupted attempt
+			return nil, err
+		}
+		v.image.Bytes = max(v.image.Bytes, a.volume.image.Bytes)
+		a = m.newAttachment(v, a.name(), v.key, a.Use)
+		a.Users = map[string]Claim{}
+	}
+	_, known := a.Users[c.Alloc]
+	a.Users[c.Alloc], a.Unreported = c, a.Unreported || !known && len(a.Clients) > 0
+	if a.Ready {
+		return a, errors.Join(m.prepareStart(ctx, a), a.save())
+	}
+	if err := m.complete(ctx, a); err != nil {
+		return nil, errors.Join(err, a.cleanup(ctx))
+	}
+	return a, nil
+}
+
+// choose returns the existing or new attachment for a claim. A node mounts a filesystem once, for
+// writing. The exception is a shared pool without a writer, because other nodes may be reading too.
+func (m *Manager) choose(v *volume, c Claim) (*attachment, error) {
+	writable, err := m.load(v.key)
+	if err != nil {
+		return nil, err
+	}
+	readOnly, err := m.load(v.key + readOnlySuffix)
+	if err != nil {
+		return nil, err
+	}
+	if c.Access == berthv1.AccessReadOnly && (v.isDisk() || v.backend.Capabilities().Shared && (writable == nil || !writable.Ready)) {
+		if readOnly != nil {
+			return readOnly, nil
+		}
+		return m.newAttachment(v, v.key+readOnlySuffix, v.key, storage.Use{ReadOnly: true, VM: v.isDisk()}), nil
+	}
+	if readOnly != nil && !v.isDisk() { // its cached metadata would no longer match the device
+		m.lose(readOnly, fmt.Errorf("%w: a writer is mounting the volume, so its readers must mount it again", storage.ErrLost))
+	}
+	if writable != nil {
+		return writable, nil
+	}
+	exclusive := !c.Incoming && (!v.isDisk() || c.Access != berthv1.AccessShared)
+	return m.newAttachment(v, v.key, v.key, storage.Use{Exclusive: exclusive, VM: v.isDisk()}), nil
+}
+
+// complete attaches a volume. The servers learn the client of a filesystem before it can write.
+func (m *Manager) complete(ctx context.Context, a *attachment) error {
+	if err := a.beginSearch(ctx); err != nil {
+		return err
+	}
+	if err := a.attach(ctx); err != nil {
+		return err
+	}
+	if !a.volume.isDisk() {
+		if err := a.stack().OpenForMount(ctx); err != nil {
+			return err
+		}
+		if err := a.search(ctx); err != nil {
+			return err
+		}
+		if a.Searching && len(a.Clients) == 0 {
+			return errors.New("the pool does not list the node as a client of the volume")
+		}
+		a.Searching = false
+		if err := m.reportClients(ctx, a); err != nil {
+			return err
+		}
+		if err := a.stack().Mount(ctx); err != nil {
+			return err
+		}
+	}
+	a.Ready = true
+	return a.save()
+}
+
+// prepareStart prepares a complete attachment for another task.
+func (m *Manager) prepareStart(ctx context.Context, a *attachment) error {
+	if a.startsClients() {
+		return a.beginSearch(ctx)
+	}
+	return m.reportClients(ctx, a)
+}
+
+func (a *attachment) opened(c Claim) (Opened, error) {
+	v := a.volume
+	if !v.isDisk() {
+		return Opened{Dir: a.stack().Mountpoint()}, nil
+	}
+	options, secrets, err := a.stack().Blockdev()
+	if err != nil {
+		return Opened{}, err
+	}
+	blockdev, err := json.Marshal(options)
+	return Opened{Disk: &drivers.Volume{
+		ID: v.access.GetPool().GetName() + "/" + v.image.ID, Blockdev: string(blockdev), Secrets: secrets, SizeMiB: uint64(v.bytes() >> 20),
+		Shared: v.backend.Capabilities().Shared, ReadOnly: c.Access == berthv1.AccessReadOnly, Thick: v.image.Thick,
+		IOPS: v.spec.GetIops(), BandwidthMiB: v.spec.GetBandwidthMib(),
+	}}, err
+}

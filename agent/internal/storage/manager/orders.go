@@ -1,0 +1,202 @@
+package manager
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/drivers/lease"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// queryTimeout limits the orders that only read.
+const queryTimeout = 30 * time.Second
+
+// Stream carries the chunks of a send or receive order.
+type Stream interface {
+	Send(*berthv1.FileChunk) error
+	// Recv returns io.EOF after the last chunk.
+	Recv() (*berthv1.FileChunk, error)
+}
+
+// Serve performs one of the leader's orders. It returns when ctx is cancelled, even if the pool hangs.
+func (m *Manager) Serve(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
+	result, err := m.serve(ctx, order, stream)
+	m.orders.count(order.GetAction(), err)
+	if result == nil && err == nil {
+		result = &berthv1.VolumeResult{}
+	}
+	return result, err
+}
+
+func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
+	query, cancel := context.WithTimeoutCause(ctx, queryTimeout, notResponding(order.GetAccess().GetPool().GetName()))
+	defer cancel()
+	if order.GetAction() == berthv1.VolumeOrder_probe {
+		return m.probeOrder(query, order.GetAccess().GetPool())
+	}
+	v, err := m.resolve(order.GetAccess())
+	if err != nil {
+		return nil, err
+	}
+	switch order.GetAction() {
+	case berthv1.VolumeOrder_create:
+		return m.create(ctx, v, order)
+	case berthv1.VolumeOrder_destroy:
+		return nil, m.do(ctx, v.key, func() error { return m.destroy(ctx, v) })
+	case berthv1.VolumeOrder_update:
+		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.update(ctx, v) })
+	case berthv1.VolumeOrder_stat:
+		return locked(query, m, "stat/"+v.key, func() (*berthv1.VolumeResult, error) { return m.stat(query, v) })
+	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot, berthv1.VolumeOrder_revert:
+		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.snapshotOrder(ctx, v, order) })
+	case berthv1.VolumeOrder_fence, berthv1.VolumeOrder_unfence:
+		return locked(ctx, m, "fence/"+v.key, func() (*berthv1.VolumeResult, error) { return fence(ctx, v, order) })
+	case berthv1.VolumeOrder_send:
+		return m.send(ctx, v, order.GetName(), stream)
+	case berthv1.VolumeOrder_receive:
+		return m.receive(ctx, v, stream)
+	}
+	return nil, problem.New(problem.Unsupported, "action", "the agent does not support the volume operation %s", order.GetAction()).WithRemedy("upgrade the agent")
+}
+
+func (m *Manager) destroy(ctx context.Context, v *volume) error {
+	if err := m.needDetached(ctx, v); err != nil {
+		return err
+	}
+	if err := v.backend.Destroy(ctx, v.image); err != nil {
+		return err
+	}
+	return m.progressOf(v).clear()
+}
+
+// update grows a volume and applies its limits. A filesystem that is not mounted grows at its next mount.
+func (m *Manager) update(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+	if size := v.spec.GetSizeMib(); size < v.state.GetSizeMib() {
+		return nil, problem.New(problem.Invalid, "size", "cannot shrink volume %s from %d MiB to %d MiB", v.image.Label, v.state.GetSizeMib(), size)
+	}
+	if err := v.setSize(v.spec.GetSizeMib()); err != nil {
+		return nil, err
+	}
+	if err := v.backend.Grow(ctx, v.image); err != nil {
+		return nil, err
+	}
+	for _, name := range []string{v.key, v.key + readOnlySuffix} {
+		a, err := m.load(name)
+		if err == nil && a != nil && a.Ready && a.Lost == "" {
+			err = a.update(ctx, v)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return &berthv1.VolumeResult{SizeMib: v.spec.GetSizeMib()}, nil
+}
+
+func (a *attachment) update(ctx context.Context, v *volume) error {
+	if len(v.access.GetKey()) == 0 {
+		v.access = &berthv1.VolumeAccess{Volume: v.access.GetVolume(), Pool: v.access.GetPool(), Key: a.volume.access.GetKey()}
+	}
+	a.volume = v
+	if err := a.save(); err != nil || v.isDisk() {
+		return err
+	}
+	if err := a.stack().Grow(ctx); err != nil {
+		return err
+	}
+	applied, err := a.stack().ApplyLimits(ctx)
+	if err == nil && !applied {
+		return problem.New(problem.Unavailable, "", "volume %s was mounted without I/O limits", v.image.Label).WithRemedy("they take effect when its allocation is replaced")
+	}
+	return err
+}
+
+// stat reports the space that files use if the volume is mounted here, and otherwise the allocated space.
+func (m *Manager) stat(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+	usage, err := v.backend.Stat(ctx, v.image)
+	if err != nil {
+		return nil, err
+	}
+	if a, _ := m.load(v.key); a != nil && a.Ready && !v.isDisk() {
+		if mounted, err := a.stack().Check(); err == nil {
+			usage.Used = mounted.Used
+		}
+	}
+	size := max(usage.Bytes-v.headerBytes(), 0)
+	return &berthv1.VolumeResult{SizeMib: uint64(size >> 20), UsedMib: uint64(min(usage.Used+1<<20-1, size) >> 20)}, nil
+}
+
+func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	backend, err := capability[storage.Snapshotter](v, "snapshots")
+	if err != nil {
+		return nil, err
+	}
+	s, err := v.snapshot(order.GetName())
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case s.Name == "":
+		return nil, problem.New(problem.Invalid, "snapshot", "the snapshot has no name")
+	case order.GetAction() == berthv1.VolumeOrder_delete_snapshot:
+		return nil, backend.DeleteSnapshot(ctx, v.image, s)
+	case order.GetAction() == berthv1.VolumeOrder_revert:
+		if err := m.needDetached(ctx, v); err != nil {
+			return nil, err
+		}
+		return nil, backend.Revert(ctx, v.image, s)
+	}
+	if s, err = m.takeSnapshot(ctx, v, backend, s.Name); err != nil {
+		return nil, err
+	}
+	return &berthv1.VolumeResult{Snapshot: &berthv1.VolumeSnapshot{
+		Name: s.Name, Handle: s.Handle, SizeMib: uint64(v.bytes() >> 20), CreateTime: timestamppb.Now(),
+	}}, nil
+}
+
+// takeSnapshot takes a consistent snapshot. The caller holds the volume's lock.
+func (m *Manager) takeSnapshot(ctx context.Context, v *volume, backend storage.Snapshotter, name string) (storage.Snapshot, error) {
+	s := storage.Snapshot{Name: name}
+	err := m.quiesced(ctx, v, func(ctx context.Context) (err error) {
+		s.Handle, err = backend.Snapshot(ctx, v.image, name)
+		return err
+	})
+	return s, err
+}
+
+// quiesced calls do while this node's tasks do not change the volume. The caller holds its lock.
+func (m *Manager) quiesced(ctx context.Context, v *volume, do func(context.Context) error) error {
+	a, err := m.load(v.key)
+	if err != nil {
+		return err
+	}
+	if a == nil || !a.Ready || a.Lost != "" {
+		return do(ctx)
+	}
+	return a.stack().Frozen(ctx, do)
+}
+
+// fence continues if the leader stops waiting, because the wait for a lease cannot be resumed.
+func fence(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	backend, err := capability[storage.Fencer](v, "fences")
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 4*lease.MaxTerm)
+	defer cancel()
+	w := order.GetWriter()
+	if order.GetAction() == berthv1.VolumeOrder_unfence {
+		return nil, backend.Unfence(ctx, v.image, w)
+	}
+	var others []*berthv1.VolumeWriter
+	for _, other := range v.state.GetWriters() {
+		if other.GetAllocId() != w.GetAllocId() {
+			others = append(others, other)
+		}
+	}
+	clients, err := backend.Fence(ctx, v.image, w, others)
+	return &berthv1.VolumeResult{Clients: clients}, err
+}

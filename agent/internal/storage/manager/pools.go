@@ -1,0 +1,205 @@
+package manager
+
+import (
+	"context"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	probeTimeout = 25 * time.Second
+	// probeRetry is the interval between probes of a declared pool that has a problem.
+	probeRetry = 5 * time.Second
+
+	notProbed = "the node has not probed the pool yet"
+)
+
+// poolState is guarded by Manager.mu.
+type poolState struct {
+	access *berthv1.PoolAccess // nil until the servers have sent it
+	// problem, capacityMiB and fences are published with the node.
+	problem     string
+	capacityMiB uint64
+	fences      bool
+	usage       storage.Usage
+	probing     bool
+}
+
+// Pools returns the pools as of their last probes.
+func (m *Manager) Pools() (all []*berthv1.NodePool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(m.pools)) {
+		p := m.pools[name]
+		all = append(all, &berthv1.NodePool{Name: name, Problem: p.problem, CapacityMib: p.capacityMiB, Fences: p.fences})
+	}
+	return all
+}
+
+// Probe starts a probe of each pool that has none in flight. It waits briefly for the pool "local".
+func (m *Manager) Probe(ctx context.Context) {
+	for _, p := range m.Pools() {
+		if done := m.startProbe(p.GetName()); p.GetName() == localPool {
+			select {
+			case <-done:
+			case <-time.After(time.Second):
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// startProbe returns a channel that is closed when the probe has ended. A hung pool occupies one goroutine.
+func (m *Manager) startProbe(name string) <-chan struct{} {
+	done := make(chan struct{})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.pools[name]
+	if p == nil || p.access == nil || p.probing || m.stopped {
+		close(done)
+		return done
+	}
+	p.probing = true
+	access := p.access
+	go func() {
+		defer close(done)
+		ctx, cancel := context.WithTimeoutCause(context.Background(), probeTimeout, notResponding(name))
+		defer cancel()
+		var fences bool
+		usage, err := locked(ctx, m, "probe/"+name, func() (storage.Usage, error) {
+			backend, err := m.backend(access)
+			if err != nil {
+				return storage.Usage{}, err
+			}
+			_, fences = backend.(storage.Fencer)
+			return backend.Probe(ctx)
+		})
+		m.changePool(name, func() {
+			if p.probing, p.problem = false, ""; err != nil {
+				p.problem = err.Error()
+				return
+			}
+			p.usage, p.fences = usage, fences
+			// A change of the node is written to the log, so small fluctuations are not published.
+			if mib := uint64(usage.Bytes >> 20); max(mib, p.capacityMiB)-min(mib, p.capacityMiB) > p.capacityMiB/100 {
+				p.capacityMiB = mib
+			}
+		})
+	}()
+	return done
+}
+
+func notResponding(pool string) error {
+	return problem.New(problem.Unavailable, "", "pool %q is not responding", pool).WithRemedy("check the storage and the node's connection to it")
+}
+
+// changePool runs change with m.mu held, and publishes the result.
+func (m *Manager) changePool(name string, change func()) {
+	find := func() *berthv1.NodePool {
+		all := m.Pools()
+		if i := slices.IndexFunc(all, func(p *berthv1.NodePool) bool { return p.GetName() == name }); i >= 0 {
+			return all[i]
+		}
+		return nil
+	}
+	before := find()
+	m.mu.Lock()
+	change()
+	m.mu.Unlock()
+	after := find()
+	if proto.Equal(before, after) {
+		return
+	}
+	if text := after.GetProblem(); text != "" && text != notProbed {
+		m.log.Warn("cannot use a storage pool", "pool", name, "reason", text)
+	}
+	m.cfg.OnChange()
+}
+
+// Controller returns the controller of the declared pools.
+func (m *Manager) Controller(cache *resources.Cache) *controller.Controller[controller.Key] {
+	return resources.ForKind[*berthv1.StoragePool]{
+		Kind: resource.StoragePool, Name: "storage-pools", Apply: m.applyPool, Remove: m.removePool,
+		Existing: func(_ context.Context, add func(controller.Key)) {
+			entries, _ := os.ReadDir(m.poolDir("")) // usually missing
+			for _, e := range entries {
+				add(controller.Key{Name: e.Name()})
+			}
+		},
+	}.Controller(cache, m.log)
+}
+
+// applyPool fetches a pool's credentials again, so that it notices when they are replaced.
+func (m *Manager) applyPool(ctx context.Context, r *berthv1.Resource, _ *berthv1.StoragePool) (again time.Duration, _ error) {
+	name := r.GetName()
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	access, err := m.cfg.Servers.OpenPool(ctx, &berthv1.OpenPoolRequest{NodeId: m.cfg.NodeID, Name: name})
+	m.changePool(name, func() {
+		p := m.pools[name]
+		if p == nil {
+			p = &poolState{problem: notProbed}
+			m.pools[name] = p
+		}
+		switch {
+		case err == nil:
+			p.access = access
+		case p.access == nil || problem.Is(err, problem.Denied): // otherwise the last credentials remain in use
+			p.access, p.problem = nil, err.Error()
+		}
+		if p.problem != "" && !problem.Is(err, problem.Denied) {
+			again = probeRetry
+		}
+	})
+	m.startProbe(name)
+	return again, nil
+}
+
+// removePool unmounts a pool. Attached volumes keep their own references to it.
+func (m *Manager) removePool(ctx context.Context, key controller.Key) error {
+	if key.Name == localPool {
+		return nil
+	}
+	m.changePool(key.Name, func() {
+		if m.cfg.Storage[key.Name] == "" {
+			delete(m.pools, key.Name)
+		} else {
+			m.pools[key.Name].access = &berthv1.PoolAccess{Name: key.Name}
+		}
+	})
+	return m.do(ctx, "probe/"+key.Name, func() error { return removeMounts(m.poolDir(key.Name)) })
+}
+
+func removeMounts(dir string) error {
+	if err := storage.DetachMounts(dir); err != nil {
+		return err
+	}
+	return storage.RemoveDir(dir)
+}
+
+// probeOrder reports a pool's capacity and the volumes in it.
+func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*berthv1.VolumeResult, error) {
+	return locked(ctx, m, "probe/"+access.GetName(), func() (*berthv1.VolumeResult, error) {
+		backend, err := m.backend(access)
+		if err != nil {
+			return nil, err
+		}
+		usage, err := backend.Probe(ctx)
+		result := &berthv1.VolumeResult{SizeMib: uint64(usage.Bytes >> 20), UsedMib: uint64(usage.Used >> 20)}
+		if lister, ok := backend.(storage.Lister); ok && err == nil {
+			result.VolumeIds, err = lister.List(ctx)
+		}
+		return result, err
+	})
+}

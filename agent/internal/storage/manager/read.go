@@ -1,0 +1,81 @@
+package manager
+
+import (
+	"context"
+	"errors"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// temporarySnapshot is not a valid name for users. The next read deletes one that a crash has left.
+const temporarySnapshot = "+read"
+
+// ReadSnapshot calls read with the root of a snapshot's filesystem or, for a disk, with a file or
+// block device that has its decrypted content. If snapshot is empty, ReadSnapshot takes a consistent
+// temporary one. The path is the same in each call for a volume. The volume stays usable meanwhile.
+func (m *Manager) ReadSnapshot(ctx context.Context, access *berthv1.VolumeAccess, snapshot string, read func(path string) error) error {
+	v, err := m.resolve(access)
+	if err != nil {
+		return err
+	}
+	s, err := v.snapshot(snapshot)
+	if err = errors.Join(err, v.needKey()); err != nil {
+		return err
+	}
+	return m.read(ctx, v, s, func(a *attachment) error {
+		layers := a.stack()
+		path := layers.Mountpoint()
+		var err error
+		if v.isDisk() {
+			path, err = layers.Open(ctx)
+		} else {
+			err = layers.Mount(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		return read(path)
+	})
+}
+
+// read attaches a snapshot, or a temporary one, for the duration of f. Without snapshots, it attaches
+// the volume itself, which must not be in use.
+func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f func(*attachment) error) error {
+	backend, ok := v.backend.(storage.Snapshotter)
+	if !ok {
+		return m.readDetached(ctx, v, f)
+	}
+	lock := v.key + ".read"
+	return m.do(ctx, lock, func() (err error) {
+		if s.Name == "" {
+			s, err = locked(ctx, m, v.key, func() (storage.Snapshot, error) {
+				if err := backend.DeleteSnapshot(ctx, v.image, storage.Snapshot{Name: temporarySnapshot}); err != nil {
+					return s, err
+				}
+				return m.takeSnapshot(ctx, v, backend, temporarySnapshot)
+			})
+			if err != nil {
+				return err
+			}
+			defer func() {
+				limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+				defer cancel()
+				err = errors.Join(err, m.do(limited, v.key, func() error { return backend.DeleteSnapshot(limited, v.image, s) }))
+			}()
+		}
+		frozen := *v
+		frozen.image.Bytes = v.bytesAt(s) + v.headerBytes()
+		return m.withAttachment(ctx, &frozen, lock, storage.Use{ReadOnly: true, Snapshot: s}, f)
+	})
+}
+
+// readDetached attaches a volume that this node does not use, and keeps tasks from opening it meanwhile.
+func (m *Manager) readDetached(ctx context.Context, v *volume, f func(*attachment) error) error {
+	return m.do(ctx, v.key, func() error {
+		if err := m.needDetached(ctx, v); err != nil {
+			return err
+		}
+		return m.withAttachment(ctx, v, v.key, storage.Use{ReadOnly: true}, f)
+	})
+}

@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/agent/internal/storage/manager"
+	"github.com/berthd/berth/agent/session"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *Agent) newPools() *manager.Manager {
+	hostname, _ := os.Hostname() // only for messages
+	return manager.New(manager.Config{
+		NodeID: a.store.NodeID(), NodeName: cmp.Or(a.cfg.Name, hostname), DataDir: a.cfg.DataDir, RunDir: poolsRunDir(a.store.NodeID()),
+		Storage: a.cfg.Storage, Servers: poolServers{a}, Images: poolServers{a}, Log: a.log,
+		OnChange: func() {
+			if a.node.Load() != nil {
+				a.republish()
+			}
+		},
+	})
+}
+
+// poolsRunDir returns the directory for the secrets and mount points of volumes. It is memory-backed
+// unless the host has no such directory that is safe to use.
+func poolsRunDir(nodeID string) string {
+	for _, root := range secretsRoots() {
+		if makeSecretsRoot(root) == nil {
+			return filepath.Join(root, "storage-"+nodeID)
+		}
+	}
+	return filepath.Join("/run/berth", "storage-"+nodeID)
+}
+
+// poolServers calls the servers through the session, which exists before any pool is used.
+type poolServers struct{ a *Agent }
+
+func (s poolServers) client() *session.Client {
+	s.a.mu.Lock()
+	defer s.a.mu.Unlock()
+	return s.a.client
+}
+
+func (s poolServers) OpenPool(ctx context.Context, q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error) {
+	return s.client().OpenPool(ctx, q)
+}
+
+func (s poolServers) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error) {
+	return s.client().OpenVolume(ctx, q)
+}
+
+func (s poolServers) CloseVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) error {
+	return s.client().CloseVolume(ctx, q)
+}
+
+func (s poolServers) Resolve(ctx context.Context, name string) (string, error) {
+	return s.client().Images().Resolve(ctx, name)
+}
+
+func (s poolServers) Fetch(ctx context.Context, digest string, offset int64, to io.Writer) error {
+	return s.client().Images().Fetch(ctx, digest, offset, to)
+}
