@@ -104,6 +104,23 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	$(GO) run ./hack/guest $(BUILD)/metal.img $(METAL_GUEST)
 	./e2e/demo/metal.sh
 
+.PHONY: demo-cloud
+demo-cloud: build ovn lab ## Run two tenants' networks, containers and a VM on three hosts in network namespaces
+	@hack/need qemu-system-x86_64 qemu-system-x86
+	@hack/need qemu-img qemu-utils
+	@hack/need busybox busybox-static
+	@hack/need tini-static tini
+	@hack/need runc runc
+	@hack/unpack $(UNPACKED) containerd containerd
+	$(GO) run ./hack/image -o $(BUILD)/busybox.tar -busybox sh
+	$(GO) run ./hack/guest $(BUILD)/cloud.img 'hostname db' net
+	e2e/cloudlab/cloudlab run e2e/demo/cloud.sh $(BUILD)/busybox.tar $(BUILD)/cloud.img
+
+# Dependencies of e2e/cloudlab.
+.PHONY: lab
+lab:
+	@for need in 'ip iproute2' 'ethtool ethtool' 'pgrep procps' 'curl curl'; do hack/need $$need; done
+
 .PHONY: clean
 clean: ## Remove build output (tools stay in the user's cache)
 	rm -rf $(BUILD) drivers/exec/program/berth-shim ui/node_modules $(dir $(CONSOLE))
@@ -209,7 +226,7 @@ storage:
 
 .PHONY: components
 components:
-	@$(MAKE) ovn storage || echo 'tests of tenant networks or storage pools are skipped'
+	@$(MAKE) ovn lab storage || echo 'tests of tenant networks or storage pools are skipped'
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
 		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
@@ -277,7 +294,8 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 ##### Lint and generate
 
 SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh)
+	hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/cloudlab/lib.sh $(wildcard e2e/testdata/cloud/*.sh) \
+	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the console and the scripts

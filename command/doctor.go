@@ -21,7 +21,7 @@ func (a *app) doctorCommand() *cobra.Command {
 		cmd   *cobra.Command
 	)
 	cmd = a.Leaf("doctor", "Check this host and suggest fixes",
-		"Checks the clock, root privileges, cgroups, CNI plugins, containerd, QEMU, KVM, the IOMMU and the configured ports. "+
+		"Checks the clock, root privileges, cgroups, CNI plugins, containerd, QEMU, KVM, the IOMMU, the configured ports and OVN. "+
 			"This command is read-only and does not need a cluster.\nExits with 1 if a check fails. Warnings do not affect the exit code.",
 		func(ctx context.Context, _ []string) error {
 			if role != "" && role != "server" && role != "agent" {

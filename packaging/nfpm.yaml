@@ -30,7 +30,8 @@ scripts:
 overrides:
   deb:
     depends: [passwd | systemd]
+    recommends: [ca-certificates, containerd, containernetworking-plugins, iptables, openvswitch-switch, ovn-central, ovn-host]
     suggests: [git, qemu-system, qemu-utils]
   rpm:
     depends: [(shadow-utils or systemd)]
-    suggests: [git, qemu-kvm, qemu-img]
+    suggests: [git, qemu-kvm, qemu-img, openvswitch, ovn-central, ovn-host]

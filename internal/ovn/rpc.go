@@ -77,7 +77,7 @@ func exchange(ctx context.Context, conn net.Conn, peer, method string, params, r
 	case err != nil:
 		return fmt.Errorf("calling %s on %s: %w", method, peer, withoutAddresses(err))
 	case response.Error != nil:
-		return fmt.Errorf("%s: %v", method, response.Error)
+		return fmt.Errorf("%s: %s", method, strings.TrimSpace(fmt.Sprint(response.Error)))
 	}
 	return json.Unmarshal(response.Result, result)
 }

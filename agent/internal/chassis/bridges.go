@@ -119,7 +119,7 @@ func (c *Chassis) planPhysical(d *desired, l *layout, t *transaction, original s
 		}
 		mappings, c.uplinks[name] = append(mappings, name+":"+bridge), devices
 	}
-	c.network = strings.Join(problems, "; ")
+	c.physicalProblem = strings.Join(problems, "; ")
 	return strings.Join(mappings, ",")
 }
 

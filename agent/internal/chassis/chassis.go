@@ -8,17 +8,14 @@ package chassis
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/resources"
-	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/resource"
@@ -56,18 +53,10 @@ type Config struct {
 	Log     *slog.Logger
 }
 
-// state is stored, so that a restarted agent registers with the same attributes. It is immutable.
-type state struct {
-	// Switch has no Dir until it has been set up.
-	Switch     ovn.Switch
-	BootID     string
-	Attributes map[string]string
-}
-
 // Chassis is the node's part in OVN. Its methods are safe for concurrent use.
 type Chassis struct {
 	cfg   Config
-	state atomic.Pointer[state]
+	state atomic.Pointer[ovn.ChassisState]
 
 	// Only the controller uses these.
 	supervisor                       ovn.Supervisor
@@ -77,21 +66,16 @@ type Chassis struct {
 	signError                        error
 	kernel                           bool                // the kernel has a datapath
 	uplinks                          map[string][]string // interfaces by physical network
-	network                          string              // the physical networks' problems
+	// These problems are reported, but the node still runs attachments.
+	physicalProblem, mtuProblem string
 }
 
 // New returns a Chassis, and starts nothing.
 func New(cfg Config) *Chassis {
 	c := &Chassis{cfg: cfg, supervisor: ovn.Supervisor{Log: cfg.Log}}
-	stored := &state{}
-	if data, err := os.ReadFile(c.stateFile()); err == nil && json.Unmarshal(data, stored) != nil {
-		stored = &state{}
-	}
-	c.state.Store(stored)
+	c.state.Store(ovn.ReadChassisState(cfg.Dir))
 	return c
 }
-
-func (c *Chassis) stateFile() string { return filepath.Join(c.cfg.Dir, "chassis.json") }
 
 // Run reconciles the host until ctx is cancelled.
 func (c *Chassis) Run(ctx context.Context) {
@@ -116,12 +100,11 @@ func (c *Chassis) Run(ctx context.Context) {
 }
 
 // publish stores the state, and announces changed attributes.
-func (c *Chassis) publish(next state) {
+func (c *Chassis) publish(next ovn.ChassisState) {
 	old := c.state.Swap(&next)
 	changed := !maps.Equal(old.Attributes, next.Attributes)
 	if changed || old.Switch != next.Switch || old.BootID != next.BootID {
-		data, _ := json.Marshal(next)                                       // strings are always encoded
-		_ = atomicfile.Write(c.stateFile(), data, 0o600, atomicfile.NoSync) // the next pass derives it again
+		_ = next.Write(c.cfg.Dir) // the next agent derives it again
 	}
 	if text := next.Attributes[tenantnet.AttrProblem]; text != "" && text != old.Attributes[tenantnet.AttrProblem] {
 		c.cfg.Log.Warn("tenant networks are not fully available on this node", "reason", text)

@@ -68,8 +68,12 @@ func savedIDs(ids map[string]string) map[string]string {
 
 // configure writes the chassis's settings and bridges, if they may be out of date.
 func (c *Chassis) configure(ctx context.Context, d *desired) error {
-	description := fmt.Sprint(d.sw, d.sw.Database().PID(), d.sw.Forwarder().PID(), d.address, d.external, d.status.GetSouthbound())
-	if description == c.configured && time.Since(c.configuredAt) < repairInterval && c.network == "" {
+	description := fmt.Sprint(d.sw, d.sw.Database().PID(), d.sw.Forwarder().PID(), d.address, d.external, d.spec.GetUnderlayMtu(), d.status.GetSouthbound())
+	interval := repairInterval
+	if c.physicalProblem != "" {
+		interval /= 5
+	}
+	if description == c.configured && time.Since(c.configuredAt) < interval {
 		return nil
 	}
 	c.configured = ""

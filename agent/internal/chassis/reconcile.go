@@ -57,7 +57,7 @@ func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *bert
 		c.failing = time.Now()
 	}
 	worked := next.Attributes[tenantnet.AttrDatapath] != ""
-	if err != nil && worked && time.Since(c.failing) < failureGrace {
+	if err != nil && time.Since(c.failing) < failureGrace {
 		return
 	}
 	for name := range c.cfg.PhysicalNetworks {
@@ -77,8 +77,8 @@ func (c *Chassis) reconcile(ctx context.Context, r *berthv1.Resource, spec *bert
 	default:
 		attributes[tenantnet.AttrDatapath] = "kernel"
 	}
-	if err == nil && c.network != "" {
-		attributes[tenantnet.AttrProblem] = c.network
+	if warning := cmp.Or(c.physicalProblem, c.mtuProblem); err == nil && warning != "" {
+		attributes[tenantnet.AttrProblem] = warning
 	}
 	next.Attributes = attributes
 	c.publish(next)
@@ -269,7 +269,7 @@ func (c *Chassis) remove(ctx context.Context) error {
 		}
 	}
 	c.configured = ""
-	if old := c.state.Swap(&state{}); len(old.Attributes) > 0 {
+	if old := c.state.Swap(&ovn.ChassisState{}); len(old.Attributes) > 0 {
 		c.cfg.Changed()
 	}
 	return os.RemoveAll(c.cfg.Dir)

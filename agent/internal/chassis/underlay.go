@@ -27,7 +27,7 @@ type underlay struct {
 // planUnderlay adds the underlay's bridge if one is needed, and otherwise returns nil.
 func (c *Chassis) planUnderlay(d *desired, l *layout, t *transaction) (*underlay, error) {
 	ip := net.ParseIP(d.address)
-	if d.external || c.cfg.Private || ip.IsLoopback() {
+	if c.mtuProblem = ""; d.external || c.cfg.Private || ip.IsLoopback() {
 		return nil, nil
 	}
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
@@ -43,9 +43,11 @@ func (c *Chassis) planUnderlay(d *desired, l *layout, t *transaction) (*underlay
 			continue
 		}
 		name := link.Attrs().Name
-		switch b := l.bridges[name]; {
-		case b != nil && b.owned: // the copy
-			continue
+		if b := l.bridges[name]; b != nil && b.owned {
+			continue // the copy
+		}
+		c.mtuProblem = checkMTU(link, ip, int(d.spec.GetUnderlayMtu()))
+		switch {
 		case !d.sw.Netdev || l.foreign(name):
 			return nil, nil
 		case !c.cfg.AttachUnderlay:
@@ -57,6 +59,18 @@ func (c *Chassis) planUnderlay(d *desired, l *layout, t *transaction) (*underlay
 		return u, nil
 	}
 	return nil, fmt.Errorf("no interface has the tunnel address %s; set agent.ovn.address", d.address)
+}
+
+// checkMTU describes why full-size packets of workloads do not fit an interface, or returns "".
+func checkMTU(link netlink.Link, ip net.IP, underlayMTU int) string {
+	usable := link.Attrs().MTU
+	if ip.To4() == nil {
+		usable -= 20 // the MTU of tenant networks allows only for an IPv4 header
+	}
+	if usable >= underlayMTU {
+		return ""
+	}
+	return fmt.Sprintf("large packets are dropped because of the MTU of %s; raise it, or run: berth network enable -underlay-mtu %d", link.Attrs().Name, usable)
 }
 
 // attach copies the address and the routes to the bridge. u may be nil.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -195,9 +196,19 @@ func (s *Service) act(ctx context.Context, q *berthv1.SyncOVNRequest) (err error
 			others := slices.DeleteFunc(addresses(status, db.raftPort), func(a string) bool { return a == own })
 			return errors.Join(s.discard(db), s.run(ctx, "ovsdb-tool", append([]string{"join-cluster", s.file(db), db.title, own}, others...)...))
 		case q.GetRemove().GetDatabase() == db.name:
-			// This fails for a server that is not a member, which is the goal.
-			_, _ = s.databaseServer(db).Control(ctx, "cluster/kick", db.title, address(status, q.GetRemove().GetAddress(), db.raftPort))
+			return s.kick(ctx, db, address(status, q.GetRemove().GetAddress(), db.raftPort))
 		}
+	}
+	return err
+}
+
+// kick removes the server with an address from a cluster, if it is a member. Given any other address,
+// a cluster of one would remove its only server.
+func (s *Service) kick(ctx context.Context, db database, address string) error {
+	d := s.databaseServer(db)
+	members, err := d.Control(ctx, "cluster/status", db.title)
+	if err == nil && strings.Contains(members, address) {
+		_, err = d.Control(ctx, "cluster/kick", db.title, address)
 	}
 	return err
 }

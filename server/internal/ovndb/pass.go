@@ -214,7 +214,9 @@ func (p *pass) changeMembers(ctx context.Context) {
 			if !c.state.GetInstalled() || c.connected(db) {
 				continue
 			}
-			p.status.Problems[c.Name] = cmp.Or(p.status.GetProblems()[c.Name], "not connected to the "+db.name+" cluster")
+			if p.lasted(grace/3, "joining", c.ID, db.name) {
+				p.status.Problems[c.Name] = cmp.Or(p.status.GetProblems()[c.Name], "not connected to the "+db.name+" cluster")
+			}
 			// A cluster rejects a new copy while it lists the old one at the same address.
 			if (!c.has(db) || p.lasted(2*grace, "disconnected", c.ID, db.name)) && remove(db, c.address) &&
 				p.do(ctx, c, &berthv1.SyncOVNRequest{Action: &berthv1.SyncOVNRequest_Join{Join: db.name}}) {

@@ -1,0 +1,44 @@
+# Functions for the scripts that run in a cloudlab. Waits end on conditions, so their limit is generous.
+# shellcheck shell=bash
+set -euo pipefail
+export NO_COLOR=1
+began=$SECONDS
+
+say() { printf '\n== %s  (%d s)\n' "$*" $((SECONDS - began)); }
+note() { printf '   %s\n' "$*"; }
+show() {
+	printf '$ %s\n' "$*"
+	"$@"
+}
+
+fail() {
+	echo "FAILED: $*" >&2
+	exit 1
+}
+
+report() {
+	local code=$?
+	[ $code -ne 0 ] || return 0
+	printf '\nThe last lines of the logs:\n'
+	tail -n 8 "$LAB"/h*/{server,agent}.log || true
+	timeout 10 berth describe ovn default || true
+	timeout 10 berth ps -A -a || true
+}
+trap report EXIT
+
+# output_of COMMAND... waits until the command succeeds, and prints the output of that run.
+output_of() {
+	local deadline=$((SECONDS + ${LIMIT:-300})) out
+	until out=$("$@" 2>"$LAB/last-error"); do
+		[ $SECONDS -lt $deadline ] || fail "timed out waiting for: $*: $out $(cat "$LAB/last-error")"
+		sleep 0.2
+	done
+	printf '%s\n' "$out"
+}
+until_true() { output_of "$@" >/dev/null; }
+
+# prints REGEXP COMMAND... succeeds if the command's output matches.
+prints() { grep -E -- "$1" <<<"$("${@:2}" 2>&1)"; }
+
+# attribute NODE NAME prints a node's attribute.
+attribute() { berth node status -t "{{index .attributes \"$2\"}}" "$1"; }
