@@ -55,7 +55,7 @@ var (
 		example string
 	}{
 		"nfs":     {regexp.MustCompile(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
-		"cephfs":  {regexp.MustCompile(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `){0,8}:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
+		"cephfs":  {regexp.MustCompile(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
 		"cifs":    {regexp.MustCompile(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
 		"mounted": {storagePath, "/mnt/shared"},
 	}
