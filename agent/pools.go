@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/session"
+	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -16,13 +17,28 @@ func (a *Agent) newPools() *manager.Manager {
 	hostname, _ := os.Hostname() // only for messages
 	return manager.New(manager.Config{
 		NodeID: a.store.NodeID(), NodeName: cmp.Or(a.cfg.Name, hostname), DataDir: a.cfg.DataDir, RunDir: poolsRunDir(a.store.NodeID()),
-		Storage: a.cfg.Storage, Servers: poolServers{a}, Images: poolServers{a}, Log: a.log,
+		Storage: a.cfg.Storage, Servers: poolServers{a}, Images: poolServers{a}, VMs: a.vmsOf, Log: a.log,
 		OnChange: func() {
 			if a.node.Load() != nil {
 				a.republish()
 			}
 		},
 	})
+}
+
+// vmsOf returns the started VMs of an allocation. Orders arrive only once the runner exists.
+func (a *Agent) vmsOf(alloc string) (all []manager.VM) {
+	info, err := a.runner.Find(alloc)
+	if err != nil {
+		return nil
+	}
+	for _, name := range info.Tasks {
+		d, task, _ := a.runner.Running(alloc, name) // no driver unless it has started
+		if user, ok := drivers.As[drivers.VolumeUser](d, drivers.CapVolumes); ok {
+			all = append(all, manager.VM{VolumeUser: user, ID: task.ID})
+		}
+	}
+	return all
 }
 
 // poolsRunDir returns the directory for the secrets and mount points of volumes. It is memory-backed

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 )
@@ -41,7 +42,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	err = errors.New("the driver does not support live updates")
 	if u, ok := drivers.As[drivers.Updater](d, drivers.CapUpdate); ok {
 		opCtx, release := t.interruptible(ctx, wakes, true)
-		err = u.Update(opCtx, dt)
+		err = t.updateDriver(opCtx, d, u, dt)
 		interrupted := wasCancelled(opCtx, err)
 		release()
 		if ctx.Err() != nil || interrupted || problem.Is(err, problem.NotFound) {
@@ -74,6 +75,18 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	t.rec.Limits = limits
 	return t.commit("limits changed")
+}
+
+// updateDriver updates the task, and then runs the hooks that follow. The new limits are in force
+// even if one of those fails.
+func (t *task) updateDriver(ctx context.Context, d drivers.Driver, u drivers.Updater, dt *drivers.Task) error {
+	if err := u.Update(ctx, dt); err != nil {
+		return err
+	}
+	if err := t.hooks.follow(ctx, d, func(f hook.Follower, in *hook.Task) error { return f.Updated(ctx, in, dt) }); err != nil {
+		return problem.New(problem.Conflict, "", "%w", err)
+	}
+	return nil
 }
 
 // updateLater schedules a retry of the update.

@@ -86,6 +86,10 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 	case err != nil:
 		return t.failStart("prepare", err)
 	}
+	if err := t.hooks.follow(ctx, d, func(f hook.Follower, in *hook.Task) error { return f.Prepared(ctx, in) }); err != nil {
+		t.retryWithEvent(ctx, eventSetupFailed, "completing the preparation", err)
+		return nil
+	}
 	if err := t.m.fault("before save prepared"); err != nil {
 		return err
 	}

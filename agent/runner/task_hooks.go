@@ -137,6 +137,18 @@ func (s *taskHooks) update(ctx context.Context, d drivers.Driver) error {
 	return nil
 }
 
+// follow calls a method of the hooks that act after the driver.
+func (s *taskHooks) follow(ctx context.Context, d drivers.Driver, method func(hook.Follower, *hook.Task) error) error {
+	for i, h := range s.t.m.hooks {
+		if f, ok := h.(hook.Follower); ok && d.Info().Has(drivers.CapVolumes) {
+			if err := s.t.alloc.hooks.call(ctx, h, func() error { return method(f, s.input(i, d)) }); err != nil {
+				return fmt.Errorf("%s: %w", h.Name(), err)
+			}
+		}
+	}
+	return nil
+}
+
 // refresh runs the hooks that keep a running task up to date.
 func (s *taskHooks) refresh(ctx context.Context) error {
 	t := s.t

@@ -53,6 +53,14 @@ type Updater interface {
 	Update(ctx context.Context, t *Task) (Result, error)
 }
 
+// Follower is a hook that acts after a driver with CapVolumes. Its errors are retried with backoff.
+type Follower interface {
+	// Prepared runs after the driver's Prepare. The task does not start until it has succeeded.
+	Prepared(ctx context.Context, t *Task) error
+	// Updated runs after the driver's Update has applied everything in applied.
+	Updated(ctx context.Context, t *Task, applied *drivers.Task) error
+}
+
 // Refresher is a hook that keeps its output, such as rendered files, up to date while a task runs.
 type Refresher interface {
 	// Refresh runs after a call to Task.Wake, and at the time in the last Refreshed.Next. It may

@@ -15,8 +15,13 @@ import (
 // UsePools enables volumes in pools. Call it before the Manager is used as a hook.
 func (m *Manager) UsePools(pools *manager.Manager) { m.pools = pools }
 
-func poolClaim(t *hook.Task, grant *berthv1.VolumeGrant) manager.Claim {
-	return manager.Claim{Alloc: t.ID, Name: grant.GetName(), Access: grant.GetAccess(), Incoming: t.Assigned.GetIncoming(), Fail: t.Fail}
+func poolClaim(t *hook.Task, grant *berthv1.VolumeGrant, running bool) manager.Claim {
+	c := manager.Claim{Alloc: t.ID, Name: grant.GetName(), Access: grant.GetAccess(), Incoming: t.Assigned.GetIncoming(), Fail: t.Fail}
+	if i := slices.Index(claimsOf(t), grant); i >= 0 && i < len(t.Group.GetVolumes()) {
+		c.Label = t.Group.GetVolumes()[i].GetName()
+		c.Fill = !running && hasImage(t, c.Label)
+	}
+	return c
 }
 
 // open returns a volume in a pool. For a task that is running, it returns one that is already open
@@ -27,10 +32,10 @@ func (m *Manager) open(ctx context.Context, t *hook.Task, grant *berthv1.VolumeG
 	}
 	found := false
 	if running {
-		opened, found, err = m.pools.Lookup(poolClaim(t, grant))
+		opened, found, err = m.pools.Lookup(poolClaim(t, grant, running))
 	}
 	if !found {
-		opened, err = m.pools.Open(ctx, poolClaim(t, grant))
+		opened, err = m.pools.Open(ctx, poolClaim(t, grant, running))
 	}
 	if err != nil {
 		return opened, hook.Transient(fmt.Errorf("%s: %w", grant.Describe(), err))
@@ -48,7 +53,7 @@ func (m *Manager) poolDir(ctx context.Context, t *hook.Task, grant *berthv1.Volu
 	return opened.Dir, err
 }
 
-// disks opens the volumes of a VM: those in pools that no task of the group mounts.
+// disks opens the volumes that a VM has as disks.
 func (m *Manager) disks(ctx context.Context, t *hook.Task, running bool) (all []drivers.Volume, err error) {
 	if !t.Driver.Has(drivers.CapVolumes) {
 		return nil, nil
@@ -58,9 +63,7 @@ func (m *Manager) disks(ctx context.Context, t *hook.Task, running bool) (all []
 			continue
 		}
 		label := t.Group.GetVolumes()[i].GetName()
-		if slices.ContainsFunc(t.Group.GetTasks(), func(task *berthv1.Task) bool {
-			return slices.ContainsFunc(task.GetVolumeMounts(), func(mount *berthv1.VolumeMount) bool { return mount.GetVolume() == label })
-		}) {
+		if !slices.ContainsFunc(t.Spec.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == label }) {
 			continue
 		}
 		opened, err := m.open(ctx, t, grant, running)
@@ -71,7 +74,6 @@ func (m *Manager) disks(ctx context.Context, t *hook.Task, running bool) (all []
 			return nil, problem.New(problem.Invalid, "disk.volume", "%s is a filesystem, which a VM cannot use as a disk", grant.Describe()).
 				WithRemedy(`create the volume with the content "disk"`)
 		}
-		opened.Disk.Name = label
 		all = append(all, *opened.Disk)
 	}
 	return all, nil

@@ -161,6 +161,14 @@ func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error
 		WithRemedy("list the backups with berth backup list volume/%s", volume)
 }
 
+// CheckContent refuses to restore a disk as a filesystem, or the reverse.
+func (f *Found) CheckContent(disk bool) error {
+	if disk != (f.GetContent() == contentDisk) {
+		return problem.New(problem.Invalid, "content", "backup %s holds a %s", f.GetId(), f.GetContent()).WithRemedy("use that content")
+	}
+	return nil
+}
+
 // Verify reads the whole backup from the repository.
 func (f *Found) Verify(ctx context.Context) error {
 	if f.GetContent() == contentDisk {

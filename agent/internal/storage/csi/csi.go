@@ -141,12 +141,12 @@ func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storag
 	return handle, err
 }
 
-// Stat implements storage.Backend. CSI cannot report a volume's size or usage.
+// Stat implements storage.Backend. CSI reports only whether a volume exists.
 func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, error) {
 	if img.Handle[handleID] == "" {
 		return storage.Usage{}, problem.New(problem.NotFound, "", "volume %s has not been created", img.Label)
 	}
-	return storage.Usage{}, b.withPlugin(ctx, func(p *plugin) error {
+	return storage.Usage{Bytes: img.Bytes}, b.withPlugin(ctx, func(p *plugin) error {
 		_, err := p.ValidateVolumeCapabilities(ctx, &spec.ValidateVolumeCapabilitiesRequest{
 			VolumeId: img.Handle[handleID], VolumeContext: volumeContext(img.Handle), VolumeCapabilities: []*spec.VolumeCapability{blockVolume}, Secrets: b.pool.Credentials,
 		})
@@ -242,11 +242,18 @@ func (b *Backend) snapshotRequest(img storage.Image, name string) *spec.CreateSn
 }
 
 // DeleteSnapshot implements storage.Snapshotter.
-func (b *Backend) DeleteSnapshot(ctx context.Context, _ storage.Image, s storage.Snapshot) error {
-	if s.Handle == "" {
-		return nil
-	}
+func (b *Backend) DeleteSnapshot(ctx context.Context, img storage.Image, s storage.Snapshot) error {
 	return b.withPlugin(ctx, func(p *plugin) error {
+		if !p.controllerCan(spec.ControllerServiceCapability_RPC_CREATE_DELETE_SNAPSHOT) {
+			return nil
+		}
+		if s.Handle == "" { // only this call maps a name to an ID
+			r, err := p.CreateSnapshot(ctx, b.snapshotRequest(img, s.Name))
+			if err != nil {
+				return ignoreNotFound(err)
+			}
+			s.Handle = r.GetSnapshot().GetSnapshotId()
+		}
 		_, err := p.DeleteSnapshot(ctx, &spec.DeleteSnapshotRequest{SnapshotId: s.Handle, Secrets: b.pool.Credentials})
 		return ignoreNotFound(err)
 	})

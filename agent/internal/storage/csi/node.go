@@ -166,7 +166,7 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 		return device, err
 	}
 	volume, name := b.attachment(img, use)
-	if err := os.MkdirAll(filepath.Join(b.dir, "volumes", volume), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(b.dir, "volumes", volume), 0o700); err != nil { // tells Detach that a temporary volume may exist
 		return device, err
 	}
 	err = b.withAttachment(ctx, img, use, func(v *nodeVolume, user string) (err error) {

@@ -91,15 +91,19 @@ func (b *Backend) scan(ctx context.Context, wwids []string, visit func(*disk, []
 
 func (b *Backend) wwids() []string { return b.pool.Spec.GetLun().GetWwids() }
 
+// candidates returns the LUNs that may hold an image. A crash can lose the handle of a complete image.
+func (b *Backend) candidates(img storage.Image) []string {
+	if wwid := img.Handle[handleWWID]; wwid != "" {
+		return []string{wwid}
+	}
+	return b.wwids()
+}
+
 // withLabel calls do with the LUN that has the image's label. It returns NotFound only if it could
 // read every LUN that might have it.
 func (b *Backend) withLabel(ctx context.Context, img storage.Image, do func(*disk, label) error) error {
-	wwids := b.wwids()
-	if wwid := img.Handle[handleWWID]; wwid != "" {
-		wwids = []string{wwid}
-	}
 	var result error
-	err := b.scan(ctx, wwids, func(d *disk, labels []label) error {
+	err := b.scan(ctx, b.candidates(img), func(d *disk, labels []label) error {
 		i := slices.IndexFunc(labels, func(l label) bool { return l.ID == img.ID })
 		if i < 0 {
 			return nil
@@ -260,7 +264,9 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (usage storage.Us
 
 // Grow implements storage.Backend. A volume grows up to the size of its LUN.
 func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
-	b.rescan(img.Handle[handleWWID])
+	for _, wwid := range b.candidates(img) {
+		b.rescan(wwid)
+	}
 	return b.withImage(ctx, img, func(d *disk, l label) error {
 		if img.Bytes > d.capacity() {
 			return problem.New(problem.Exhausted, "size", "LUN %s has room for only %d MiB", d.wwid, d.capacity()>>20).WithRemedy("extend the LUN on the array")

@@ -4,7 +4,9 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/csi"
 	"github.com/berthd/berth/agent/internal/storage/local"
+	"github.com/berthd/berth/agent/internal/storage/lun"
 	"github.com/berthd/berth/agent/internal/storage/rbd"
 	"github.com/berthd/berth/agent/internal/storage/sharedfs"
 	"github.com/berthd/berth/problem"
@@ -39,6 +41,10 @@ func (m *Manager) backend(access *berthv1.PoolAccess) (storage.Backend, error) {
 		return rbd.New(p)
 	case p.Spec.GetFilesystem() != nil:
 		return sharedfs.New(p)
+	case p.Spec.GetLun() != nil:
+		return lun.New(p)
+	case p.Spec.GetCsi() != nil:
+		return csi.New(p)
 	}
 	return nil, problem.New(problem.Unsupported, "pool", "the agent does not support the type of pool %q", name).WithRemedy("upgrade the agent")
 }

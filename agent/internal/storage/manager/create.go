@@ -28,12 +28,17 @@ func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		case v.spec.GetImage() != "":
 			return m.createFromImage(ctx, v)
 		case v.spec.GetRestore() != "":
-			return nil, problem.New(problem.Unsupported, "restore", "the agent cannot restore backups")
-		case v.isDisk() && !v.spec.GetEncrypted():
-			return m.build(ctx, v, recipe{})
+			return m.restore(ctx, v, order)
 		}
-		return m.fill(ctx, v, func(string) error { return nil })
+		return m.createEmpty(ctx, v)
 	})
+}
+
+func (m *Manager) createEmpty(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+	if v.isDisk() && !v.spec.GetEncrypted() {
+		return m.build(ctx, v, recipe{})
+	}
+	return m.fill(ctx, v, func(string) error { return nil })
 }
 
 // Fill creates a volume whose content write provides, unless the volume is complete. The argument

@@ -46,6 +46,8 @@ type Config struct {
 	Storage map[string]string
 	Servers Servers
 	Images  image.Cluster
+	// VMs, unless nil, returns the started VMs of an allocation.
+	VMs func(alloc string) []VM
 	// OnChange is called when the result of Pools has changed.
 	OnChange func()
 	Log      *slog.Logger

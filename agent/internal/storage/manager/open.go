@@ -29,6 +29,12 @@ type Claim struct {
 	Access string
 	// Incoming is set for the target of a live migration.
 	Incoming bool
+	// Label is the name by which a VM knows the disk.
+	Label string
+	// Fill is set if the VM writes an image to the disk if that is blank.
+	Fill bool
+	// Mirror marks the second copy of a disk that is moving to another pool.
+	Mirror bool
 	// Fail stops the allocation when the volume is lost.
 	Fail func(reason string) `json:"-"`
 }
@@ -36,8 +42,7 @@ type Claim struct {
 // Opened is a volume that an allocation can use. Exactly one field is set.
 type Opened struct {
 	// Dir is the root of a filesystem.
-	Dir string
-	// Disk has no Name.
+	Dir  string
 	Disk *drivers.Volume
 }
 
@@ -47,6 +52,9 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 	m.Recover(c.Alloc, c.Fail)
 	ctx, cancel := context.WithTimeoutCause(ctx, openTimeout, problem.New(problem.Unavailable, "", "the pool is not responding"))
 	defer cancel()
+	if m.isMoving(c) {
+		return Opened{}, problem.New(problem.Unavailable, "", "the volume is moving to another pool")
+	}
 	var v *volume
 	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {
 		v = a.volume
@@ -64,6 +72,9 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 	}
 	return locked(ctx, m, v.key, func() (Opened, error) {
 		defer m.wakeMonitor()
+		if err := m.createIncoming(ctx, v, c); err != nil {
+			return Opened{}, err
+		}
 		a, err := m.join(ctx, v, c)
 		if err != nil {
 			return Opened{}, err
@@ -89,21 +100,21 @@ func (m *Manager) Recover(alloc string, fail func(reason string)) {
 	m.fail[alloc] = fail
 }
 
-func (m *Manager) find(c Claim) *attachment {
+func (m *Manager) find(c Claim) (found *attachment) {
 	all, _ := m.attachments("") // join reports an unreadable record
 	for _, a := range all {
-		if user, ok := a.Users[c.Alloc]; ok && user.Name == c.Name {
-			return a
+		if user, ok := a.Users[c.Alloc]; ok && user.Name == c.Name && (found == nil || !user.Mirror) {
+			found = a
 		}
 	}
-	return nil
+	return found
 }
 
 // admit has the servers record the allocation as a writer.
 func (m *Manager) admit(ctx context.Context, c Claim, clients []string) (*berthv1.VolumeAccess, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return m.cfg.Servers.OpenVolume(ctx, &berthv1.OpenVolumeRequest{NodeId: m.cfg.NodeID, AllocId: c.Alloc, Name: c.Name, Clients: clients})
+	return m.cfg.Servers.OpenVolume(ctx, &berthv1.OpenVolumeRequest{NodeId: m.cfg.NodeID, AllocId: c.Alloc, Name: c.Name, Clients: clients, Fill: c.Fill})
 }
 
 // join adds an allocation to the attachment that suits its claim, and completes that attachment.
@@ -213,6 +224,7 @@ func (a *attachment) opened(c Claim) (Opened, error) {
 	}
 	blockdev, err := json.Marshal(options)
 	return Opened{Disk: &drivers.Volume{
+		Name: c.Label, Blank: c.Fill && v.state.GetBlank(),
 		ID: v.access.GetPool().GetName() + "/" + v.image.ID, Blockdev: string(blockdev), Secrets: secrets, SizeMiB: uint64(v.bytes() >> 20),
 		Shared: v.backend.Capabilities().Shared, ReadOnly: c.Access == berthv1.AccessReadOnly, Thick: v.image.Thick,
 		IOPS: v.spec.GetIops(), BandwidthMiB: v.spec.GetBandwidthMib(),

@@ -38,6 +38,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetAction() == berthv1.VolumeOrder_probe {
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
+	if action := order.GetAction(); action == berthv1.VolumeOrder_list_backups || action == berthv1.VolumeOrder_verify_backup {
+		return m.readBackups(ctx, order)
+	}
 	v, err := m.resolve(order.GetAccess())
 	if err != nil {
 		return nil, err
@@ -55,6 +58,12 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.snapshotOrder(ctx, v, order) })
 	case berthv1.VolumeOrder_fence, berthv1.VolumeOrder_unfence:
 		return locked(ctx, m, "fence/"+v.key, func() (*berthv1.VolumeResult, error) { return fence(ctx, v, order) })
+	case berthv1.VolumeOrder_backup:
+		return m.backUp(ctx, v, order)
+	case berthv1.VolumeOrder_mirror:
+		return nil, m.mirror(ctx, v)
+	case berthv1.VolumeOrder_pivot:
+		return nil, m.pivot(ctx, v)
 	case berthv1.VolumeOrder_send:
 		return m.send(ctx, v, order.GetName(), stream)
 	case berthv1.VolumeOrder_receive:
@@ -87,7 +96,9 @@ func (m *Manager) update(ctx context.Context, v *volume) (*berthv1.VolumeResult,
 	for _, name := range []string{v.key, v.key + readOnlySuffix} {
 		a, err := m.load(name)
 		if err == nil && a != nil && a.Ready && a.Lost == "" {
-			err = a.update(ctx, v)
+			if err = a.update(ctx, v); err == nil {
+				_, err = m.eachVM(a, func(vm userVM) error { return vm.UpdateVolume(ctx, vm.ID, vm.disk) })
+			}
 		}
 		if err != nil {
 			return nil, err
@@ -175,6 +186,9 @@ func (m *Manager) quiesced(ctx context.Context, v *volume, do func(context.Conte
 	}
 	if a == nil || !a.Ready || a.Lost != "" {
 		return do(ctx)
+	}
+	if v.isDisk() {
+		return m.quiesceVMs(ctx, a, func() error { return do(ctx) })
 	}
 	return a.stack().Frozen(ctx, do)
 }

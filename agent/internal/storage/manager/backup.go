@@ -1,0 +1,100 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/backup"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (m *Manager) repository(order *berthv1.VolumeOrder) (*backup.Repository, error) {
+	namespace := order.GetAccess().GetVolume().GetNamespace()
+	return backup.Open(order.GetBackupTarget(), order.GetBackupCredentials(), namespace, filepath.Join(m.cfg.DataDir, "backup-cache"))
+}
+
+// readBackups serves the orders that need a repository but no volume.
+func (m *Manager) readBackups(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	r, err := m.repository(order)
+	if err != nil {
+		return nil, err
+	}
+	name := order.GetAccess().GetVolume().GetName()
+	if order.GetAction() == berthv1.VolumeOrder_list_backups {
+		all, err := r.VolumeBackups(ctx, name)
+		return &berthv1.VolumeResult{Backups: all}, err
+	}
+	found, err := r.Find(ctx, name, order.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{found.VolumeBackup}}, found.Verify(ctx)
+}
+
+// backUp backs up a temporary snapshot.
+func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	r, err := m.repository(order)
+	if err != nil {
+		return nil, err
+	}
+	saved := make(chan *berthv1.VolumeBackup, 1) // the function may outlive ReadSnapshot
+	err = m.ReadSnapshot(ctx, v.access, "", func(path string) error {
+		content := backup.Content{Dir: path, SizeMiB: uint64(v.bytes() >> 20)}
+		if v.isDisk() {
+			content.Disk = func(ctx context.Context, w io.Writer) error {
+				head := exec.CommandContext(ctx, "head", "-c", strconv.FormatInt(v.bytes(), 10), path)
+				head.Stdout = w
+				return storage.Wait(ctx, head)
+			}
+		}
+		b, err := r.SaveVolume(ctx, v.access.GetVolume(), content)
+		saved <- b
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{<-saved}}, nil
+}
+
+// restore creates a volume from a backup. The caller holds its lock.
+func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	r, err := m.repository(order)
+	if err != nil {
+		return nil, err
+	}
+	name, id, _ := strings.Cut(v.spec.GetRestore(), "@")
+	found, err := r.Find(ctx, name, id)
+	if err == nil {
+		err = cmp.Or(found.CheckContent(v.isDisk()), v.fit(int64(min(found.GetSizeMib(), maxSizeMiB))<<20, "the backup"))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m.fill(ctx, v, func(path string) error {
+		if !v.isDisk() {
+			return found.RestoreDir(ctx, path)
+		}
+		conversions := "conv=notrunc,nocreat"
+		if v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted() {
+			conversions += ",sparse"
+		}
+		reader, writer := io.Pipe()
+		dumped := make(chan error, 1)
+		go func() {
+			dumped <- found.RestoreDisk(ctx, writer)
+			writer.Close()
+		}()
+		dd := exec.CommandContext(ctx, "dd", "of="+path, "bs=1M", "iflag=fullblock", "status=none", conversions)
+		dd.Stdin = reader
+		err := storage.Wait(ctx, dd)
+		reader.Close()
+		return cmp.Or(err, <-dumped)
+	})
+}
