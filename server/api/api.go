@@ -111,6 +111,7 @@ type API struct {
 	keyring    *keyring.Keyring
 	metal      *metal.Controller
 	volumes    *volumes.Manager
+	vmBackups  vmBackups
 	exportKeys func() []byte
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry

@@ -66,17 +66,33 @@ func checkCopySource(q *berthv1.ExportAllocRequest) error {
 const maxKeep = 1000
 
 func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFrames) error {
+	return s.backUp(stream.Context(), q, forwardFrames(stream))
+}
+
+func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest, onFrame func(*berthv1.StreamFrame) error) error {
 	if q.GetKeep() > maxKeep {
 		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
 	}
 	q = proto.CloneOf(q)
-	alloc, job, _, err := s.allocs().locateTask(stream.Context(), q.GetAllocId(), &q.Task)
+	alloc, job, _, err := s.allocs().locateTask(ctx, q.GetAllocId(), &q.Task)
 	if err != nil {
 		return err
 	}
+	group := s.groupOf(alloc)
+	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
+		q.Keep = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep())
+	}
 	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
-	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, forwardFrames(stream))
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	return s.allocs().follow(ctx, &q.AllocId, &q.Task, oneTask, order, onFrame)
+}
+
+// groupOf returns an allocation's group in the current version of its job, or nil.
+func (s backupService) groupOf(alloc *berthv1.Alloc) *berthv1.Group {
+	return s.a.store.View().Job(alloc.GetNamespace(), alloc.GetJob()).GroupNamed(alloc.GetGroup())
 }
 
 // backupVMName returns the name of a VM's backups, which is the same for all its allocations.
@@ -98,7 +114,7 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*b
 	if err != nil {
 		return nil, nil, err
 	}
-	q.Machine = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask()))
+	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
 	if q.GetNode() != "" {
 		node, err = findNode(s.a.store.View(), q.GetNode())
 	}
@@ -109,6 +125,9 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*b
 }
 
 func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
 	agent, err := s.a.streams.Open(ctx, node.GetId(), order)
 	if err != nil {
 		return err
@@ -150,7 +169,10 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	if err := checkUnprotectedDisks(s.a.store.View(), alloc.GetId(), "replace"); err != nil {
 		return err
 	}
-	q.Machine = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask()))
+	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, forwardFrames(stream))
 }
