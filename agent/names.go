@@ -14,7 +14,7 @@ import (
 // standbyConfig returns the settings of the process that serves DNS while the agent is down.
 func (a *Agent) standbyConfig() network.StandbyConfig {
 	dir := filepath.Join(a.cfg.DataDir, "agent", "dns")
-	return network.StandbyConfig{Dir: dir, NamesFile: filepath.Join(dir, "names.pb"), Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region}
+	return network.StandbyConfig{Dir: dir, NamesFile: filepath.Join(dir, "names.pb"), ZonesDir: filepath.Join(dir, "zones"), Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region}
 }
 
 // serveNames loads the saved names, and serves DNS on the node's address until stop is called.

@@ -51,7 +51,8 @@ type Network struct {
 	Taps []Tap `json:"taps,omitempty"`
 }
 
-// Tap is a tap device that the agent has connected to a tenant network.
+// Tap is a tap device that the agent has connected to a tenant network. It is a multi-queue device
+// if and only if its nic block sets more than one queue.
 type Tap struct {
 	Network string `json:"network"`
 	// Name is the device's name on the host.
@@ -60,6 +61,10 @@ type Tap struct {
 	MTU  uint32 `json:"mtu"`
 	// NoOffloads is set if the datapath cannot compute checksums or segment packets.
 	NoOffloads bool `json:"no_offloads,omitempty"`
+	// Addresses (in CIDR notation), Routers and DNSServers are the guest's settings.
+	Addresses  []string `json:"addresses,omitempty"`
+	Routers    []string `json:"routers,omitempty"`
+	DNSServers []string `json:"dns_servers,omitempty"`
 }
 
 // Volume is a disk in a storage pool that the agent has opened for a VM.

@@ -35,11 +35,17 @@ func networkFromWire(w *berthv1.DriverNetwork) drivers.Network {
 }
 
 func tapToWire(t drivers.Tap) *berthv1.DriverTap {
-	return &berthv1.DriverTap{Network: t.Network, Name: t.Name, Mac: t.MAC, Mtu: t.MTU, NoOffloads: t.NoOffloads}
+	return &berthv1.DriverTap{
+		Network: t.Network, Name: t.Name, Mac: t.MAC, Mtu: t.MTU, NoOffloads: t.NoOffloads,
+		Addresses: t.Addresses, Routers: t.Routers, DnsServers: t.DNSServers,
+	}
 }
 
 func tapFromWire(t *berthv1.DriverTap) drivers.Tap {
-	return drivers.Tap{Network: t.GetNetwork(), Name: t.GetName(), MAC: t.GetMac(), MTU: t.GetMtu(), NoOffloads: t.GetNoOffloads()}
+	return drivers.Tap{
+		Network: t.GetNetwork(), Name: t.GetName(), MAC: t.GetMac(), MTU: t.GetMtu(), NoOffloads: t.GetNoOffloads(),
+		Addresses: t.GetAddresses(), Routers: t.GetRouters(), DNSServers: t.GetDnsServers(),
+	}
 }
 
 func volumeToWire(v drivers.Volume) *berthv1.DriverVolume {

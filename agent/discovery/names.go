@@ -41,9 +41,11 @@ type savedName struct {
 	update uint64 // orders the entries by age
 }
 
-func isReverse(t *berthv1.Topic) bool { return t.GetAddress() != "" }
-func isForward(t *berthv1.Topic) bool { return t.GetService() != nil || t.GetNode() != "" }
-func isEmpty(k *berthv1.Known) bool   { return len(k.GetInstances()) == 0 && k.GetNodeName() == "" }
+func isReverse(t *berthv1.Topic) bool { return t.GetAddress()+t.GetInstance().GetAddress() != "" }
+func isForward(t *berthv1.Topic) bool {
+	return t.GetService() != nil || t.GetNode()+t.GetInstance().GetName() != ""
+}
+func isEmpty(k *berthv1.Known) bool { return len(k.GetInstances()) == 0 && k.GetNodeName() == "" }
 
 // get returns a topic's saved data, or nil if it is unknown.
 func (s *savedNames) get(topic *berthv1.Topic) *berthv1.Known {

@@ -36,6 +36,9 @@ func (s *Server) answer(ctx context.Context, q dns.Question) answer {
 }
 
 func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
+	if !s.tenant.sees(n) {
+		return answer{rcode: dns.RcodeNameError}
+	}
 	var topic *berthv1.Topic
 	switch n.kind {
 	case outside:
@@ -52,7 +55,12 @@ func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
 		topic = berthv1.ServiceTopic(n.namespace, n.service)
 	case nodeName:
 		topic = berthv1.NodeTopic(n.node)
+	case instanceName:
+		topic = berthv1.InstanceTopic(n.namespace, n.service)
 	case reverseName:
+		if s.tenant != nil {
+			return s.tenantReverse(ctx, q, n.address)
+		}
 		topic = berthv1.AddressTopic(n.address.String())
 	}
 	data, err := s.cfg.Catalog.Lookup(ctx, topic)
@@ -60,8 +68,8 @@ func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
 		return answer{rcode: dns.RcodeServerFailure}
 	}
 	switch n.kind {
-	case serviceName:
-		return s.service(q, n, data.GetInstances())
+	case serviceName, instanceName:
+		return s.service(q, n, s.tenant.visible(data.GetInstances()))
 	case nodeName:
 		return s.node(q, data)
 	}
@@ -108,6 +116,13 @@ func (s *Server) service(q dns.Question, n name, instances []*berthv1.ServiceIns
 	if q.Qtype == dns.TypeSRV {
 		return s.ports(q, ready, addrs)
 	}
+	for _, i := range ready { // the other family of a dual-stack network
+		for _, other := range i.GetAddresses() {
+			if a, err := netip.ParseAddr(other.GetAddress()); err == nil {
+				addrs = append(addrs, a)
+			}
+		}
+	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	return answer{answer: s.addresses(q, slices.Compact(addrs))}
 }
@@ -147,7 +162,7 @@ func (s *Server) reverse(q dns.Question, data *berthv1.Known) answer {
 	if data.GetNodeName() != "" {
 		names = append(names, data.GetNodeName()+".node."+zone)
 	}
-	for _, i := range data.GetInstances() {
+	for _, i := range s.tenant.visible(data.GetInstances()) {
 		if name := i.GetService() + "." + i.GetNamespace() + "." + zone; i.GetReady() && !slices.Contains(names, name) {
 			names = append(names, name)
 		}

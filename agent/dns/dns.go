@@ -53,6 +53,8 @@ type Config struct {
 // Server is a DNS responder.
 type Server struct {
 	cfg Config
+	// tenant is set in the server for a client on a tenant network.
+	tenant *Tenant
 }
 
 // New returns a server that is not yet listening.

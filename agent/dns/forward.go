@@ -42,6 +42,10 @@ type Forwarder struct {
 	// Shared lets other Forwarders listen on the same address, so that one can take over from
 	// another without a gap.
 	Shared bool
+	// Tenant, if set, selects the names of a client on tenant networks.
+	Tenant *Tenant
+	// ForClient, if set, returns the Forwarder that answers a client.
+	ForClient func(client netip.Addr) *Forwarder
 }
 
 // Listen serves UDP and TCP on address, in the calling thread's network namespace, until stop is
@@ -98,19 +102,31 @@ func reusePort(_, _ string, c syscall.RawConn) error {
 }
 
 func (f *Forwarder) resolve(ctx context.Context, client net.Addr, q *dns.Msg) *dns.Msg {
+	if f.ForClient != nil {
+		from, _ := netip.ParseAddrPort(client.String())
+		f = f.ForClient(from.Addr().Unmap())
+	}
+	if f.Tenant != nil && len(q.Question) == 1 && q.Opcode == dns.OpcodeQuery && q.Question[0].Qclass == dns.ClassINET {
+		return f.resolvePrivate(ctx, client, q, maxAliases)
+	}
+	return f.resolvePublic(ctx, client, q)
+}
+
+// resolvePublic answers from the zone "berth." or an upstream server.
+func (f *Forwarder) resolvePublic(ctx context.Context, client net.Addr, q *dns.Msg) *dns.Msg {
 	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	from, _ := netip.ParseAddrPort(client.String())
-	server := f.Server
+	server := &Server{cfg: f.Server.cfg, tenant: f.Tenant}
 	if f.Own != nil {
-		server = server.withOwn(f.Own(from.Addr()))
+		server.cfg.Catalog = ownCatalog{server.cfg.Catalog, f.Own(from.Addr())}
 	}
 	m := server.reply(lookup, q)
 	if f.Upstreams == nil {
 		return m
 	}
 	m.RecursionAvailable = true
-	if m.Rcode == dns.RcodeSuccess || len(q.Question) != 1 || q.Opcode != dns.OpcodeQuery || dns.IsSubDomain(zone, q.Question[0].Name) {
+	if m.Authoritative || len(q.Question) != 1 || q.Opcode != dns.OpcodeQuery || dns.IsSubDomain(zone, q.Question[0].Name) {
 		f.replaceLoopback(m.Answer)
 		f.replaceLoopback(m.Extra)
 		return m

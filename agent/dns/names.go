@@ -16,14 +16,15 @@ const zone = "berth."
 type kind int
 
 const (
-	outside     kind = iota // outside the zone
-	invalidName             // in the zone, but not a valid name
-	apex                    // the zone itself
-	serverName              // ns.berth., this responder
-	serviceName             // <service>.<namespace>.berth. or <tag>.<service>.<namespace>.berth.
-	nodeName                // <node>.node.berth.
-	addressName             // <address in hexadecimal>.addr.berth.
-	reverseName             // 7.0.0.10.in-addr.arpa.
+	outside      kind = iota // outside the zone
+	invalidName              // in the zone, but not a valid name
+	apex                     // the zone itself
+	serverName               // ns.berth., this responder
+	serviceName              // <service>.<namespace>.berth. or <tag>.<service>.<namespace>.berth.
+	nodeName                 // <node>.node.berth.
+	addressName              // <address in hexadecimal>.addr.berth.
+	instanceName             // <group>-<index>.<job>.<namespace>.berth., on tenant networks
+	reverseName              // 7.0.0.10.in-addr.arpa.
 )
 
 // name is a parsed name.
@@ -75,6 +76,11 @@ func readings(qname, region string) []name {
 	for _, labels := range []string{strings.TrimSuffix(rest, "."+strings.ToLower(region)), rest} {
 		if n := parseService(labels); n.kind == serviceName && !slices.Contains(all, n) {
 			all = append(all, n)
+		}
+		if last := strings.LastIndexByte(labels, '.'); strings.Count(labels, ".") >= 2 {
+			if n := (name{kind: instanceName, service: labels[:last], namespace: labels[last+1:]}); !slices.Contains(all, n) {
+				all = append(all, n)
+			}
 		}
 	}
 	return all

@@ -29,10 +29,3 @@ func (c ownCatalog) Lookup(ctx context.Context, topic *berthv1.Topic) (*berthv1.
 	}
 	return &berthv1.Known{Topic: topic, Instances: append(own, data.GetInstances()...)}, nil
 }
-
-// withOwn returns a server for one client.
-func (s *Server) withOwn(own []*berthv1.ServiceInstance) *Server {
-	cfg := s.cfg
-	cfg.Catalog = ownCatalog{cfg.Catalog, own}
-	return New(cfg)
-}

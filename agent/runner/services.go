@@ -3,6 +3,7 @@ package runner
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -78,10 +79,17 @@ func (s *spec) address(service *berthv1.Service, port string) (string, uint32) {
 			grant = p
 		}
 	}
+	if own := s.tenantAddresses(); len(own) > 0 {
+		return own[0].GetAddress(), grant.Target()
+	}
 	if mode := service.GetAddressMode(); s.attached.address != "" && (mode == "alloc" || mode == "" && !s.attached.portsMapped) {
 		return s.attached.address, grant.Target()
 	}
 	return grant.AddressOn(s.node), grant.GetPort()
+}
+
+func (s *spec) tenantAddresses() []*berthv1.TenantAddress {
+	return berthv1.TenantAddresses(s.alloc.GetAssignment().GetAttachments()...)
 }
 
 // target returns the address that a non-script check probes.
@@ -95,7 +103,11 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 		return health.Target{Why: fmt.Sprintf("the group was not granted a port named %q", name)}
 	}
 	target := health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10))}
-	if address == s.attached.address && !s.attached.portsMapped {
+	switch own := s.tenantAddresses(); {
+	case len(own) > 0 && slices.ContainsFunc(s.group.GetTasks(), (*berthv1.Task).HasNetworkStack):
+		// Security groups do not apply to the network's DNS port, which no workload can send from.
+		target.Dial = netns.OfNetwork(s.node.GetId(), s.alloc.GetNamespace(), own[0].GetNetwork()).Dial
+	case len(own) > 0, address == s.attached.address && !s.attached.portsMapped:
 		target.Dial = netns.Of(s.alloc.GetId()).Dial // the node cannot reach a macvlan address
 	}
 	return target
@@ -115,6 +127,9 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 	for _, service := range s.group.GetServices() {
 		i := &berthv1.ServiceInstance{Service: service.GetName(), Canary: s.alloc.GetCanary()}
 		i.Address, i.Port = s.address(service, service.GetPort())
+		if i.Addresses = s.tenantAddresses(); len(i.Addresses) > 0 {
+			i.Network = i.Addresses[0].GetNetwork()
+		}
 		tags := service.GetTags()
 		if i.Canary && len(service.GetCanaryTags()) > 0 {
 			tags = service.GetCanaryTags()
@@ -150,7 +165,7 @@ func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c groupSnap
 		def := g.GetServices()[i]
 		inst := &berthv1.ServiceInstance{
 			Service: o.GetService(), Address: o.GetAddress(), Port: o.GetPort(), Tags: o.GetTags(), Meta: o.GetMeta(),
-			Canary: o.GetCanary(),
+			Canary: o.GetCanary(), Network: o.GetNetwork(), Addresses: o.GetAddresses(),
 		}
 		for _, check := range def.GetChecks() {
 			s := c.checks[checkKey{def.GetName(), check.GetName()}]

@@ -134,6 +134,7 @@ func (s *taskHooks) update(ctx context.Context, d drivers.Driver) error {
 			}
 		}
 	}
+	s.reportNetwork(s.t.specAfter(s.t.m.hooks).setup.Network)
 	return nil
 }
 

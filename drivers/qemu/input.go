@@ -72,6 +72,13 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 		switch n.GetMode() {
 		case "bridge":
 			nic.Tap, nic.Vhost = network.TapName(t.ID, n.GetName()), exists("/dev/vhost-net")
+		case machine.ModeTenant:
+			tap := tapOf(t, n.GetNetwork())
+			if tap == nil {
+				return nil, problem.New(problem.Invalid, fmt.Sprintf("config.nic[%d].network", i), "the group is not attached to network %q", n.GetNetwork()).
+					WithRemedy("add attach %q {} to the group's network", n.GetNetwork())
+			}
+			nic.Tap, nic.MAC, nic.MTU, nic.NoOffloads, nic.Vhost = tap.Name, tap.MAC, tap.MTU, tap.NoOffloads, exists("/dev/vhost-net")
 		case "vf":
 			if len(functions) == 0 {
 				return nil, problem.New(problem.Invalid, fmt.Sprintf("config.nic[%d].mode", i), "the task was granted no virtual function for interface %q", n.GetName()).

@@ -256,6 +256,7 @@ func decode(t *drivers.Task) (*berthv1.QemuConfig, error) {
 	if err := config.Decode(t.Config, c); err != nil {
 		return nil, err
 	}
+	addTenantNICs(c, t.Network.Taps)
 	return c, nil
 }
 

@@ -26,6 +26,10 @@ func (p *preparer) prepareSeed(context.Context) error {
 		UserData: c.GetUserData(), NetworkConfig: c.GetNetworkConfig(), VendorData: c.GetVendorData(),
 		SSHKeys: c.GetSshKeys(), Ready: p.c.GetReady() == "phone-home",
 	}
+	if taps := p.t.Network.Taps; len(taps) > 0 && in.NetworkConfig == "" {
+		in.NetworkConfig = tenantNetworkConfig(taps, p.t.Namespace, in.Datasource)
+		in.VendorData = cmp.Or(in.VendorData, configureOnEveryBoot)
+	}
 	if file := c.GetUserDataFile(); file != "" {
 		text, err := readInside(p.t.Dirs.Task, file)
 		if err != nil {

@@ -163,6 +163,9 @@ func (u *updater) grow(ctx context.Context, s *machine.Step) error {
 // plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
 // outcome (resolveHotplug).
 func (u *updater) plug(ctx context.Context, s *machine.Step) error {
+	if old := u.r.Machine.Part(s.Part.ID); old != nil && old.Tap != s.Part.Tap {
+		return problem.New(problem.Conflict, "", "the guest still has the previous device of that name")
+	}
 	present, err := peripherals(ctx, u.mon)
 	if err != nil || slices.Contains(present, s.Part.ID) {
 		return err

@@ -4,6 +4,7 @@ package netns
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +23,11 @@ type Namespace string
 
 // Of returns the namespace of an allocation, which need not exist.
 func Of(allocID string) Namespace { return Namespace("/run/berth/netns/" + allocID) }
+
+// OfNetwork returns the namespace that holds a node's DNS port on a tenant network.
+func OfNetwork(nodeID, namespace, network string) Namespace {
+	return Of(fmt.Sprintf("dns-%.16x", sha256.Sum256([]byte(nodeID+"/"+namespace+"/"+network))))
+}
 
 // Exists reports whether the namespace is pinned.
 func (n Namespace) Exists() bool {

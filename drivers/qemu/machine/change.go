@@ -48,12 +48,12 @@ type Command struct {
 func Change(current, want *Machine) ([]Step, error) {
 	var steps []Step
 	for _, w := range want.Parts {
-		if n := current.Part(w.ID); n != nil && n.hostAddresses() == w.hostAddresses() {
+		if n := current.Part(w.ID); n.sameBackend(&w) {
 			steps = append(steps, adjust(n, w)...)
 		}
 	}
 	for _, n := range slices.Backward(current.Parts) {
-		if w := want.Part(n.ID); !n.Grown() && (w == nil || w.hostAddresses() != n.hostAddresses()) {
+		if !n.Grown() && !n.sameBackend(want.Part(n.ID)) {
 			steps = append(steps, unplug(n))
 		}
 	}
@@ -62,7 +62,7 @@ func Change(current, want *Machine) ([]Step, error) {
 		return nil, err
 	}
 	for _, w := range want.Parts {
-		if n := current.Part(w.ID); n == nil || n.hostAddresses() != w.hostAddresses() {
+		if !w.sameBackend(current.Part(w.ID)) {
 			added = append(added, w)
 		}
 	}
@@ -134,6 +134,9 @@ func adjust(n *Part, w Part) (steps []Step) {
 		w = n.withVolumeSettings(&w)
 	}
 	w.Bus, w.Unit, w.Node = n.Bus, n.Unit, n.Node
+	if w.Tap != "" { // the guest keeps the device that it has negotiated with
+		w.Args, w.NoOffloads = n.Args, n.NoOffloads
+	}
 	grown := w.Bytes > n.Bytes
 	var commands []Command
 	for i, a := range w.Args {

@@ -106,13 +106,17 @@ type Nic struct {
 	Config *berthv1.QemuNic
 	// MAC is the configured address, or else the default from the function MAC.
 	MAC string
-	// In mode "bridge", either Tap names the tap for QEMU to open, or TapFDs and VhostFDs are
+	// In modes "bridge" and ModeTenant, either Tap names the tap for QEMU to open, or TapFDs and VhostFDs are
 	// QEMU's descriptors for the tap and /dev/vhost-net, one per queue.
 	Tap      string
 	TapFDs   []int
 	VhostFDs []int
 	// Vhost enables vhost-net for Tap.
 	Vhost bool
+	// MTU is announced to the guest, unless it is 0.
+	MTU uint32
+	// NoOffloads makes the guest compute checksums and segment packets itself.
+	NoOffloads bool
 	// VF is the ID of a function in Input.Devices, in mode "vf".
 	VF string
 }

@@ -63,6 +63,11 @@ func (m *Machine) useLocalBackend(p *Part) error {
 		return problem.New(problem.Conflict, "", "%s was removed from the job, but the guest has not released it", p.ID).
 			WithRemedy("migrate after the guest has released it")
 	}
+	if local.NoOffloads && !p.NoOffloads {
+		return problem.New(problem.Conflict, "", "%s uses offloads, which this node's userspace datapath does not support", p.ID).
+			WithRemedy("migrate to a node with the kernel datapath, or restart the VM on this node")
+	}
+	p.Tap = local.Tap
 	isDevice := func(a Arg) bool { return a.Option == "device" }
 	if p.isDrive() { // the device's arguments depend on whether it has a medium
 		p.Args = local.Args

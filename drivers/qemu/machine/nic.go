@@ -10,6 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// ModeTenant is the mode that the driver gives to an interface on a tenant network.
+const ModeTenant = "tenant"
+
 // defaultMaxQueues limits an interface's queue pairs unless the config sets them.
 const defaultMaxQueues = 8
 
@@ -33,10 +36,15 @@ func (b *builder) nics(c *cpus) error {
 		}
 		b.begin(id)
 		var err error
-		if n.Config.GetMode() == "bridge" {
+		switch n.Config.GetMode() {
+		case "bridge":
 			queues = queuesOf(n.Config, c.count)
 			err = b.tap(n, id, i, queues)
-		} else {
+		case ModeTenant: // the agent creates the tap before the number of vCPUs is known
+			queues = queuesOf(n.Config, 1)
+			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads
+			err = b.tap(n, id, i, queues)
+		default:
 			err = b.userNetdev(id, i, !forwarded)
 			forwarded = true
 		}
@@ -66,6 +74,13 @@ func (b *builder) nic(n *Nic, id string, i, queues int) error {
 		// Two vectors per queue pair, one for config changes and one for the control queue.
 		p = p.withIf(!b.board.microvm(), "vectors", 2*queues+2)
 	}
+	if strings.HasPrefix(model, "virtio-") {
+		p = p.withIf(n.MTU > 0, "host_mtu", n.MTU)
+		for _, offload := range []string{"csum", "gso", "host_tso4", "host_tso6", "host_ufo", "host_ecn"} {
+			p = p.withIf(n.NoOffloads, offload, false)
+		}
+	}
+	p = p.withIf(n.NoOffloads && model == "e1000e", "disable_vnet_hdr", 1)
 	p = p.withIf(!b.board.microvm() && !(b.part.Boot > 0 && b.in.Host.NetworkROMs), "romfile", "")
 	if model == "e1000" {
 		// A conventional PCI device cannot attach to a PCIe port.
@@ -100,7 +115,7 @@ func (b *builder) userNetdev(id string, i int, forward bool) error {
 	return nil
 }
 
-// tap emits a netdev on a host bridge.
+// tap emits a netdev for a tap device.
 func (b *builder) tap(n *Nic, id string, i, queues int) error {
 	p := props{{"type", "tap"}, {"id", id}}
 	switch {

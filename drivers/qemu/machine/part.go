@@ -26,6 +26,9 @@ type Part struct {
 	Volume *AttachedVolume `json:"volume,omitempty"`
 	// Down means that an interface's link is down.
 	Down bool `json:"down,omitempty"`
+	// Tap is the host device of an interface on a tenant network. NoOffloads is as in Nic.
+	Tap        string `json:"tap,omitempty"`
+	NoOffloads bool   `json:"no_offloads,omitempty"`
 	// Args create the backends and then the device. A multi-function part has one device per
 	// function.
 	Args []Arg `json:"args"`
@@ -83,6 +86,12 @@ func (p *Part) hostAddresses() string {
 		}
 	}
 	return strings.Join(all, " ")
+}
+
+// sameBackend reports whether two parts with the same ID use the same host devices. If not, one
+// must be unplugged for the other.
+func (p *Part) sameBackend(o *Part) bool {
+	return p != nil && o != nil && p.Tap == o.Tap && p.hostAddresses() == o.hostAddresses()
 }
 
 // Granted reports whether the part comes from the task's grant: a vCPU, memory or a host PCI

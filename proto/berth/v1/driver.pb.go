@@ -1091,6 +1091,9 @@ type DriverTap struct {
 	Mac           string                 `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"`
 	Mtu           uint32                 `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	NoOffloads    bool                   `protobuf:"varint,5,opt,name=no_offloads,json=noOffloads,proto3" json:"no_offloads,omitempty"`
+	Addresses     []string               `protobuf:"bytes,6,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Routers       []string               `protobuf:"bytes,7,rep,name=routers,proto3" json:"routers,omitempty"`
+	DnsServers    []string               `protobuf:"bytes,8,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1158,6 +1161,27 @@ func (x *DriverTap) GetNoOffloads() bool {
 		return x.NoOffloads
 	}
 	return false
+}
+
+func (x *DriverTap) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *DriverTap) GetRouters() []string {
+	if x != nil {
+		return x.Routers
+	}
+	return nil
+}
+
+func (x *DriverTap) GetDnsServers() []string {
+	if x != nil {
+		return x.DnsServers
+	}
+	return nil
 }
 
 // DriverVolume is drivers.Volume.
@@ -3840,14 +3864,18 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x16\n" +
 	"\x06bridge\x18\x04 \x01(\tR\x06bridge\x12!\n" +
 	"\fports_mapped\x18\x05 \x01(\bR\vportsMapped\x12'\n" +
-	"\x04taps\x18\x06 \x03(\v2\x13.berth.v1.DriverTapR\x04taps\"~\n" +
+	"\x04taps\x18\x06 \x03(\v2\x13.berth.v1.DriverTapR\x04taps\"\xd7\x01\n" +
 	"\tDriverTap\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
 	"\x03mac\x18\x03 \x01(\tR\x03mac\x12\x10\n" +
 	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12\x1f\n" +
 	"\vno_offloads\x18\x05 \x01(\bR\n" +
-	"noOffloads\"\xfe\x02\n" +
+	"noOffloads\x12\x1c\n" +
+	"\taddresses\x18\x06 \x03(\tR\taddresses\x12\x18\n" +
+	"\arouters\x18\a \x03(\tR\arouters\x12\x1f\n" +
+	"\vdns_servers\x18\b \x03(\tR\n" +
+	"dnsServers\"\xfe\x02\n" +
 	"\fDriverVolume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bblockdev\x18\x02 \x01(\tR\bblockdev\x12=\n" +

@@ -509,7 +509,9 @@ type ServiceInstance struct {
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Tenant network on which address is valid. Empty: the nodes' network.
-	Network       string `protobuf:"bytes,40,opt,name=network,proto3" json:"network,omitempty"`
+	Network string `protobuf:"bytes,40,opt,name=network,proto3" json:"network,omitempty"`
+	// All addresses on tenant networks, in the order of the group's attach blocks.
+	Addresses     []*TenantAddress `protobuf:"bytes,41,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -698,6 +700,66 @@ func (x *ServiceInstance) GetNetwork() string {
 	return ""
 }
 
+func (x *ServiceInstance) GetAddresses() []*TenantAddress {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+// TenantAddress is an IP address on a tenant network.
+type TenantAddress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TenantAddress) Reset() {
+	*x = TenantAddress{}
+	mi := &file_berth_v1_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TenantAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TenantAddress) ProtoMessage() {}
+
+func (x *TenantAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TenantAddress.ProtoReflect.Descriptor instead.
+func (*TenantAddress) Descriptor() ([]byte, []int) {
+	return file_berth_v1_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *TenantAddress) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *TenantAddress) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 var File_berth_v1_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_service_proto_rawDesc = "" +
@@ -756,7 +818,7 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apending\x10\x00\x12\v\n" +
 	"\apassing\x10\x01\x12\v\n" +
 	"\afailing\x10\x02\x12\v\n" +
-	"\aunknown\x10\x03\"\xe3\x05\n" +
+	"\aunknown\x10\x03\"\xa0\x06\n" +
 	"\x0fServiceInstance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x19\n" +
@@ -781,10 +843,14 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\x0freported_reason\x18\x13 \x01(\tR\x0ereportedReason\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12\x1e\n" +
-	"\anetwork\x18( \x01(\tB\x04\xf0\xe0\x18\x03R\anetwork\x1a7\n" +
+	"\anetwork\x18( \x01(\tB\x04\xf0\xe0\x18\x03R\anetwork\x12;\n" +
+	"\taddresses\x18) \x03(\v2\x17.berth.v1.TenantAddressB\x04\xf0\xe0\x18\x03R\taddresses\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"C\n" +
+	"\rTenantAddress\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddressB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_service_proto_rawDescOnce sync.Once
@@ -799,36 +865,38 @@ func file_berth_v1_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_berth_v1_service_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_berth_v1_service_proto_goTypes = []any{
 	(CheckState_Status)(0),        // 0: berth.v1.CheckState.Status
 	(*Service)(nil),               // 1: berth.v1.Service
 	(*Check)(nil),                 // 2: berth.v1.Check
 	(*CheckState)(nil),            // 3: berth.v1.CheckState
 	(*ServiceInstance)(nil),       // 4: berth.v1.ServiceInstance
-	nil,                           // 5: berth.v1.Service.MetaEntry
-	nil,                           // 6: berth.v1.Check.HeadersEntry
-	nil,                           // 7: berth.v1.ServiceInstance.MetaEntry
-	(*durationpb.Duration)(nil),   // 8: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
+	(*TenantAddress)(nil),         // 5: berth.v1.TenantAddress
+	nil,                           // 6: berth.v1.Service.MetaEntry
+	nil,                           // 7: berth.v1.Check.HeadersEntry
+	nil,                           // 8: berth.v1.ServiceInstance.MetaEntry
+	(*durationpb.Duration)(nil),   // 9: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
 }
 var file_berth_v1_service_proto_depIdxs = []int32{
-	5,  // 0: berth.v1.Service.meta:type_name -> berth.v1.Service.MetaEntry
+	6,  // 0: berth.v1.Service.meta:type_name -> berth.v1.Service.MetaEntry
 	2,  // 1: berth.v1.Service.checks:type_name -> berth.v1.Check
-	8,  // 2: berth.v1.Check.interval:type_name -> google.protobuf.Duration
-	8,  // 3: berth.v1.Check.timeout:type_name -> google.protobuf.Duration
-	8,  // 4: berth.v1.Check.start_period:type_name -> google.protobuf.Duration
-	6,  // 5: berth.v1.Check.headers:type_name -> berth.v1.Check.HeadersEntry
+	9,  // 2: berth.v1.Check.interval:type_name -> google.protobuf.Duration
+	9,  // 3: berth.v1.Check.timeout:type_name -> google.protobuf.Duration
+	9,  // 4: berth.v1.Check.start_period:type_name -> google.protobuf.Duration
+	7,  // 5: berth.v1.Check.headers:type_name -> berth.v1.Check.HeadersEntry
 	0,  // 6: berth.v1.CheckState.status:type_name -> berth.v1.CheckState.Status
-	9,  // 7: berth.v1.CheckState.since:type_name -> google.protobuf.Timestamp
+	10, // 7: berth.v1.CheckState.since:type_name -> google.protobuf.Timestamp
 	0,  // 8: berth.v1.CheckState.last_status:type_name -> berth.v1.CheckState.Status
-	7,  // 9: berth.v1.ServiceInstance.meta:type_name -> berth.v1.ServiceInstance.MetaEntry
+	8,  // 9: berth.v1.ServiceInstance.meta:type_name -> berth.v1.ServiceInstance.MetaEntry
 	3,  // 10: berth.v1.ServiceInstance.checks:type_name -> berth.v1.CheckState
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	5,  // 11: berth.v1.ServiceInstance.addresses:type_name -> berth.v1.TenantAddress
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_service_proto_init() }
@@ -843,7 +911,7 @@ func file_berth_v1_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_service_proto_rawDesc), len(file_berth_v1_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

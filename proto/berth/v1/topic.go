@@ -1,5 +1,7 @@
 package berthv1
 
+import "strings"
+
 // Key returns a string that is equal for equal topics, and "" for an empty topic.
 func (t *Topic) Key() string {
 	switch t := t.GetTopic().(type) {
@@ -15,6 +17,8 @@ func (t *Topic) Key() string {
 		return "gang:" + t.GangOf
 	case *Topic_Identity:
 		return "identity:" + t.Identity.GetAllocId() + "/" + t.Identity.GetTask()
+	case *Topic_Instance:
+		return "instance:" + t.Instance.GetNamespace() + "/" + t.Instance.GetName() + "@" + t.Instance.GetAddress()
 	case *Topic_Zone:
 		return "zone"
 	}
@@ -28,6 +32,27 @@ func ServiceTopic(namespace, service string) *Topic {
 
 // AddressTopic returns the topic for the owner of an IP address.
 func AddressTopic(address string) *Topic { return &Topic{Topic: &Topic_Address{Address: address}} }
+
+// InstanceTopic returns the topic for the tenant addresses of the instance "GROUP-INDEX.JOB".
+func InstanceTopic(namespace, name string) *Topic {
+	return &Topic{Topic: &Topic_Instance{Instance: &InstanceName{Namespace: namespace, Name: name}}}
+}
+
+// TenantAddressTopic returns the topic for the instances of a namespace that have a tenant address.
+func TenantAddressTopic(namespace, address string) *Topic {
+	return &Topic{Topic: &Topic_Instance{Instance: &InstanceName{Namespace: namespace, Address: address}}}
+}
+
+// TenantAddresses returns the addresses of grants, in order.
+func TenantAddresses(grants ...*AttachmentGrant) (all []*TenantAddress) {
+	for _, g := range grants {
+		for _, prefix := range g.GetAddresses() {
+			address, _, _ := strings.Cut(prefix, "/")
+			all = append(all, &TenantAddress{Network: g.GetNetwork(), Address: address})
+		}
+	}
+	return all
+}
 
 // NodeTopic returns the topic for a node name.
 func NodeTopic(name string) *Topic { return &Topic{Topic: &Topic_Node{Node: name}} }
@@ -46,6 +71,7 @@ func (x *Known) ForDNS() *Known {
 	for _, i := range x.GetInstances() {
 		k.Instances = append(k.Instances, &ServiceInstance{
 			Namespace: i.GetNamespace(), Service: i.GetService(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Ready: i.GetReady(),
+			Network: i.GetNetwork(), Addresses: i.GetAddresses(),
 		})
 	}
 	return k

@@ -34,6 +34,8 @@ type attachment struct {
 	Resolver netip.Addr `json:"resolver"`
 	// Bridge is set in bridge mode.
 	Bridge *bridge `json:"bridge,omitempty"`
+	// Tenant is set in tenant mode.
+	Tenant *tenantRecord `json:"tenant,omitempty"`
 	// CNI and Capabilities are the inputs of ADD, which DEL needs again.
 	CNI          json.RawMessage `json:"cni,omitempty"`
 	Capabilities object          `json:"capabilities,omitempty"`
@@ -79,7 +81,7 @@ func (a *attachment) save() error {
 
 func (a *attachment) path(file string) string    { return filepath.Join(a.dir, file) }
 func (a *attachment) namespace() netns.Namespace { return netns.Namespace(a.Network.Namespace) }
-func (a *attachment) isVM() bool                 { return a.Network.Bridge != "" }
+func (a *attachment) isVM() bool                 { return a.Network.Bridge != "" || a.Tenant != nil && a.Tenant.VM }
 func (a *attachment) onHost() bool               { return a.namespace() == "" && !a.isVM() }
 
 func (a *attachment) addresses() (all []netip.Addr) {
@@ -147,6 +149,9 @@ func (a *attachment) result() hook.Result {
 		if p.Addr().Is6() {
 			r.Env["BERTH_ALLOC_IP6"] = p.Addr().String()
 		}
+	}
+	if a.Tenant != nil {
+		a.Tenant.addEnv(r.Env)
 	}
 	if !a.isVM() {
 		for _, file := range []string{"hostname", "hosts", "resolv.conf"} {

@@ -1,5 +1,6 @@
 // Package network is the hook that gives an allocation its network: a namespace connected by CNI
-// plugins (or, for a VM, an address on the node's bridge), mapped ports, and name resolution.
+// plugins (or, for a VM, an address on the node's bridge) or ports on tenant networks, mapped
+// ports, and name resolution.
 //
 // Each change to the host is recorded before it is made, so Teardown also works after a crash, a
 // reboot or a configuration change. Packets never pass through the agent; only DNS and DHCP do.
@@ -29,6 +30,7 @@ type Hook struct {
 	// published has a *publication for each allocation ID on the bridge or a CNI network.
 	published sync.Map
 	ports     portHolder
+	tenant    tenantNetworks
 }
 
 // New returns the hook, or an error for an invalid cfg. It does not touch the host.
@@ -58,6 +60,9 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 		if a, err = h.create(ctx, t); err != nil {
 			return hook.Result{}, err
 		}
+	}
+	if a.Tenant != nil {
+		return h.setUpTenant(ctx, t, a)
 	}
 	if err := h.serve(t, a, true); err != nil {
 		return hook.Result{}, err
@@ -98,16 +103,22 @@ func (h *Hook) create(ctx context.Context, t *hook.Task) (*attachment, error) {
 
 // Recover resumes DNS, DHCP and the repair of the firewall for the allocation.
 func (h *Hook) Recover(ctx context.Context, t *hook.Task) error {
+	if a, _ := h.load(&t.Alloc); a != nil && a.Tenant != nil {
+		return h.recoverTenant(t, a)
+	}
 	_, err := h.Update(ctx, t)
 	return err
 }
 
-// Update follows changes to the group's services.
-func (h *Hook) Update(_ context.Context, t *hook.Task) (hook.Result, error) {
+// Update follows changes to the group's services and attachments.
+func (h *Hook) Update(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	a, err := h.load(&t.Alloc)
 	if a == nil {
 		h.keepNodeDNS(t)
 		return hook.Result{}, err
+	}
+	if a.Tenant != nil {
+		return h.updateTenant(ctx, t, a)
 	}
 	return a.result(), h.serve(t, a, false)
 }
@@ -130,9 +141,15 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 	h.standby.remove(alloc.ID)
 	h.unpublish(alloc.ID)
 	revokePermits(alloc.StateDir)
+	h.tenant.forget(alloc.ID)
 	a, err := h.load(alloc)
 	if a == nil {
 		return err
+	}
+	if a.Tenant != nil {
+		if err := h.tenant.disconnect(ctx, a); err != nil {
+			return err
+		}
 	}
 	return a.detach(ctx)
 }
@@ -142,6 +159,9 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 func (h *Hook) Close() (err error) {
 	h.standby.activate()
 	h.guests.close()
+	for id := range h.tenant.allocs.Range {
+		h.tenant.forget(id.(string))
+	}
 	for id, r := range h.served.Range {
 		h.served.Delete(id)
 		err = errors.Join(err, r.(*resolver).suspend())

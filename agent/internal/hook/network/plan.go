@@ -1,9 +1,6 @@
 package network
 
 import (
-	"cmp"
-	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -22,10 +20,12 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 	switch {
 	case mode == berthv1.NetworkHost:
 		a.Resolver = hostResolver(t.ID)
+	case len(grantsOf(t)) > 0 && slices.ContainsFunc(t.Group.GetTasks(), (*berthv1.Task).HasNetworkStack):
+		a.Tenant = &tenantRecord{VM: true}
 	case t.Spec.GroupNICs() > 0:
 		a.Network.Bridge = h.bridge.Name
 	default:
-		a.Network.Namespace, a.Network.Hostname = string(netns.Of(t.ID)), defaultHostname(t.Assigned)
+		a.Network.Namespace, a.Network.Hostname = string(netns.Of(t.ID)), tenantnet.HostName(t.Assigned.GetGroup(), t.Assigned.GetIndex())
 	}
 	if text := t.Group.GetNetwork().GetHostname(); text != "" {
 		name, err := t.Expand("hostname", text)
@@ -36,6 +36,9 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 			return nil, problem.New(problem.Invalid, "", "invalid hostname %.80q", name)
 		}
 		a.Network.Hostname = name
+	}
+	if len(grantsOf(t)) > 0 {
+		return a, h.planTenant(t, a)
 	}
 	if mode == berthv1.NetworkHost || mode == berthv1.NetworkNone {
 		return a, nil
@@ -69,13 +72,6 @@ func (h *Hook) planCNI(t *hook.Task, a *attachment) (err error) {
 	}
 	a.CNI, a.Network.PortsMapped = list.Bytes, a.Bridge != nil || supports(list, capPorts)
 	return h.findPlugins(pluginsOf(list)...)
-}
-
-var notInHostname = regexp.MustCompile(`[^a-z0-9]+`)
-
-func defaultHostname(a *berthv1.Alloc) string {
-	group := strings.Trim(notInHostname.ReplaceAllString(strings.ToLower(a.GetGroup()), "-"), "-")
-	return fmt.Sprintf("%.52s-%d", cmp.Or(group, "alloc"), a.GetIndex())
 }
 
 // capabilityArgs returns the port mappings and bandwidth limits, as the CNI conventions define them.

@@ -128,6 +128,8 @@ type endpoint struct {
 	Own []*berthv1.ServiceInstance `json:"own"`
 	// Guest is the address of a VM. All VMs share the forwarder on the gateway.
 	Guest netip.Addr `json:"guest"`
+	// Ports are the allocation's ports on tenant networks, whose DNS ports hold its forwarders.
+	Ports []tenantPort `json:"ports,omitempty"`
 }
 
 func endpointOf(t *hook.Task, a *attachment) endpoint {

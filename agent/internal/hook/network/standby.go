@@ -35,6 +35,8 @@ type StandbyConfig struct {
 	Dir string
 	// NamesFile is written by discovery.Catalog.SaveNames.
 	NamesFile string
+	// ZonesDir holds the node's private DNS zones.
+	ZonesDir string
 	// Address is the node's DNS address, which the process serves while the node has allocations.
 	Address string
 	TTL     time.Duration

@@ -53,10 +53,18 @@ func runStandby(updates *json.Decoder) {
 	for _, u := range all {
 		guests[u.Endpoint.Guest] = &u.Endpoint
 	}
+	tenants := &tenantResolvers{names: names}
+	_ = tenants.zones.load(cfg.ZonesDir) // names in an unreadable zone are forwarded
 	var wg sync.WaitGroup
 	for _, u := range all {
 		wg.Go(func() {
 			serveWhilePermitted(u, func() (func(), error) {
+				if len(u.Endpoint.Ports) > 0 {
+					if err := tenants.set(u.Alloc, &u.Endpoint); err != nil {
+						return nil, err
+					}
+					return func() { tenants.remove(u.Alloc) }, nil
+				}
 				return u.Endpoint.listen(names, func(client netip.Addr) *endpoint { return guests[client] })
 			})
 		})
