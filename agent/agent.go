@@ -109,7 +109,6 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.pools = a.newPools()
 	volumes.UsePools(a.pools)
-	a.network.ConfigureStandby(a.standbyConfig())
 	a.hostPorts.permanent = cfg.ServerPorts
 	a.clock.log = cfg.Logger
 	a.reloadable.Store(&reloadable{cfg.Meta, cfg.Taints})
@@ -182,6 +181,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	wg.Go(func() { a.watchNetwork(runCtx) })
 	wg.Go(func() { a.chassis.Run(runCtx) })
+	wg.Go(func() { a.runTenantNetworks(runCtx) })
 	if a.cfg.MetricsAddress != "" {
 		wg.Go(func() { a.serveMetrics(runCtx) })
 	}
@@ -238,7 +238,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}

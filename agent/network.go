@@ -1,6 +1,10 @@
 package agent
 
 import (
+	"context"
+	"sync"
+	"time"
+
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook/network"
 )
@@ -20,11 +24,46 @@ type Network struct {
 }
 
 func (a *Agent) newNetwork() (*network.Hook, error) {
-	var names *dns.Server
-	if a.cfg.DNS.Address != "" {
-		names = dns.New(dns.Config{TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log})
+	names := dns.New(dns.Config{TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log})
+	nodeNames := names
+	if a.cfg.DNS.Address == "" { // workloads on tenant networks have no other name server
+		nodeNames = nil
 	}
-	return network.New(network.Config(a.cfg.Network), names)
+	h, err := network.New(network.Config(a.cfg.Network), nodeNames)
+	if err != nil {
+		return nil, err
+	}
+	h.ConfigureStandby(a.standbyConfig())
+	if err := h.EnableTenantNetworks(a.chassis, names); err != nil {
+		a.log.Warn("cannot load the saved DNS zones; reading them from the store", "error", err)
+	}
+	return h, nil
+}
+
+// runTenantNetworks serves private DNS zones and repairs ports until ctx is cancelled.
+func (a *Agent) runTenantNetworks(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { a.network.RunZones(ctx, a.resources, a.log) })
+	ticker, lastError := time.NewTicker(networkInterval), ""
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		repaired, err := a.network.RepairPorts(ctx)
+		if repaired > 0 {
+			a.log.Warn("restored ports on tenant networks that had been removed", "ports", repaired)
+		}
+		if err == nil || ctx.Err() != nil {
+			lastError = ""
+		} else if err.Error() != lastError {
+			lastError = err.Error()
+			a.log.Warn("cannot repair the ports on tenant networks; retrying", "error", err)
+		}
+	}
 }
 
 func (a *Agent) closeNetwork() {

@@ -45,6 +45,20 @@ func (c *Client) ReadFile(ctx context.Context, req *berthv1.ReadFileRequest, w i
 	})
 }
 
+// CapturePackets writes the packets of an allocation on a tenant network to w, in pcap format.
+func (c *Client) CapturePackets(ctx context.Context, req *berthv1.CapturePacketsRequest, w io.Writer) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := c.Networks.CapturePackets(ctx, req)
+	if err != nil {
+		return err
+	}
+	return receive(stream.Recv, func(chunk *berthv1.FileChunk) error {
+		_, err := w.Write(chunk.GetData())
+		return err
+	})
+}
+
 // SaveSnapshot writes a snapshot of the cluster state to w and returns its size in bytes.
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) (int64, error) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/dnszone"
 	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
@@ -53,6 +54,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"heartbeats":          s.dispatch.Lead,
 		"external-schedulers": func(ctx context.Context) error { return broker.Run(ctx, loop) },
 		"ca":                  untilCancelled(s.trust.Lead),
+		"dns-zones":           untilCancelled(dnszone.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"keyring":             untilCancelled(s.keyring.Run),
 		"ovn":                 untilCancelled(s.ovn.Lead),
 		"machines":            untilCancelled(s.api.RunMachines),

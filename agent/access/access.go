@@ -40,6 +40,10 @@ type Server struct {
 	log     *slog.Logger
 
 	conductor Conductor
+
+	networks   Networks
+	capturesMu sync.Mutex
+	captures   map[string]int // running captures by allocation ID
 }
 
 // New returns a Server.
@@ -129,6 +133,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.serveDevices(ctx, order, out)
 	case *berthv1.StreamOrder_Machine:
 		return s.serveMetal(ctx, o.Machine, out, in)
+	case *berthv1.StreamOrder_CapturePackets:
+		return s.capturePackets(ctx, o.CapturePackets, out)
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}

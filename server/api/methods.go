@@ -42,6 +42,7 @@ var localMethods = map[string]bool{
 	"AllocService/StatFile":            true,
 	"AllocService/GetDiskUsage":        true,
 	"AllocService/ReadFile":            true,
+	"NetworkService/CapturePackets":    true,
 	"UsageService/GetAllocStats":       true,
 	"BackupService/ExportAlloc":        true,
 	"BackupService/BackupAlloc":        true,

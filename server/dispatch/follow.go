@@ -129,6 +129,8 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 		case *berthv1.Topic_Address:
 			add(state.Topic{Table: state.TableServices})
 			add(state.Topic{Table: state.TableNodes})
+		case *berthv1.Topic_Instance:
+			add(state.Topic{Table: state.TablePorts})
 		case *berthv1.Topic_Node:
 			add(state.Topic{Table: state.TableNodes})
 		case *berthv1.Topic_Variable:
@@ -156,6 +158,8 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 			k.Instances = append(k.Instances, withoutChecks(i))
 		}
 		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetAddress() == t.Address })
+	case *berthv1.Topic_Instance:
+		k.Instances = instancesNamed(view, t.Instance)
 	case *berthv1.Topic_Node:
 		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetName() == t.Node })
 	case *berthv1.Topic_Variable:
@@ -188,6 +192,6 @@ func withoutChecks(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
 	return &berthv1.ServiceInstance{
 		Namespace: i.GetNamespace(), Service: i.GetService(), AllocId: i.GetAllocId(), Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(),
 		NodeId: i.GetNodeId(), NodeName: i.GetNodeName(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Meta: i.GetMeta(),
-		Ready: i.GetReady(), Canary: i.GetCanary(), JobVersion: i.GetJobVersion(),
+		Ready: i.GetReady(), Canary: i.GetCanary(), JobVersion: i.GetJobVersion(), Network: i.GetNetwork(), Addresses: i.GetAddresses(),
 	}
 }

@@ -26,7 +26,7 @@ func (s *session) followZone(ctx context.Context) {
 	store := s.server.cfg.Store
 	var sent *berthv1.Known
 	for ctx.Err() == nil {
-		watch := store.Watch(state.Topic{Table: state.TableServices}, state.Topic{Table: state.TableNodes})
+		watch := store.Watch(state.Topic{Table: state.TableServices}, state.Topic{Table: state.TableNodes}, state.Topic{Table: state.TablePorts})
 		zone := zoneOf(store.View())
 		if !proto.Equal(sent, zone) {
 			s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: zone}})
@@ -52,7 +52,10 @@ func zoneOf(view *state.View) *berthv1.Known {
 	if view.NodeCount() > maxZoneNodes {
 		return zone
 	}
-	var names []*berthv1.Known
+	names, complete := instanceZone(view)
+	if !complete {
+		return zone
+	}
 	var service *berthv1.Known
 	instances := 0
 	for i := range view.Services("", "") {

@@ -110,7 +110,7 @@ func Shell(t testing.TB, script string) string {
 // Leaks lists the links, namespaces, addresses and firewall rules that allocations left behind.
 func Leaks(t testing.TB) string {
 	t.Helper()
-	return Shell(t, `ip -o link | grep -E ': (berth|veth|bwp|bt)' || true
-		find /run/berth/netns /run/berth/bridges -type f ! -name lock ! -name 'last_reserved_ip*' 2>/dev/null || true
+	return Shell(t, `ip -o link | grep -E ': (berth|veth|bwp|bt|bp|bd)' || true
+		find /run/berth/netns /run/berth/bridges /run/berth/networks -type f ! -name lock ! -name 'last_reserved_ip*' 2>/dev/null || true
 		(iptables-save; ip6tables-save) 2>/dev/null | grep -iE 'berth|CNI-DN' || true`)
 }

@@ -510,7 +510,7 @@ func (x *TraceStep) GetReason() string {
 type CapturePacketsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the allocation, or a prefix.
-	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	AllocId string `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	// Default: the allocation's first network.
 	Network string `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
 	// Stop after this many packets. 0: no limit.
@@ -553,9 +553,9 @@ func (*CapturePacketsRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_network_api_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *CapturePacketsRequest) GetId() string {
+func (x *CapturePacketsRequest) GetAllocId() string {
 	if x != nil {
-		return x.Id
+		return x.AllocId
 	}
 	return ""
 }
@@ -632,18 +632,18 @@ const file_berth_v1_network_api_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tnode_name\x18\x03 \x01(\tR\bnodeName\x12\x18\n" +
 	"\adropped\x18\x04 \x01(\bR\adropped\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xaf\x01\n" +
-	"\x15CapturePacketsRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xba\x01\n" +
+	"\x15CapturePacketsRequest\x12\x19\n" +
+	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x14\n" +
 	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1f\n" +
 	"\vsnap_length\x18\x04 \x01(\rR\n" +
 	"snapLength\x125\n" +
-	"\bduration\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bduration2\xe7\x02\n" +
+	"\bduration\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bduration2\xed\x02\n" +
 	"\x0eNetworkService\x12w\n" +
 	"\x0fListAttachments\x12 .berth.v1.ListAttachmentsRequest\x1a!.berth.v1.ListAttachmentsResponse\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/network/attachments\x12q\n" +
-	"\x0fTraceConnection\x12 .berth.v1.TraceConnectionRequest\x1a!.berth.v1.TraceConnectionResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/network/trace\x12i\n" +
-	"\x0eCapturePackets\x12\x1f.berth.v1.CapturePacketsRequest\x1a\x13.berth.v1.FileChunk\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/allocs/{id}/packets0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0fTraceConnection\x12 .berth.v1.TraceConnectionRequest\x1a!.berth.v1.TraceConnectionResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/network/trace\x12o\n" +
+	"\x0eCapturePackets\x12\x1f.berth.v1.CapturePacketsRequest\x1a\x13.berth.v1.FileChunk\"%\x82\xd3\xe4\x93\x02\x1f\x12\x1d/v1/allocs/{alloc_id}/packets0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_network_api_proto_rawDescOnce sync.Once

@@ -105,7 +105,7 @@ func local_request_NetworkService_TraceConnection_0(ctx context.Context, marshal
 	return msg, metadata, err
 }
 
-var filter_NetworkService_CapturePackets_0 = &utilities.DoubleArray{Encoding: map[string]int{"id": 0}, Base: []int{1, 1, 0}, Check: []int{0, 1, 2}}
+var filter_NetworkService_CapturePackets_0 = &utilities.DoubleArray{Encoding: map[string]int{"alloc_id": 0}, Base: []int{1, 1, 0}, Check: []int{0, 1, 2}}
 
 func request_NetworkService_CapturePackets_0(ctx context.Context, marshaler runtime.Marshaler, client NetworkServiceClient, req *http.Request, pathParams map[string]string) (NetworkService_CapturePacketsClient, runtime.ServerMetadata, error) {
 	var (
@@ -113,13 +113,13 @@ func request_NetworkService_CapturePackets_0(ctx context.Context, marshaler runt
 		metadata runtime.ServerMetadata
 		err      error
 	)
-	val, ok := pathParams["id"]
+	val, ok := pathParams["alloc_id"]
 	if !ok {
-		return nil, metadata, status.Errorf(codes.InvalidArgument, "missing parameter %s", "id")
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "missing parameter %s", "alloc_id")
 	}
-	protoReq.Id, err = runtime.String(val)
+	protoReq.AllocId, err = runtime.String(val)
 	if err != nil {
-		return nil, metadata, status.Errorf(codes.InvalidArgument, "type mismatch, parameter: %s, error: %v", "id", err)
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "type mismatch, parameter: %s, error: %v", "alloc_id", err)
 	}
 	if err := req.ParseForm(); err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
@@ -273,7 +273,7 @@ func RegisterNetworkServiceHandlerClient(ctx context.Context, mux *runtime.Serve
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/berth.v1.NetworkService/CapturePackets", runtime.WithHTTPPathPattern("/v1/allocs/{id}/packets"))
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/berth.v1.NetworkService/CapturePackets", runtime.WithHTTPPathPattern("/v1/allocs/{alloc_id}/packets"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
@@ -292,7 +292,7 @@ func RegisterNetworkServiceHandlerClient(ctx context.Context, mux *runtime.Serve
 var (
 	pattern_NetworkService_ListAttachments_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "network", "attachments"}, ""))
 	pattern_NetworkService_TraceConnection_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "network", "trace"}, ""))
-	pattern_NetworkService_CapturePackets_0  = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "id", "packets"}, ""))
+	pattern_NetworkService_CapturePackets_0  = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 2, 3}, []string{"v1", "allocs", "alloc_id", "packets"}, ""))
 )
 
 var (

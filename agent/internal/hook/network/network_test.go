@@ -34,6 +34,7 @@ type host struct {
 	node    *berthv1.Node
 	tasks   []*hook.Task
 	standby StandbyConfig
+	chassis Chassis
 }
 
 // onHost runs test, tears every allocation down twice, and checks for leaks.
@@ -67,6 +68,7 @@ func (h *host) restart() {
 	h.hook, err = New(h.cfg, dns.New(dns.Config{Catalog: h, Log: slog.New(slog.DiscardHandler)}))
 	h.check(err)
 	h.hook.ConfigureStandby(h.standby)
+	h.check(h.hook.EnableTenantNetworks(h.chassis, h.hook.names))
 }
 
 func (h *host) check(err error) {

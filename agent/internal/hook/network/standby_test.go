@@ -22,6 +22,9 @@ func (h *host) crash() {
 	for _, r := range h.hook.served.Range {
 		r.(*resolver).stop()
 	}
+	for id := range h.hook.tenant.allocs.Range {
+		h.hook.tenant.forget(id.(string))
+	}
 	h.hook = nil
 	h.restart()
 }

@@ -264,7 +264,7 @@ func (h *Hook) serveTenant(t *hook.Task, a *attachment) error {
 func (h *Hook) Device(allocID, network string) (string, error) {
 	e := h.tenant.resolvers.get(allocID)
 	if e == nil {
-		return "", problem.New(problem.Conflict, "id", "allocation %s is not connected to a tenant network", allocID).
+		return "", problem.New(problem.Conflict, "alloc_id", "allocation %s is not connected to a tenant network", allocID).
 			WithRemedy("choose a running allocation whose group has an attach block")
 	}
 	var names []string
