@@ -30,7 +30,7 @@ func (s *taskHooks) input(i int, d drivers.Driver) *hook.Task {
 	spec := t.specAfter(t.m.hooks[:i])
 	resolved, _ := spec.build() // a later hook may define the variables that are still unknown
 	in := &hook.Task{
-		Alloc: t.alloc.forHooks(spec), Spec: spec.task, Driver: d.Info(), Resolved: resolved,
+		Alloc: t.alloc.forHooks(spec), Spec: spec.task, Driver: d.Info(), Resolved: resolved, Incoming: t.isIncoming(),
 		Expand: interpolator{node: spec.node, env: resolved.Env}.expand, Progress: t.progress, Fault: t.m.hookFault,
 		Event: func(kind, message string) {
 			t.log.Info("task event", "type", kind, "message", message)

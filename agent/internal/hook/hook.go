@@ -108,6 +108,8 @@ type Task struct {
 	Alloc
 	Spec   *berthv1.Task
 	Driver drivers.Info
+	// Incoming is set while the task is migrating live to this node.
+	Incoming bool
 	// Resolved is the driver's view of the task (directories, grant, devices, ports and
 	// environment), including the results of earlier hooks.
 	Resolved *drivers.Task

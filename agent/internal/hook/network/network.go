@@ -148,7 +148,7 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 	}
 	if a.Tenant != nil {
 		if err := h.tenant.disconnect(ctx, a); err != nil {
-			return err
+			return hook.Transient(err)
 		}
 	}
 	return a.detach(ctx)

@@ -78,7 +78,7 @@ func (h *Hook) setUpTenant(ctx context.Context, t *hook.Task, a *attachment) (ho
 	if err := h.connect(ctx, t, a); err != nil {
 		return hook.Result{}, err
 	}
-	if t.Assigned.GetIncoming() { // OVN installs the port of a migrating VM when the VM arrives
+	if t.Incoming { // OVN installs the port of a migrating VM when the VM arrives
 		return a.result(), nil
 	}
 	return a.result(), hook.Transient(h.tenant.awaitPorts(ctx, t, a.Tenant.Ports))
