@@ -43,7 +43,8 @@ var examples = map[string][]string{
 	"volume create": {"berth volume create -node n1 -owner 999:999 postgres"},
 	"image import":  {"berth image import debian-12 debian-12-generic-amd64.qcow2"},
 
-	"network enable": {"berth network enable", "berth network enable -underlay-mtu 9000"},
+	"network enable":  {"berth network enable", "berth network enable -underlay-mtu 9000"},
+	"network capture": {"berth network capture -duration 30s 3f0c2d11 web.pcap", "berth network capture -network back 3f0c2d11 | tcpdump -n -r - port 5432"},
 
 	"node list":          {`berth node list -filter 'status == "down"'`},
 	"node drain":         {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -disable n1"},

@@ -16,5 +16,6 @@ func Commands(core *cli.App) *cobra.Command {
 	return a.Group("network", "Manage tenant networks",
 		"Tenant networks are private networks that span nodes. Enable them once, then declare networks, routers, security groups and floating IPs with `berth apply`.",
 		a.enableCommand(),
+		a.captureCommand(),
 	)
 }

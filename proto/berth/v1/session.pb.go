@@ -599,6 +599,7 @@ type Topic struct {
 	//	*Topic_Identity
 	//	*Topic_Zone
 	//	*Topic_GangOf
+	//	*Topic_Instance
 	Topic         isTopic_Topic `protobuf_oneof:"topic"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -704,6 +705,15 @@ func (x *Topic) GetGangOf() string {
 	return ""
 }
 
+func (x *Topic) GetInstance() *InstanceName {
+	if x != nil {
+		if x, ok := x.Topic.(*Topic_Instance); ok {
+			return x.Instance
+		}
+	}
+	return nil
+}
+
 type isTopic_Topic interface {
 	isTopic_Topic()
 }
@@ -740,6 +750,10 @@ type Topic_GangOf struct {
 	GangOf string `protobuf:"bytes,14,opt,name=gang_of,json=gangOf,proto3,oneof"`
 }
 
+type Topic_Instance struct {
+	Instance *InstanceName `protobuf:"bytes,17,opt,name=instance,proto3,oneof"`
+}
+
 func (*Topic_Service) isTopic_Topic() {}
 
 func (*Topic_Address) isTopic_Topic() {}
@@ -753,6 +767,8 @@ func (*Topic_Identity) isTopic_Topic() {}
 func (*Topic_Zone) isTopic_Topic() {}
 
 func (*Topic_GangOf) isTopic_Topic() {}
+
+func (*Topic_Instance) isTopic_Topic() {}
 
 // IdentityName selects the workload identity of a task on the agent's own node.
 type IdentityName struct {
@@ -859,6 +875,68 @@ func (x *ServiceName) GetService() string {
 	return ""
 }
 
+// InstanceName selects the instances on tenant networks that have a name or an address.
+type InstanceName struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// "GROUP-INDEX.JOB", which is also the service of the instances in the answer.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InstanceName) Reset() {
+	*x = InstanceName{}
+	mi := &file_berth_v1_session_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InstanceName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InstanceName) ProtoMessage() {}
+
+func (x *InstanceName) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InstanceName.ProtoReflect.Descriptor instead.
+func (*InstanceName) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *InstanceName) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *InstanceName) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *InstanceName) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 type VariableName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -869,7 +947,7 @@ type VariableName struct {
 
 func (x *VariableName) Reset() {
 	*x = VariableName{}
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +959,7 @@ func (x *VariableName) String() string {
 func (*VariableName) ProtoMessage() {}
 
 func (x *VariableName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +972,7 @@ func (x *VariableName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableName.ProtoReflect.Descriptor instead.
 func (*VariableName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VariableName) GetNamespace() string {
@@ -934,7 +1012,7 @@ type Known struct {
 
 func (x *Known) Reset() {
 	*x = Known{}
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -946,7 +1024,7 @@ func (x *Known) String() string {
 func (*Known) ProtoMessage() {}
 
 func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -959,7 +1037,7 @@ func (x *Known) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Known.ProtoReflect.Descriptor instead.
 func (*Known) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Known) GetTopic() *Topic {
@@ -1039,7 +1117,7 @@ type GangRoster struct {
 
 func (x *GangRoster) Reset() {
 	*x = GangRoster{}
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1051,7 +1129,7 @@ func (x *GangRoster) String() string {
 func (*GangRoster) ProtoMessage() {}
 
 func (x *GangRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1064,7 +1142,7 @@ func (x *GangRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangRoster.ProtoReflect.Descriptor instead.
 func (*GangRoster) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GangRoster) GetRank() uint32 {
@@ -1104,7 +1182,7 @@ type GangMember struct {
 
 func (x *GangMember) Reset() {
 	*x = GangMember{}
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1116,7 +1194,7 @@ func (x *GangMember) String() string {
 func (*GangMember) ProtoMessage() {}
 
 func (x *GangMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1129,7 +1207,7 @@ func (x *GangMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangMember.ProtoReflect.Descriptor instead.
 func (*GangMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GangMember) GetAddress() string {
@@ -1179,7 +1257,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1269,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1282,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -1357,7 +1435,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1369,7 +1447,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1382,7 +1460,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1427,7 +1505,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1517,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1530,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1497,7 +1575,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +1587,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +1600,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1557,7 +1635,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1647,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1660,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1608,7 +1686,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1698,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1711,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1662,7 +1740,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +1752,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +1765,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -1780,7 +1858,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1870,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +1883,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -2343,7 +2421,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2433,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2446,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -2399,7 +2477,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2489,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2502,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -2459,7 +2537,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2549,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2562,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -2512,7 +2590,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2524,7 +2602,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2615,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -2572,7 +2650,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2662,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2675,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -2682,7 +2760,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2694,7 +2772,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2707,7 +2785,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -2753,7 +2831,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2843,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2856,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -3181,7 +3259,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3193,7 +3271,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3206,7 +3284,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3261,7 +3339,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x125\n" +
 	"\aupdates\x18\x02 \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\aupdates\"0\n" +
 	"\x05Watch\x12'\n" +
-	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\x92\x02\n" +
+	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xc8\x02\n" +
 	"\x05Topic\x121\n" +
 	"\aservice\x18\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\aservice\x12\x1a\n" +
 	"\aaddress\x18\x02 \x01(\tH\x00R\aaddress\x12\x14\n" +
@@ -3269,14 +3347,19 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bvariable\x18\x04 \x01(\v2\x16.berth.v1.VariableNameH\x00R\bvariable\x124\n" +
 	"\bidentity\x18\x05 \x01(\v2\x16.berth.v1.IdentityNameH\x00R\bidentity\x12\x14\n" +
 	"\x04zone\x18\x10 \x01(\bH\x00R\x04zone\x12\x19\n" +
-	"\agang_of\x18\x0e \x01(\tH\x00R\x06gangOfB\a\n" +
+	"\agang_of\x18\x0e \x01(\tH\x00R\x06gangOf\x124\n" +
+	"\binstance\x18\x11 \x01(\v2\x16.berth.v1.InstanceNameH\x00R\binstanceB\a\n" +
 	"\x05topic\"=\n" +
 	"\fIdentityName\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\"E\n" +
 	"\vServiceName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
-	"\aservice\x18\x02 \x01(\tR\aservice\"H\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\"Z\n" +
+	"\fInstanceName\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
 	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xf2\x02\n" +
@@ -3471,7 +3554,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*AnnounceRestartRequest)(nil),     // 0: berth.v1.AnnounceRestartRequest
 	(*AnnounceRestartResponse)(nil),    // 1: berth.v1.AnnounceRestartResponse
@@ -3485,218 +3568,220 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*Topic)(nil),                      // 9: berth.v1.Topic
 	(*IdentityName)(nil),               // 10: berth.v1.IdentityName
 	(*ServiceName)(nil),                // 11: berth.v1.ServiceName
-	(*VariableName)(nil),               // 12: berth.v1.VariableName
-	(*Known)(nil),                      // 13: berth.v1.Known
-	(*GangRoster)(nil),                 // 14: berth.v1.GangRoster
-	(*GangMember)(nil),                 // 15: berth.v1.GangMember
-	(*ServerMessage)(nil),              // 16: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),             // 17: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                    // 18: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 19: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 20: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 21: berth.v1.Redirect
-	(*Assignments)(nil),                // 22: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 23: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 24: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 25: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 26: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 27: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 28: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 29: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 30: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 31: berth.v1.RelayOrder
-	(*Node)(nil),                       // 32: berth.v1.Node
-	(*AllocStatusUpdate)(nil),          // 33: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 34: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 35: berth.v1.Variable
-	(*Resource)(nil),                   // 36: berth.v1.Resource
-	(*ResourceRef)(nil),                // 37: berth.v1.ResourceRef
-	(*durationpb.Duration)(nil),        // 38: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 39: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 40: berth.v1.Problem
-	(*Job)(nil),                        // 41: berth.v1.Job
-	(*Alloc)(nil),                      // 42: berth.v1.Alloc
-	(*BackupAccess)(nil),               // 43: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                // 44: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 45: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 46: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 47: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 48: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 49: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 50: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 51: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 52: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 53: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 54: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 55: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 56: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 57: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 58: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 59: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 60: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 61: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 62: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 63: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 64: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 65: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 66: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 67: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 68: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 69: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 70: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),      // 71: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                // 72: berth.v1.VolumeOrder
-	(*Migration)(nil),                  // 73: berth.v1.Migration
-	(*LogFrame)(nil),                   // 74: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 75: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 76: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 77: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 78: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 79: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 80: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 81: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 82: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 83: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 84: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 85: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 86: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 87: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 88: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 89: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 90: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 91: berth.v1.BmcReport
-	(*VolumeResult)(nil),               // 92: berth.v1.VolumeResult
-	(*ResolveImageRequest)(nil),        // 93: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 94: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),            // 95: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),          // 96: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                      // 97: berth.v1.Image
-	(*ImageChunk)(nil),                 // 98: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                 // 99: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),               // 100: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),        // 101: berth.v1.CloseVolumeResponse
+	(*InstanceName)(nil),               // 12: berth.v1.InstanceName
+	(*VariableName)(nil),               // 13: berth.v1.VariableName
+	(*Known)(nil),                      // 14: berth.v1.Known
+	(*GangRoster)(nil),                 // 15: berth.v1.GangRoster
+	(*GangMember)(nil),                 // 16: berth.v1.GangMember
+	(*ServerMessage)(nil),              // 17: berth.v1.ServerMessage
+	(*ResourceUpdate)(nil),             // 18: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                    // 19: berth.v1.Welcome
+	(*HeartbeatAck)(nil),               // 20: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                  // 21: berth.v1.ReportAck
+	(*Redirect)(nil),                   // 22: berth.v1.Redirect
+	(*Assignments)(nil),                // 23: berth.v1.Assignments
+	(*StreamOrder)(nil),                // 24: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),              // 25: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),           // 26: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),            // 27: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),              // 28: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                  // 29: berth.v1.MoveFrame
+	(*HandedOver)(nil),                 // 30: berth.v1.HandedOver
+	(*StreamFrame)(nil),                // 31: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                 // 32: berth.v1.RelayOrder
+	(*Node)(nil),                       // 33: berth.v1.Node
+	(*AllocStatusUpdate)(nil),          // 34: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 35: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 36: berth.v1.Variable
+	(*Resource)(nil),                   // 37: berth.v1.Resource
+	(*ResourceRef)(nil),                // 38: berth.v1.ResourceRef
+	(*durationpb.Duration)(nil),        // 39: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 40: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 41: berth.v1.Problem
+	(*Job)(nil),                        // 42: berth.v1.Job
+	(*Alloc)(nil),                      // 43: berth.v1.Alloc
+	(*BackupAccess)(nil),               // 44: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                // 45: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 46: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 47: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 48: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 49: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 50: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 51: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 52: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 53: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 54: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 55: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 56: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 57: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 58: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 59: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 60: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 61: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 62: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 63: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 64: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 65: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 66: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 67: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 68: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 69: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 70: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 71: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),      // 72: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                // 73: berth.v1.VolumeOrder
+	(*Migration)(nil),                  // 74: berth.v1.Migration
+	(*LogFrame)(nil),                   // 75: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 76: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 77: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 78: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 79: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 80: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 81: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 82: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 83: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 84: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 85: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 86: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 87: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 88: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 89: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 90: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 91: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                  // 92: berth.v1.BmcReport
+	(*VolumeResult)(nil),               // 93: berth.v1.VolumeResult
+	(*ResolveImageRequest)(nil),        // 94: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 95: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),            // 96: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),          // 97: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                      // 98: berth.v1.Image
+	(*ImageChunk)(nil),                 // 99: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                 // 100: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 101: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),        // 102: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	5,   // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
 	6,   // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
 	7,   // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	32,  // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	33,  // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	8,   // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	32,  // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
-	33,  // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	33,  // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
+	34,  // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
 	9,   // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
 	11,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	12,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	13,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
 	10,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	9,   // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	34,  // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	35,  // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	13,  // 14: berth.v1.Known.zone:type_name -> berth.v1.Known
-	14,  // 15: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	15,  // 16: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	18,  // 17: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	22,  // 18: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	20,  // 19: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	19,  // 20: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	23,  // 21: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	21,  // 22: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	13,  // 23: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	17,  // 24: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	36,  // 25: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	37,  // 26: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	38,  // 27: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	39,  // 28: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	40,  // 29: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	41,  // 30: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	42,  // 31: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	43,  // 32: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	44,  // 33: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	45,  // 34: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	46,  // 35: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	47,  // 36: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	48,  // 37: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	49,  // 38: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	50,  // 39: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	24,  // 40: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	51,  // 41: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	52,  // 42: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	53,  // 43: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	54,  // 44: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	55,  // 45: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	56,  // 46: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	57,  // 47: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	27,  // 48: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	58,  // 49: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	59,  // 50: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	60,  // 51: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	61,  // 52: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	61,  // 53: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	62,  // 54: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	61,  // 55: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	63,  // 56: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	64,  // 57: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	65,  // 58: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	66,  // 59: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	67,  // 60: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	68,  // 61: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	69,  // 62: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	70,  // 63: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	71,  // 64: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	72,  // 65: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	73,  // 66: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	29,  // 67: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	38,  // 68: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	74,  // 69: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	75,  // 70: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	76,  // 71: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	77,  // 72: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	78,  // 73: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	40,  // 74: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	31,  // 75: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	79,  // 76: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	80,  // 77: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	81,  // 78: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	82,  // 79: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	26,  // 80: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	28,  // 81: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	83,  // 82: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	84,  // 83: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	85,  // 84: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	86,  // 85: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	87,  // 86: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	88,  // 87: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	89,  // 88: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	90,  // 89: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	91,  // 90: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	92,  // 91: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	23,  // 92: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	4,   // 93: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	30,  // 94: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	25,  // 95: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	30,  // 96: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	93,  // 97: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	94,  // 98: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,   // 99: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	2,   // 100: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	95,  // 101: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	96,  // 102: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	96,  // 103: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	16,  // 104: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	30,  // 105: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	78,  // 106: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	30,  // 107: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	97,  // 108: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	98,  // 109: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,   // 110: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	3,   // 111: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	99,  // 112: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	100, // 113: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	101, // 114: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	104, // [104:115] is the sub-list for method output_type
-	93,  // [93:104] is the sub-list for method input_type
-	93,  // [93:93] is the sub-list for extension type_name
-	93,  // [93:93] is the sub-list for extension extendee
-	0,   // [0:93] is the sub-list for field type_name
+	12,  // 11: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
+	9,   // 12: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	35,  // 13: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	36,  // 14: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	14,  // 15: berth.v1.Known.zone:type_name -> berth.v1.Known
+	15,  // 16: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	16,  // 17: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	19,  // 18: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	23,  // 19: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	21,  // 20: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	20,  // 21: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	24,  // 22: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	22,  // 23: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	14,  // 24: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	18,  // 25: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	37,  // 26: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	38,  // 27: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	39,  // 28: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	40,  // 29: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	41,  // 30: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	42,  // 31: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	43,  // 32: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	44,  // 33: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	45,  // 34: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	46,  // 35: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	47,  // 36: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	48,  // 37: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	49,  // 38: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	50,  // 39: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	51,  // 40: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	25,  // 41: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	52,  // 42: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	53,  // 43: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	54,  // 44: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	55,  // 45: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	56,  // 46: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	57,  // 47: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	58,  // 48: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	28,  // 49: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	59,  // 50: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	60,  // 51: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	61,  // 52: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	62,  // 53: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	62,  // 54: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	63,  // 55: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	62,  // 56: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	64,  // 57: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	65,  // 58: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	66,  // 59: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	67,  // 60: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	68,  // 61: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	69,  // 62: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	70,  // 63: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	71,  // 64: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	72,  // 65: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	73,  // 66: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	74,  // 67: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	30,  // 68: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	39,  // 69: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	75,  // 70: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	76,  // 71: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	77,  // 72: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	78,  // 73: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	79,  // 74: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	41,  // 75: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	32,  // 76: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	80,  // 77: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	81,  // 78: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	82,  // 79: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	83,  // 80: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	27,  // 81: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	29,  // 82: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	84,  // 83: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	85,  // 84: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	86,  // 85: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	87,  // 86: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	88,  // 87: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	89,  // 88: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	90,  // 89: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	91,  // 90: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	92,  // 91: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	93,  // 92: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	24,  // 93: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	4,   // 94: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	31,  // 95: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	26,  // 96: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	31,  // 97: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	94,  // 98: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	95,  // 99: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,   // 100: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	2,   // 101: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	96,  // 102: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	97,  // 103: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	97,  // 104: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	17,  // 105: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	31,  // 106: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	79,  // 107: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	31,  // 108: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	98,  // 109: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	99,  // 110: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,   // 111: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	3,   // 112: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	100, // 113: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	101, // 114: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	102, // 115: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	105, // [105:116] is the sub-list for method output_type
+	94,  // [94:105] is the sub-list for method input_type
+	94,  // [94:94] is the sub-list for extension type_name
+	94,  // [94:94] is the sub-list for extension extendee
+	0,   // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3737,8 +3822,9 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_Identity)(nil),
 		(*Topic_Zone)(nil),
 		(*Topic_GangOf)(nil),
+		(*Topic_Instance)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[16].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[17].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -3748,7 +3834,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Known)(nil),
 		(*ServerMessage_Resources)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[23].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[24].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -3783,13 +3869,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[28].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[29].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[30].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[31].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -3822,7 +3908,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
