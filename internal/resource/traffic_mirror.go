@@ -3,6 +3,7 @@ package resource
 import (
 	"cmp"
 	"fmt"
+	"math"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,8 +30,12 @@ var TrafficMirror = &Kind[*berthv1.TrafficMirror]{
 const maxERSPANIndex = 1<<20 - 1
 
 func validateTrafficMirror(m *berthv1.TrafficMirror) error {
-	if m.GetEncapsulation() == "erspan" && m.GetKey() > maxERSPANIndex {
-		return invalid("key", "an ERSPAN index is at most %d", maxERSPANIndex)
+	limit := uint32(math.MaxUint32)
+	if m.GetEncapsulation() == "erspan" {
+		limit = maxERSPANIndex
+	}
+	if m.GetKey() >= limit { // the second direction uses the next key
+		return invalid("key", "the key must be less than %d", limit)
 	}
 	return cmp.Or(
 		checkNames("network", 1, m.GetNetwork()),

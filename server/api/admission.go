@@ -20,6 +20,7 @@ var admission = []admissionStep{
 	refusing(checkNamespace),
 	refusing(checkResourceRefs),
 	refusing(checkAttachments),
+	checkPhysicalAttachments,
 	refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) }),
 	func(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		return job, checkClaim(ctx, view, job)

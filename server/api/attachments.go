@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -42,7 +41,7 @@ func (s networkService) ListAttachments(ctx context.Context, q *berthv1.ListAtta
 				}
 			}
 		}
-		page, next, err := p.page(ctx, iter.Seq[*berthv1.Attachment](items), func(*berthv1.Attachment) string { return portKey(last) })
+		page, next, err := p.page(ctx, items, func(*berthv1.Attachment) string { return portKey(last) })
 		return &berthv1.ListAttachmentsResponse{Attachments: page, NextPageToken: next}, err
 	})
 }
@@ -74,8 +73,7 @@ func checkAttachments(view *state.View, job *berthv1.Job) error {
 	for _, g := range job.GetGroups() {
 		var joined []netip.Prefix
 		for _, attach := range g.GetNetwork().GetAttachments() {
-			name := attach.GetNetwork()
-			field := fmt.Sprintf("job.groups[%s].network.attachments[%s]", g.GetName(), name)
+			name, field := attach.GetNetwork(), attachField(g, attach)
 			subnets := tenantnet.Subnets(resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), name))))
 			for _, address := range attach.FixedAddresses() {
 				if reason := ipam.Unassignable(subnets, name, address); reason != "" {
@@ -91,6 +89,52 @@ func checkAttachments(view *state.View, job *berthv1.Job) error {
 		}
 	}
 	return nil
+}
+
+// checkPhysicalAttachments refuses a tenant's job that could impersonate other hosts on a physical
+// network. The tenant may keep the values that the stored job already has.
+func checkPhysicalAttachments(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
+	if permissionsOf(ctx).Missing(acl.ClusterWrite) == 0 {
+		return job, nil
+	}
+	for _, g := range job.GetGroups() {
+		for _, attach := range g.GetNetwork().GetAttachments() {
+			network := resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), attach.GetNetwork())))
+			stored := view.Job(job.GetNamespace(), job.GetName()).GroupNamed(g.GetName()).Attachment(attach.GetNetwork())
+			if setting := operatorSetting(network, attach, stored); setting != "" {
+				return nil, problem.New(problem.Denied, attachField(g, attach), "%s on the physical network %q needs the capability cluster-write", setting, attach.GetNetwork()).
+					WithRemedy("remove it, or ask an operator to submit the job")
+			}
+		}
+	}
+	return job, nil
+}
+
+// operatorSetting describes a setting that only an operator may add to the stored block, or returns "".
+func operatorSetting(network *berthv1.TenantNetwork, attach, stored *berthv1.NetworkAttach) string {
+	if network.GetPhysical() == nil {
+		return ""
+	}
+	if attach.GetMac() != "" && attach.GetMac() != stored.GetMac() {
+		return "a fixed MAC address"
+	}
+	var pool []tenantnet.Range
+	for _, s := range tenantnet.Subnets(network) {
+		pool = append(pool, s.Pool(network)...)
+	}
+	for _, address := range attach.FixedAddresses() {
+		if !slices.ContainsFunc(pool, func(r tenantnet.Range) bool { return r.Contains(address) }) && !slices.Contains(stored.FixedAddresses(), address) {
+			return "an address outside the ranges"
+		}
+	}
+	if slices.ContainsFunc(attach.GetAllowedAddresses(), func(text string) bool { return !slices.Contains(stored.GetAllowedAddresses(), text) }) {
+		return "an allowed address"
+	}
+	return ""
+}
+
+func attachField(g *berthv1.Group, attach *berthv1.NetworkAttach) string {
+	return fmt.Sprintf("job.groups[%s].network.attachments[%s]", g.GetName(), attach.GetNetwork())
 }
 
 var addressesMetric = prometheus.NewDesc("berth_network_addresses", "Used and free addresses of each subnet of a tenant network.",

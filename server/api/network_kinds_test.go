@@ -111,6 +111,12 @@ func TestAttachedJobs(t *testing.T) {
 			"network": {"attachments": [{"network": "lan"%s}]}, "tasks": [{"name": "t", "driver": "mock"}]}]}}`, who, attach))
 	}
 	run("rival", ``).contains(t, 404, "does not exist")
+	c.rest(c.tokens["operator"], "PUT", "/v1/resources/network/lan", `{"namespace": "rival",
+		"spec": {"subnets": ["10.1.0.0/24"], "ranges": ["10.1.0.50-10.1.0.59"], "physical": {"name": "dc"}}}`).contains(t, 200, "")
+	for _, setting := range []string{`"mac": "52:54:00:00:00:01"`, `"address": "10.1.0.9"`, `"allowed_addresses": ["10.1.0.1"]`} {
+		run("rival", ", "+setting).contains(t, 403, "cluster-write")
+	}
+	run("rival", `, "address": "10.1.0.50"`).contains(t, 200, "")
 	run("shop", `, "security_groups": ["db"]`).contains(t, 404, "does not exist")
 	run("shop", `, "address": "10.2.0.9"`).contains(t, 400, "not in a subnet")
 	run("shop", `, "address": "10.1.0.2"`).contains(t, 400, "reserved")
@@ -135,6 +141,12 @@ func TestAttachedJobs(t *testing.T) {
 	if r := c.call("shop", "GET", "network/attachments?namespace=shop&page_token="+token, 200, "10.1.0.5/24"); strings.Count(r.body, `"instance"`) != 1 {
 		t.Errorf("second page: %s", r.body)
 	}
+	c.update(func(tx *state.Tx) {
+		tx.SetServices("00000000-0000-4000-8000-000000000000", []*berthv1.ServiceInstance{{Service: "web", Address: "10.1.0.3", Network: "lan"}})
+	})
+	c.call("shop", "GET", "services/web?namespace=shop", 200, `"network":"lan"`)
+	c.call("rival", "GET", "services/web?namespace=shop", 403, "")
+	c.call("rival", "GET", "services?namespace=*", 200, `"services":[]`)
 	c.call("rival", "GET", "network/attachments?namespace=shop", 403, "")
 	c.call("rival", "GET", "network/attachments?namespace=*", 200, `"attachments":[]`)
 	metrics := httptest.NewRecorder()

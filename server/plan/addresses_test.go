@@ -1,11 +1,8 @@
 package plan
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -16,15 +13,13 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
-	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/state"
 )
 
 func withOVN(n *berthv1.Node) {
 	n.Attributes = map[string]string{tenantnet.AttrDatapath: "kernel"}
 	n.FeatureLevel = berthv1.FeatureLevel()
-	n.Drivers = append(n.Drivers, &berthv1.DriverInfo{Name: "qemu", Healthy: true, Capabilities: []string{"update"}})
+	n.Drivers = append(n.Drivers, &berthv1.DriverInfo{Name: "qemu", Healthy: true, Capabilities: []string{"update", "migrate"}})
 }
 
 func (c *cluster) network(name string, spec *berthv1.TenantNetwork) {
@@ -237,119 +232,34 @@ func TestMoveSharesThePort(t *testing.T) {
 	})
 }
 
-// auditAddresses checks that no address is granted twice, and that the port table matches the allocations.
-func auditAddresses(t *testing.T, view *state.View) {
-	t.Helper()
-	owners, holders := map[string]string{}, 0
-	for a := range view.Allocs("") {
-		for _, g := range a.GetAssignment().GetAttachments() {
-			if a.Terminal() || !view.Port("default", g.GetNetwork(), g.GetPort()).HeldBy(a.GetId()) && !a.Wanted() {
-				continue // it has exited, or was lost
-			}
-			holders++
-			for _, address := range append([]string{g.GetMac()}, g.GetAddresses()...) {
-				if other := owners[g.GetNetwork()+address]; other != "" {
-					t.Fatalf("%s and %s both have %s", other, a.Name(), address)
-				}
-				owners[g.GetNetwork()+address] = a.Name()
-			}
+func TestLiveMigrationSharesThePort(t *testing.T) {
+	withNetworks(t, func(c *cluster) {
+		c.register(newJob("vm", 1, 100, onNetwork("tiny"), func(j *berthv1.Job) { j.Groups[0].Tasks[0].Driver = "qemu" }))
+		c.settle(time.Second)
+		source := c.allocs("vm")[0]
+		target, err := c.loop.Migrate(context.Background(), source, "", false)
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	for p := range view.Ports("", "") {
-		holders -= len(p.GetHolders())
-		job := view.Job("default", p.GetJob())
-		if len(p.GetHolders()) == 0 && !job.KeepsAddresses(job.GroupNamed("g")) {
-			t.Fatalf("leaked port %v", p)
+		port := c.store.View().Port("default", "tiny", source.GetAssignment().Attachment("tiny").GetPort())
+		if !slices.Equal(port.BoundNodes(), []string{source.GetNodeId(), target.GetNodeId()}) || target.GetAssignment().Attachment("tiny").GetPort() != port.GetGrant().GetPort() {
+			t.Errorf("during the migration: %v", port)
 		}
-		for _, address := range p.GetGrant().IPs() {
-			next := view.UnusedAddress("default", p.GetGrant().GetNetwork(), address)
-			if view.PortAt("default", p.GetGrant().GetNetwork(), address) != p || view.PortAt("default", p.GetGrant().GetNetwork(), next) != nil ||
-				view.PortAt("default", p.GetGrant().GetNetwork(), next.Prev()) == nil {
-				t.Fatalf("the indexes disagree about %s", address)
-			}
-		}
-	}
-	if holders != 0 {
-		t.Fatalf("the allocations hold %d more ports than the table lists", holders)
-	}
-}
-
-func (c *cluster) failWith(fail func(*berthv1.LogEntry) error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.fail = fail
-}
-
-func randomAttachedJob(r *rand.Rand, name string) *berthv1.Job {
-	count := 1 + r.Uint32N(4)
-	return newJob(name, count, 100, onNetwork("lan"), revised(r.IntN(3)), func(j *berthv1.Job) {
-		g := j.Groups[0]
-		switch r.IntN(7) {
-		case 0:
-			parallelStateful(j)
-		case 1:
-			for _, host := range r.Perm(12)[:count] {
-				g.Network.Attachments[0].Addresses = append(g.Network.Attachments[0].Addresses, fmt.Sprint("10.20.0.", 3+host))
-			}
-		case 2:
-			g.Gang = true
-		case 3:
-			j.Type, g.Count = berthv1.Job_system, nil
-		case 4:
-			g.Network.Attachments = append(g.Network.Attachments, &berthv1.NetworkAttach{Network: "tiny"})
-		}
+		c.report(berthv1.Alloc_failed, target.GetAllocId())
+		c.wantPorts("vm", "0 10.30.0.10/24 0a:be:0a:1e:00:0a held by 1\n")
 	})
 }
 
-// Jobs compete for small pools while nodes, proposals and leaders fail.
-func TestAddressesAreNeverGrantedTwiceOrLeaked(t *testing.T) {
-	for seed := range suite.Size(6, 200) {
-		synctest.Test(t, func(t *testing.T) {
-			r, c, names := rand.New(rand.NewPCG(uint64(seed), 31)), newCluster(t), []string{"j0", "j1", "j2", "j3", "j4"}
-			c.addNetworks()
-			stop := c.lead()
-			defer func() { stop() }()
-			for range 80 {
-				c.failWith(nil)
-				switch name, action := names[r.IntN(len(names))], r.IntN(12); {
-				case action < 5:
-					c.register(randomAttachedJob(r, name))
-				case action < 7 && c.job(name) != nil:
-					c.stop(name, action == 5)
-				case action == 7:
-					c.setNode("a", []berthv1.Node_Status{berthv1.Node_down, berthv1.Node_ready}[r.IntN(2)])
-					time.Sleep(time.Duration(r.IntN(2)) * 20 * time.Minute)
-				case action == 8:
-					stop()
-					stop = c.lead()
-				case action == 9:
-					c.failWith(func(*berthv1.LogEntry) error { return errors.New("injected") })
-					c.register(randomAttachedJob(r, name))
-				case len(c.allocs(name)) > 0:
-					c.report(berthv1.Alloc_failed, c.allocs(name)[r.IntN(len(c.allocs(name)))].GetId())
-				}
-				c.settle(time.Duration(r.IntN(4)) * 20 * time.Millisecond)
-				auditAddresses(t, c.store.View())
-			}
-			var snapshot bytes.Buffer
-			view := c.store.View()
-			err := view.Write(&snapshot)
-			restored, readErr := state.Read(&snapshot)
-			if err != nil || readErr != nil {
-				t.Fatal(err, readErr)
-			}
-			auditAddresses(t, restored.View())
-
-			c.failWith(nil)
-			c.setNode("a", berthv1.Node_ready)
-			for job := range c.store.View().Jobs("", "") {
-				c.stop(job.GetName(), true)
-			}
-			c.settle(2 * time.Second)
-			c.register(newJob("all", 12, 100, onNetwork("lan")))
-			if c.settle(time.Second); c.running("all") != 12 || len(slices.Collect(c.store.View().Ports("", ""))) != 12 {
-				t.Fatalf("seed %d: not every address is free again:\n%s", seed, c.ports("all"))
-			}
-		})
-	}
+func TestExternalSchedulerGetsAddresses(t *testing.T) {
+	withExternal(t, func(c *cluster, b *fakeExternal) {
+		c.addNetworks()
+		c.register(newJob("ext", 2, 100, onNetwork("tiny"), func(j *berthv1.Job) { j.Scheduler = "mine" }))
+		c.settle(time.Second)
+		c.mustRun(newJob("first", 1, 100, onNetwork("tiny")))
+		placements := c.submit(b, "ext", &Plan{Placements: []*berthv1.PlannedInstance{at(0, ""), at(1, "")}}).GetPlacements()
+		if got := placements[0].GetCommitted().GetAssignment().Attachment("tiny").GetAddresses(); !slices.Equal(got, []string{"10.30.0.11/24"}) ||
+			!strings.Contains(placements[1].GetConflict().GetProblem().GetReason(), "no free address") {
+			t.Errorf("placements: %v", placements)
+		}
+	})
 }

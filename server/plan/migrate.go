@@ -52,7 +52,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	}
 	// A successor that needs the same addresses shares their ports until a has exited.
 	addresses := ipam.Request{Job: spec, Group: g, Index: a.GetIndex()}
-	if !restart || spec.KeepsAddresses(g) {
+	if !restart || spec.KeepsAddresses(g) && a.GetJobVersion() == spec.GetVersion() {
 		addresses.Keep = a.GetAssignment()
 	}
 	if err == nil {
