@@ -1,0 +1,88 @@
+package e2e
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/drivers/qemu/guest"
+	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/testkit/suite"
+	"github.com/berthd/berth/internal/testkit/testimage"
+)
+
+// needCloud skips the test unless OVN and the given programs are installed.
+func needCloud(t *testing.T, programs ...string) {
+	t.Helper()
+	if why := unable(); why != "" {
+		t.Skip(why)
+	}
+	for _, program := range append(append(programs, ovn.Central.Programs...), ovn.Host.Programs...) {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("%s is not in PATH; make test provides it", program)
+		}
+	}
+}
+
+// runInLab runs a script on the three hosts of cloudlab. Its first argument is a busybox image.
+func runInLab(t *testing.T, script string, args ...string) {
+	image := filepath.Join(t.TempDir(), "busybox.tar")
+	if err := testimage.Command([]string{"-o", image, "-busybox", "sh"}, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script, image}, args...)...)
+	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var labPrograms = []string{"ip", "ethtool", "pgrep", "curl", "containerd", "runc", "busybox", "tini-static"}
+
+// TestCloudDemo runs `make demo-cloud`, which checks its own results.
+func TestCloudDemo(t *testing.T) {
+	needCloud(t, append(labPrograms, "qemu-img")...)
+	t.Parallel()
+	disk := filepath.Join(t.TempDir(), "cloud.img")
+	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), disk, "hostname db", "net"); err != nil {
+		t.Fatal(err)
+	}
+	runInLab(t, "demo/cloud.sh", disk)
+}
+
+// TestCloudFaults runs each script in testdata/cloud in its own lab.
+func TestCloudFaults(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, labPrograms...)
+	scripts, _ := filepath.Glob("testdata/cloud/test_*.sh")
+	for _, script := range scripts {
+		t.Run(strings.TrimSuffix(strings.TrimPrefix(filepath.Base(script), "test_"), ".sh"), func(t *testing.T) { runInLab(t, script) })
+	}
+}
+
+// TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch and Geneve. The guest
+// reads OVN and its libraries from the host.
+func TestKernelDatapathGuest(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, "qemu-system-x86_64", "ip")
+	if runtime.GOARCH != "amd64" {
+		t.Skip("needs amd64")
+	}
+	prefix := filepath.Dir(filepath.Dir(ovn.Path("ovn-northd")))
+	g := guest.For(t, "amd64").WithFullKernel(t, "crc32c_generic", "openvswitch", "vport_geneve", "veth", "virtio_pci", "9pnet_virtio", "9p")
+	runHost(t, g, filepath.Join(bin, "berth"), "ovn.sh", `qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 2G
+		-fsdev local,id=usr,path=/usr,security_model=none,readonly=on -device virtio-9p-pci,fsdev=usr,mount_tag=usr
+		-fsdev local,id=ovn,path=`+prefix+`,security_model=none,readonly=on -device virtio-9p-pci,fsdev=ovn,mount_tag=ovn`)
+}
