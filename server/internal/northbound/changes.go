@@ -1,0 +1,219 @@
+package northbound
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// pending is what the sources have seen and the projector has not.
+type pending struct {
+	db *database
+	// offline is why db is nil. Both are nil until the first attempt to connect has ended.
+	offline error
+
+	everything, gateways bool
+	// resources is true for a change of the spec, and false for a change of the status.
+	resources map[owner]bool
+	ports     map[owner]bool
+	// edited are the owners whose rows have changed in the database.
+	edited map[owner]bool
+}
+
+func (p *projector) note(change func(*pending)) {
+	p.mu.Lock()
+	change(&p.pending)
+	p.mu.Unlock()
+	p.loop.Add(struct{}{})
+}
+
+func (p *projector) noteChange(c *state.Change) {
+	switch item := cmp.Or(c.Item(), c.Before()).(type) {
+	case *berthv1.NetworkPort:
+		p.note(func(n *pending) { n.ports[portOwner(item)] = true })
+	case *berthv1.Node:
+		before, _ := c.Before().(*berthv1.Node)
+		after, _ := c.Item().(*berthv1.Node)
+		if gatewayState(before) != gatewayState(after) {
+			p.note(func(n *pending) { n.gateways = true })
+		}
+	case *berthv1.Resource:
+		before, _ := c.Before().(*berthv1.Resource)
+		after, _ := c.Item().(*berthv1.Resource)
+		o, spec := ownerOf(item), versionOf(before) != versionOf(after)
+		switch {
+		case spec && (o.kind == resource.OVN.Name || o.kind == kindExternal):
+			p.note(func(n *pending) { n.everything = true })
+		case !slices.Contains(namespacedKinds, o.kind):
+		case spec || !proto.Equal(before.GetStatus().GetDetails(), after.GetStatus().GetDetails()):
+			p.note(func(n *pending) { n.resources[o] = n.resources[o] || spec })
+		}
+	}
+}
+
+// takePending returns the pending changes, with at most maxPorts ports.
+func (p *projector) takePending() pending {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	taken := p.pending
+	p.pending = pending{db: taken.db, offline: taken.offline, resources: map[owner]bool{}, ports: map[owner]bool{}, edited: map[owner]bool{}}
+	if len(taken.ports) > maxPorts && !taken.everything {
+		p.pending.ports, taken.ports = taken.ports, map[owner]bool{}
+		for o := range p.pending.ports {
+			delete(p.pending.ports, o)
+			if taken.ports[o] = true; len(taken.ports) == maxPorts {
+				break
+			}
+		}
+		p.loop.Add(struct{}{})
+	}
+	return taken
+}
+
+// apply updates the world, and marks the owners that the changes may affect.
+func (p *projector) apply(n pending) {
+	maps.Copy(p.dirty, n.edited)
+	if n.everything || p.world == nil {
+		p.reload()
+		return
+	}
+	p.world.view = p.Store.View()
+	p.applyResources(n.resources)
+	sets := map[string]bool{} // the namespaces in which a set's summary has changed
+	for o := range n.ports {
+		network, name, _ := strings.Cut(o.name, "/")
+		p.applyPort(o, p.world.view.Port(o.namespace, network, name), sets)
+	}
+	for namespace := range sets {
+		p.markKind(p.world.space(namespace), kindGroup)
+	}
+	if n.gateways {
+		clear(p.world.gateways)
+		for _, s := range p.world.spaces {
+			p.markKind(s, kindNetwork)
+			p.markKind(s, kindRouter)
+		}
+		p.markExternal()
+	}
+}
+
+// reload rebuilds the world and marks every owner. Reservations of addresses remain.
+func (p *projector) reload() {
+	w := newWorld(p.Store.View())
+	w.usage, w.ledger = newUsage(), newLedger()
+	if p.world != nil {
+		w.ledger = p.world.ledger
+		p.markAll() // those that no longer exist
+	}
+	for stored := range w.view.Ports("", "") {
+		w.usage.replace(portOwner(stored), newPort(w.view, stored), func(owner) {})
+	}
+	for _, kind := range namespacedKinds {
+		for _, r := range byAge(w.view.Resources(kind, "")) {
+			if c := w.space(r.GetNamespace()).claims[ownerOf(r)]; c != nil {
+				w.ledger.take(c.owner, c.stored...)
+			}
+		}
+	}
+	p.world = w
+	p.markAll()
+}
+
+func (p *projector) markAll() {
+	for _, s := range p.world.spaces {
+		p.markKind(s, "")
+	}
+	for o := range p.world.usage.ports {
+		p.dirty[o] = true
+	}
+	for members := range p.world.usage.sets {
+		p.dirty[members.set] = true
+	}
+	p.markExternal()
+}
+
+func (p *projector) markExternal() {
+	for r := range p.world.view.Resources(kindExternal, "") {
+		p.dirty[ownerOf(r)] = true
+	}
+}
+
+// markKind marks the resources of a kind in a namespace, or all of them.
+func (p *projector) markKind(s *space, kind string) {
+	for o := range s.resources {
+		if kind == "" || o.kind == kind {
+			p.dirty[o] = true
+		}
+	}
+}
+
+// applyResources marks every resource in the changed namespaces, and in those up to two peerings
+// away: a router's subnets can decide between the other peers of its peer.
+func (p *projector) applyResources(changed map[owner]bool) {
+	w, reached, withPorts := p.world, map[string]bool{}, map[string]bool{}
+	for o, spec := range changed {
+		p.dirty[o], reached[o.namespace] = true, true
+		if spec && (o.kind == kindNetwork || o.kind == kindMirror) {
+			withPorts[o.namespace] = true
+		}
+	}
+	var previous []*space
+	for namespace := range reached {
+		if s := w.spaces[namespace]; s != nil {
+			previous = append(previous, s)
+			delete(w.spaces, namespace)
+		}
+	}
+	for range 2 {
+		for namespace := range reached {
+			previous = append(previous, w.space(namespace))
+		}
+		for _, s := range previous {
+			for _, r := range s.routers {
+				for _, peer := range r.peerOwners() {
+					reached[peer.namespace] = true
+				}
+			}
+		}
+		previous = nil
+	}
+	for namespace := range reached {
+		p.markKind(w.space(namespace), "")
+	}
+	for namespace := range withPorts {
+		for stored := range w.view.Ports(namespace, "") {
+			p.dirty[portOwner(stored)] = true
+		}
+	}
+}
+
+func (p *projector) applyPort(o owner, stored *berthv1.NetworkPort, sets map[string]bool) {
+	w := p.world
+	before, after := w.usage.ports[o], newPort(w.view, stored)
+	if before != nil && after != nil && after.attach == nil { // its job was purged while it stops
+		after.attach, after.primary, after.sets, after.allowed = before.attach, before.primary, before.sets, before.allowed
+	}
+	p.dirty[o] = true
+	w.usage.replace(o, after, func(changed owner) {
+		if p.dirty[changed] = true; changed.kind != kindNetwork {
+			sets[o.namespace] = true
+		}
+	})
+	if stored == nil && before != nil {
+		stored = before.NetworkPort
+	}
+	// A deleted reservation is unknown here, so it may have been any floating IP's target.
+	s, instance := w.space(o.namespace), instanceOf(stored)
+	if slices.ContainsFunc(s.floating, func(f *floatingIP) bool { return stored == nil || f.follows(instance) }) {
+		for _, f := range s.floating {
+			f.bound, p.dirty[f.owner] = nil, true
+		}
+	}
+}

@@ -1,0 +1,196 @@
+package northbound
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// errNotRunning does not make a floating IP unready, because its job may be submitted after it.
+var errNotRunning = errors.New("the instance is not running")
+
+type floatingIP struct {
+	owner
+	spec *berthv1.FloatingIP
+	// bound caches world.bind. The projector clears it when a port of a target changes.
+	bound *binding
+}
+
+// binding is a floating IP with its targets resolved.
+type binding struct {
+	router *router // nil if no target is resolved
+	// target receives all traffic, unless it is the zero address.
+	target   netip.Addr
+	forwards []forward
+	targets  map[string]string // for the status
+	problems []string
+}
+
+type forward struct {
+	protocol string
+	port     uint16
+	to       netip.AddrPort
+}
+
+func (s *space) floatingIP(name string) *floatingIP {
+	f, _ := first(s.floating, func(f *floatingIP) bool { return f.name == name })
+	return f
+}
+
+// follows reports whether an instance is a target.
+func (f *floatingIP) follows(instance string) bool {
+	return f.spec.GetTarget() == instance || slices.ContainsFunc(f.spec.GetForwards(), func(p *berthv1.PortForward) bool { return p.GetTarget() == instance })
+}
+
+// portsOf returns the ports of an instance: those that are held first, in the order of its attach
+// blocks. During an update, the older of two allocations comes first.
+func (w *world) portsOf(namespace string, target tenantnet.Target) (ports []*berthv1.NetworkPort) {
+	for p := range w.view.PortsOfJob(namespace, target.Job) {
+		if target.Matches(p.GetJob(), p.GetGroup(), p.GetIndex()) {
+			ports = append(ports, p)
+		}
+	}
+	rank := func(p *berthv1.NetworkPort) []uint64 {
+		if len(p.GetHolders()) == 0 {
+			return []uint64{1}
+		}
+		row := w.view.AllocRow(p.GetHolders()[0].GetAllocId())
+		if !row.Exists() {
+			return []uint64{1}
+		}
+		position := slices.IndexFunc(row.Assignment().GetAttachments(), func(g *berthv1.AttachmentGrant) bool { return g.GetPort() == p.GetGrant().GetPort() })
+		return []uint64{0, row.CreateRevision(), uint64(position)}
+	}
+	slices.SortStableFunc(ports, func(a, b *berthv1.NetworkPort) int { return slices.Compare(rank(a), rank(b)) })
+	return ports
+}
+
+// resolve returns the network and address of a target.
+func (w *world) resolve(s *space, f *floatingIP, text string) (*network, netip.Addr, error) {
+	c := s.claims[f.owner]
+	target, err := tenantnet.ParseTarget(text)
+	if err != nil {
+		return nil, netip.Addr{}, err
+	}
+	leads := func(n *network, a netip.Addr) bool {
+		return n != nil && cmp.Or(f.spec.GetNetwork(), n.name) == n.name && n.router != nil && n.router.gateway == c.external &&
+			c.families[0].has(a) && contains(prefixesOf(n.subnets), a)
+	}
+	if target.Address.IsValid() {
+		if n, ok := first(sortedValues(s.networks), func(n *network) bool { return leads(n, target.Address) }); ok {
+			return n, target.Address, nil
+		}
+	} else if ports := w.portsOf(s.name, target); len(ports) == 0 {
+		return nil, netip.Addr{}, errNotRunning
+	} else {
+		for _, p := range ports {
+			n := s.networks[p.GetGrant().GetNetwork()]
+			if a, ok := first(addressesOf(p), func(a netip.Addr) bool { return leads(n, a) }); ok {
+				return n, a, nil
+			}
+		}
+	}
+	return nil, netip.Addr{}, fmt.Errorf("it has no %s address on a network whose gateway is %q; set the gateway of its network or router", c.families[0].title(), c.external.name())
+}
+
+func (w *world) bind(s *space, f *floatingIP) *binding {
+	if f.bound != nil {
+		return f.bound
+	}
+	b := &binding{targets: map[string]string{}}
+	resolve := func(text string) netip.Addr {
+		if text == "" || s.claims[f.owner].external == nil {
+			return netip.Addr{}
+		}
+		n, a, err := w.resolve(s, f, text)
+		if err == nil && cmp.Or(b.router, n.router) != n.router {
+			err = errors.New("it is behind another router than the other targets")
+		}
+		if err == nil {
+			b.router, b.targets[text] = n.router, a.String()
+			return a
+		}
+		if b.targets[text] = err.Error(); !errors.Is(err, errNotRunning) {
+			b.problems = append(b.problems, fmt.Sprintf("cannot reach target %s: %v", text, err))
+		}
+		return netip.Addr{}
+	}
+	b.target = resolve(f.spec.GetTarget())
+	for _, given := range f.spec.GetForwards() {
+		ports, err := tenantnet.ParsePorts(given.GetPort())
+		if a := resolve(given.GetTarget()); err == nil && a.IsValid() {
+			b.forwards = append(b.forwards, forward{ports.Protocol, ports.First, netip.AddrPortFrom(a, cmp.Or(uint16(given.GetTo()), ports.First))})
+		}
+	}
+	f.bound = b
+	return b
+}
+
+// publicAddress returns the address of a floating IP, if its router can use it.
+func (w *world) publicAddress(s *space, f *floatingIP) (netip.Addr, bool) {
+	active, r := w.active(s.claims[f.owner]), w.bind(s, f).router
+	if len(active) == 0 || r == nil || !slices.ContainsFunc(w.active(s.claims[r.owner]), familyOf(active[0]).has) {
+		return netip.Addr{}, false
+	}
+	return active[0], true
+}
+
+// outboundIP returns the floating IP that an address behind a router uses as its source, or nil.
+func (w *world) outboundIP(r *router, a netip.Addr) *floatingIP {
+	s := w.space(r.namespace)
+	f, _ := first(s.floating, func(f *floatingIP) bool {
+		if b := w.bind(s, f); b.router != r || b.target != a {
+			return false
+		}
+		_, ok := w.publicAddress(s, f)
+		return ok
+	})
+	return f
+}
+
+func (p *projection) floatingIP(s *space, f *floatingIP) {
+	if f == nil {
+		return
+	}
+	assigned, active := p.addresses(s.claims[f.owner])
+	b := p.bind(s, f)
+	p.reasons = append(p.reasons, b.problems...)
+	p.details = &berthv1.FloatingIPStatus{Address: cmp.Or(texts(assigned)...), Targets: b.targets}
+	public, ok := p.publicAddress(s, f)
+	if !ok {
+		if len(active) > 0 && b.router != nil {
+			p.notReady("%s %q has no external %s address; see its status", b.router.kind, b.router.name, familyOf(active[0]).title())
+		}
+		return
+	}
+	lr := p.ref(b.router.owner, tableRouter, "")
+	p.allowPublic(b.router, []netip.Prefix{hostPrefix(public)})
+	if b.target.IsValid() {
+		m := &nat{Type: "dnat", ExternalIP: public.String(), LogicalIP: b.target.String()}
+		if p.outboundIP(b.router, b.target) == f {
+			m.Type = "dnat_and_snat"
+		}
+		p.add("", m, lr)
+	}
+	// The switches translate for their own ports. Otherwise a target would reply directly to a
+	// client on its network, from an address that the client does not expect.
+	parents := []ref{lr}
+	for _, n := range b.router.networks {
+		if n.spec.GetPhysical() == nil {
+			parents = append(parents, p.ref(n.owner, tableSwitch, ""))
+		}
+	}
+	balancers := map[string]*loadBalancer{}
+	for _, fw := range b.forwards {
+		if balancers[fw.protocol] == nil {
+			balancers[fw.protocol] = &loadBalancer{Name: "berth." + s.name + "." + f.name + "." + fw.protocol, Protocol: &fw.protocol, VIPs: map[string]string{}}
+			p.add(fw.protocol, balancers[fw.protocol], parents...)
+		}
+		balancers[fw.protocol].VIPs[netip.AddrPortFrom(public, fw.port).String()] = fw.to.String()
+	}
+}

@@ -1,0 +1,177 @@
+package northbound
+
+import (
+	"encoding/hex"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The keys of a network's port groups.
+const (
+	groupAll       = "all"
+	groupUngrouped = "ungrouped" // the ports without security groups
+)
+
+const leaseSeconds = "3600"
+
+var linkLocal = netip.MustParsePrefix("fe80::/10")
+
+func (n *network) switchName() string     { return tenantnet.Switch(n.namespace, n.name) }
+func (n *network) routerPortName() string { return n.switchName() + ".gw" }
+
+// groupName returns the name of a port group, which may have only letters, digits and underscores.
+func (w *world) groupName(o owner, key string) string {
+	sum := w.hash(o.String(), key)
+	return "berth_" + strings.ReplaceAll(o.name, "-", "_") + "_" + hex.EncodeToString(sum[:10])
+}
+
+func (p *projection) addGroup(key string) (ref, string) {
+	name := p.groupName(p.owner, key)
+	return p.add(key, &portGroup{Name: name}).ref, name
+}
+
+// addSwitch adds the owner's switch, and bridges it to a physical network, which may be nil.
+func (p *projection) addSwitch(name string, physical *berthv1.PhysicalNetwork) ref {
+	m := &logicalSwitch{Name: name}
+	sw := p.add("", m).ref
+	if physical == nil {
+		return sw
+	}
+	if physical.GetTrunk() {
+		m.OtherConfig = map[string]string{"vlan-passthru": "true"}
+	}
+	// OVN leaves the old tag on a port whose request is removed, so another VLAN is another port.
+	vlan := int(physical.GetVlan())
+	port := &switchPort{
+		Name: name + ".vlan" + strconv.Itoa(vlan), Type: "localnet", Addresses: []string{"unknown"},
+		Options: map[string]string{"network_name": physical.GetName()},
+	}
+	if vlan != 0 {
+		port.VLAN = &vlan
+	}
+	p.add(port.Name, port, sw)
+	return sw
+}
+
+func (p *projection) network(n *network) {
+	if n == nil {
+		return
+	}
+	sw := p.addSwitch(n.switchName(), n.spec.GetPhysical())
+	dns := []string{tenantnet.DNSMAC}
+	for _, s := range n.subnets {
+		dns = append(dns, s.DNS.String())
+		p.dhcp(n, s)
+	}
+	p.add("dns", &switchPort{Name: tenantnet.DNSPort(n.namespace, n.name), Type: "localport", Addresses: []string{strings.Join(dns, " ")}}, sw)
+	p.defaultRules(n)
+	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn)}
+	if n.router != nil {
+		p.routerInterface(n, sw)
+		if n.router.owner == n.owner {
+			status.ExternalAddresses = p.router(n.router)
+		}
+	}
+	p.details, p.nodes = status, slices.Collect(maps.Keys(p.usage.nodes[n.owner]))
+}
+
+// defaultRules adds the ACLs that apply to every port, and those for ports without security groups.
+// OVN itself lets ARP and neighbor discovery pass.
+func (p *projection) defaultRules(n *network) {
+	all, name := p.addGroup(groupAll)
+	in, out := ingress.ofGroup(name), egress.ofGroup(name)
+	p.acl(all, ingress, priorityDefault, drop, in, "ip")
+	p.acl(all, egress, priorityDefault, allow, out, "ip")
+	p.acl(all, ingress, priorityInfrastructure, allow, in, egress.ofPort(tenantnet.DNSPort(n.namespace, n.name)), "ip")
+	for _, s := range n.subnets {
+		p.acl(all, egress, priorityInfrastructure, allow, out, anyIn("dst", []netip.Prefix{hostPrefix(s.DNS)}))
+	}
+	p.acl(all, egress, priorityInfrastructure, allow, out, "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67")
+	p.acl(all, egress, priorityInfrastructure, allow, out, "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
+	if n.spec.GetPhysical() != nil { // other hosts share it, so a workload must not configure them
+		p.acl(all, egress, priorityGuard, drop, out, "(ip4 && udp.dst == 68 || ip6 && udp.dst == 546)")
+	}
+	if n.spec.GetPhysical().GetTrunk() {
+		p.acl(all, ingress, priorityInfrastructure, stateless, in, "vlan.present")
+		p.acl(all, egress, priorityInfrastructure, stateless, out, "vlan.present")
+	}
+	ungrouped, name := p.addGroup(groupUngrouped)
+	p.acl(ungrouped, ingress, priorityAllow, allow, ingress.ofGroup(name), anyIn("src", append(prefixesOf(n.subnets), linkLocal)))
+}
+
+// dhcpKey returns the key of a DHCP_Options row.
+func dhcpKey(f family, defaultRoute bool) string {
+	if f == ipv4 && defaultRoute {
+		return "ip4 with router"
+	}
+	return string(f)
+}
+
+// dnsServers returns the servers that a subnet's workloads are configured with.
+func (n *network) dnsServers(s tenantnet.Subnet) []string {
+	if len(n.spec.GetDnsServers()) == 0 {
+		return []string{s.DNS.String()}
+	}
+	return texts(slices.DeleteFunc(parseAddresses(n.spec.GetDnsServers()...), func(a netip.Addr) bool { return a.Is4() != s.DNS.Is4() }))
+}
+
+func (n *network) searchDomain() string { return n.namespace + ".berth" }
+
+func (p *projection) dhcp(n *network, s tenantnet.Subnet) {
+	domain := strconv.Quote(n.searchDomain())
+	options := map[string]string{"server_id": tenantnet.DNSMAC, "domain_search": domain}
+	if s.DNS.Is4() {
+		// Clients renew with the DNS address, which exists also on a network without a router.
+		options = map[string]string{
+			"server_id": s.DNS.String(), "server_mac": tenantnet.DNSMAC, "lease_time": leaseSeconds,
+			"mtu": strconv.Itoa(int(tenantnet.MTU(n.spec, p.ovn))), "domain_name": domain, "domain_search_list": domain,
+		}
+	}
+	if servers := n.dnsServers(s); len(servers) > 0 {
+		options["dns_server"] = "{" + strings.Join(servers, ", ") + "}"
+	}
+	p.add(dhcpKey(familyOf(s.DNS), false), &dhcpOptions{CIDR: s.Prefix.String(), Options: options})
+	if s.DNS.Is4() {
+		options = maps.Clone(options)
+		options["router"] = s.Router.String()
+		p.add(dhcpKey(ipv4, true), &dhcpOptions{CIDR: s.Prefix.String(), Options: options})
+	}
+}
+
+// routerInterface connects a network to its router.
+func (p *projection) routerInterface(n *network, sw ref) {
+	port := &routerPort{Name: n.routerPortName(), MAC: p.mac(n.routerPortName()).String()}
+	for _, s := range n.subnets {
+		port.Networks = append(port.Networks, netip.PrefixFrom(s.Gateway, s.Prefix.Bits()).String())
+		if s.Gateway.Is6() && !n.existingRouter(s) {
+			port.RA = map[string]string{
+				"address_mode": "dhcpv6_stateful", "send_periodic": "true", "max_interval": "60", "min_interval": "20",
+				"mtu": strconv.Itoa(int(tenantnet.MTU(n.spec, p.ovn))),
+			}
+			if n.router.gateway == nil { // a VM with several networks prefers one that leads outside
+				port.RA["router_preference"] = "LOW"
+			}
+		}
+	}
+	added := p.add("interface", port, p.ref(n.router.owner, tableRouter, ""))
+	p.addRouterLink(n.switchName()+".router", port.Name, sw)
+	// Only one node may answer for the router on a physical network.
+	if physical := n.spec.GetPhysical(); physical != nil && n.router.gateway != nil {
+		port.Options = map[string]string{"reside-on-redirect-chassis": "true"}
+	} else if physical != nil {
+		p.gatewayChassis(n.router, added, physical.GetName())
+	}
+}
+
+// addRouterLink adds the switch's side of a router port.
+func (p *projection) addRouterLink(name, routerPort string, sw ref) *switchPort {
+	m := &switchPort{Name: name, Type: "router", Addresses: []string{"router"}, Options: map[string]string{"router-port": routerPort}}
+	p.add(name, m, sw)
+	return m
+}
