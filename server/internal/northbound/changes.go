@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
@@ -41,7 +42,9 @@ func (p *projector) noteChange(c *state.Change) {
 	case *berthv1.Node:
 		before, _ := c.Before().(*berthv1.Node)
 		after, _ := c.Item().(*berthv1.Node)
-		if gatewayState(before) != gatewayState(after) {
+		if before != nil && after != nil && tenantnet.Chassis(before) != tenantnet.Chassis(after) {
+			p.note(func(n *pending) { n.everything = true })
+		} else if gatewayState(before) != gatewayState(after) {
 			p.note(func(n *pending) { n.gateways = true })
 		}
 	case *berthv1.Resource:

@@ -50,10 +50,11 @@ func (f *floatingIP) follows(instance string) bool {
 // portsOf returns the ports of an instance: those that are held first, in the order of its attach
 // blocks. During an update, the older of two allocations comes first.
 func (w *world) portsOf(namespace string, target tenantnet.Target) (ports []*berthv1.NetworkPort) {
-	for p := range w.view.PortsOfJob(namespace, target.Job) {
-		if target.Matches(p.GetJob(), p.GetGroup(), p.GetIndex()) {
-			ports = append(ports, p)
+	for p := range w.view.PortsFrom(&berthv1.NetworkPort{Namespace: namespace, Job: target.Job, Group: target.Group, Index: target.Index}) {
+		if p.GetNamespace() != namespace || !target.Matches(p.GetJob(), p.GetGroup(), p.GetIndex()) {
+			break
 		}
+		ports = append(ports, p)
 	}
 	rank := func(p *berthv1.NetworkPort) []uint64 {
 		if len(p.GetHolders()) == 0 {
@@ -90,7 +91,7 @@ func (w *world) resolve(s *space, f *floatingIP, text string) (*network, netip.A
 	} else {
 		for _, p := range ports {
 			n := s.networks[p.GetGrant().GetNetwork()]
-			if a, ok := first(addressesOf(p), func(a netip.Addr) bool { return leads(n, a) }); ok {
+			if a, ok := first(p.GetGrant().IPs(), func(a netip.Addr) bool { return leads(n, a) }); ok {
 				return n, a, nil
 			}
 		}

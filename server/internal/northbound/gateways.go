@@ -98,7 +98,7 @@ func (p *projection) gatewayChassis(r *router, port *row, physical ...string) {
 	nodes := p.gatewaysOf(r, physical...)
 	for i, node := range nodes {
 		name := port.model.(*routerPort).Name + "." + node.GetId()
-		p.add(name, &gatewayChassis{Name: name, Chassis: node.GetId(), Priority: topPriority - i}, port.ref)
+		p.add(name, &gatewayChassis{Name: name, Chassis: tenantnet.Chassis(node), Priority: topPriority - i}, port.ref)
 	}
 	if len(nodes) == 0 || !working(nodes[0], physical...) {
 		p.noGateway(physical...)

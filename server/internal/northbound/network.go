@@ -70,7 +70,7 @@ func (p *projection) network(n *network) {
 		p.dhcp(n, s)
 	}
 	p.add("dns", &switchPort{Name: tenantnet.DNSPort(n.namespace, n.name), Type: "localport", Addresses: []string{strings.Join(dns, " ")}}, sw)
-	p.defaultRules(n)
+	p.defaultRules(n, sw)
 	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn)}
 	if n.router != nil {
 		p.routerInterface(n, sw)
@@ -83,12 +83,13 @@ func (p *projection) network(n *network) {
 
 // defaultRules adds the ACLs that apply to every port, and those for ports without security groups.
 // OVN itself lets ARP and neighbor discovery pass.
-func (p *projection) defaultRules(n *network) {
+func (p *projection) defaultRules(n *network, sw ref) {
 	all, name := p.addGroup(groupAll)
-	in, out := ingress.ofGroup(name), egress.ofGroup(name)
+	in, out, dns := ingress.ofGroup(name), egress.ofGroup(name), egress.ofPort(tenantnet.DNSPort(n.namespace, n.name))
 	p.acl(all, ingress, priorityDefault, drop, in, "ip")
 	p.acl(all, egress, priorityDefault, allow, out, "ip")
-	p.acl(all, ingress, priorityInfrastructure, allow, in, egress.ofPort(tenantnet.DNSPort(n.namespace, n.name)), "ip")
+	p.acl(all, ingress, priorityInfrastructure, allow, in, dns, "ip") // health checks
+	p.acl(sw, egress, priorityInfrastructure, allow, dns, "ip")
 	for _, s := range n.subnets {
 		p.acl(all, egress, priorityInfrastructure, allow, out, anyIn("dst", []netip.Prefix{hostPrefix(s.DNS)}))
 	}

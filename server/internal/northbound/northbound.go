@@ -11,10 +11,8 @@ package northbound
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -22,11 +20,12 @@ import (
 	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/ovndb"
 	"github.com/berthd/berth/server/state"
 )
 
 const (
-	probeInterval = 5 * time.Second
+	probeInterval = 2 * time.Second
 	probeTimeout  = 20 * time.Second
 	// connectionLifetime bounds the effect of an event that libovsdb dropped under overload.
 	connectionLifetime = time.Hour
@@ -36,9 +35,8 @@ const (
 // Config is the input of Run.
 type Config struct {
 	controllers.Leader
-	// Endpoints returns the addresses of the northbound database, and the TLS configuration if they
-	// need one. It fails while tenant networks are not enabled or not up.
-	Endpoints func(context.Context) ([]string, *tls.Config, error)
+	// Endpoints fails while tenant networks are not enabled or not up.
+	Endpoints func() (ovndb.Endpoints, error)
 }
 
 // Run projects until ctx is cancelled. The store must have applied all entries of earlier terms.
@@ -90,7 +88,7 @@ func (p *projector) stayConnected(ctx context.Context, _ func(struct{})) {
 		}
 		if err != nil && ctx.Err() == nil {
 			p.note(func(n *pending) { n.db, n.offline = nil, err })
-			if err.Error() != logged {
+			if err.Error() != logged && !errors.Is(err, ovndb.ErrDisabled) {
 				logged = err.Error()
 				p.Log.Warn("cannot use OVN's northbound database; retrying", "error", err)
 			}
@@ -104,11 +102,11 @@ func (p *projector) stayConnected(ctx context.Context, _ func(struct{})) {
 
 // useConnection connects, and returns when the connection has failed or should be replaced.
 func (p *projector) useConnection(ctx context.Context) error {
-	endpoints, config, err := p.Endpoints(ctx)
+	endpoints, err := p.Endpoints()
 	if err != nil {
 		return err
 	}
-	db, err := connect(ctx, endpoints, config, newIndex(p.Store.ClusterID(), func(o owner) { p.note(func(n *pending) { n.edited[o] = true }) }))
+	db, err := connect(ctx, endpoints.Northbound, endpoints.TLS, newIndex(p.Store.ClusterID(), func(o owner) { p.note(func(n *pending) { n.edited[o] = true }) }))
 	if err != nil {
 		return err
 	}
@@ -128,7 +126,7 @@ func (p *projector) useConnection(ctx context.Context) error {
 			return errors.New("the connection was closed")
 		case <-probe.C:
 		}
-		if now, _, err := p.Endpoints(ctx); err == nil && !slices.Equal(now, endpoints) {
+		if now, err := p.Endpoints(); errors.Is(err, ovndb.ErrDisabled) || err == nil && now.Key != endpoints.Key {
 			return nil
 		}
 		echo, cancel := context.WithTimeout(ctx, probeTimeout)

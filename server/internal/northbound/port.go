@@ -21,6 +21,8 @@ type port struct {
 	attach *berthv1.NetworkAttach
 	// primary is set for an instance's first attachment.
 	primary bool
+	// chassis may bind the port. During a live migration, the second is the target.
+	chassis []string
 	// sets are its security groups and services.
 	sets []owner
 	// addresses are the granted ones, and allowed the further ones of the attach block.
@@ -38,23 +40,18 @@ func instanceOf(p *berthv1.NetworkPort) string {
 	return fmt.Sprintf("%s.%s[%d]", p.GetJob(), p.GetGroup(), p.GetIndex())
 }
 
-func addressesOf(p *berthv1.NetworkPort) (addresses []netip.Addr) {
-	for _, text := range p.GetGrant().GetAddresses() {
-		if prefix, err := netip.ParsePrefix(text); err == nil {
-			addresses = append(addresses, prefix.Addr())
-		}
-	}
-	return addresses
-}
-
 // newPort returns nil if no allocation holds the port.
 func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 	if len(stored.GetHolders()) == 0 {
 		return nil
 	}
 	namespace := stored.GetNamespace()
-	p := &port{NetworkPort: stored, attach: view.AttachOf(stored), addresses: addressesOf(stored)}
-	group := view.JobVersion(namespace, stored.GetJob(), stored.GetHolders()[0].GetJobVersion()).GroupNamed(stored.GetGroup())
+	p := &port{NetworkPort: stored, attach: view.AttachOf(stored), addresses: stored.GetGrant().IPs()}
+	for _, id := range stored.BoundNodes() {
+		p.chassis = append(p.chassis, cmp.Or(tenantnet.Chassis(view.Node(id)), id))
+	}
+	newest := stored.GetHolders()[len(stored.GetHolders())-1]
+	group := view.JobVersion(namespace, stored.GetJob(), newest.GetJobVersion()).GroupNamed(stored.GetGroup())
 	if attachments := group.GetNetwork().GetAttachments(); len(attachments) > 0 {
 		p.primary = attachments[0].GetNetwork() == p.network()
 	}
@@ -96,9 +93,9 @@ func (p *projection) port(s *space, port *port) {
 	n, grant := s.networks[port.network()], port.GetGrant()
 	m := &switchPort{
 		Name: grant.GetPort(), Addresses: []string{strings.Join(append([]string{grant.GetMac()}, texts(port.addresses)...), " ")},
-		PortSecurity: []string{port.security()}, Options: map[string]string{"requested-chassis": strings.Join(port.BoundNodes(), ",")},
+		PortSecurity: []string{port.security()}, Options: map[string]string{"requested-chassis": strings.Join(port.chassis, ",")},
 	}
-	if len(port.BoundNodes()) > 1 { // QEMU sends RARP when the VM resumes on the target
+	if len(port.chassis) > 1 { // QEMU sends RARP when the VM resumes on the target
 		m.Options["activation-strategy"] = "rarp"
 	}
 	sw := p.ref(n.owner, tableSwitch, "")

@@ -45,12 +45,8 @@ func (p *projection) addRoute(to netip.Prefix, via netip.Addr, port string) {
 // uplink connects a router to its external network.
 func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	mtu := min(externalMTU, tenantnet.MTU(nil, p.ovn))
-	physical := []string{r.gateway.spec.GetPhysical().GetName()}
 	for _, n := range r.networks {
 		mtu = min(mtu, tenantnet.MTU(n.spec, p.ovn))
-		if n.spec.GetPhysical() != nil {
-			physical = append(physical, n.spec.GetPhysical().GetName())
-		}
 	}
 	lr, sw := p.ref(r.owner, tableRouter, ""), p.ref(ownerOf(r.gateway.resource), tableSwitch, "")
 	// The MAC follows the address, so ARP caches stay valid when another router gets the address.
@@ -69,7 +65,7 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 			}
 		}
 	}
-	p.gatewayChassis(r, p.add("uplink", port, lr), physical...)
+	p.gatewayChassis(r, p.add("uplink", port, lr), r.physicalNetworks()...)
 	p.addRouterLink(r.uplinkName(), port.Name, sw).Options["nat-addresses"] = "router"
 
 	// The external switch passes only a router's public addresses. So no tenant can send with
@@ -79,6 +75,17 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	p.allowPublic(r, public)
 	// Security groups trust private source addresses.
 	p.acl(sw, ingress, priorityGuard, drop, ingress.ofPort(r.uplinkName()), anyIn("src", p.private(r)))
+}
+
+// physicalNetworks returns the networks that the gateways of a router's uplink must be connected to.
+func (r *router) physicalNetworks() []string {
+	names := []string{r.gateway.spec.GetPhysical().GetName()}
+	for _, n := range r.networks {
+		if physical := n.spec.GetPhysical(); physical != nil && !slices.Contains(names, physical.GetName()) {
+			names = append(names, physical.GetName())
+		}
+	}
+	return names
 }
 
 // private returns the subnets of a router and its peers.
