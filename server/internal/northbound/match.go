@@ -119,6 +119,9 @@ const (
 	drop      = "drop"
 )
 
+// afterLoadBalancing moves an egress ACL to a second stage. A packet must pass both.
+var afterLoadBalancing = map[string]string{"apply-after-lb": "true"}
+
 // acl adds an ACL to a switch or a port group.
 func (p *projection) acl(parent ref, d direction, priority int, action string, match ...string) *acl {
 	m := &acl{Direction: d.pipeline, Priority: priority, Action: action, Match: and(match...)}

@@ -147,11 +147,10 @@ func (p *projection) guardUntagged(port *port, sw ref) {
 	for _, a := range port.addresses {
 		own = append(own, hostPrefix(a))
 	}
-	// The stage after load balancing has its own priorities, so security groups apply as well.
-	from, late := and(egress.ofPort(port.GetGrant().GetPort()), "!vlan.present"), map[string]string{"apply-after-lb": "true"}
-	p.acl(sw, egress, priorityDefault, drop, from, "(ip || arp)").Options = late
-	p.acl(sw, egress, priorityAllow, "allow", from, anyIn("src", own)).Options = late
-	p.acl(sw, egress, priorityAllow, "allow", from, "arp.spa == {"+strings.Join(texts(ipv4.prefixes(own)), ", ")+"}").Options = late
+	from := and(egress.ofPort(port.GetGrant().GetPort()), "!vlan.present")
+	p.acl(sw, egress, priorityDefault, drop, from, "(ip || arp)").Options = afterLoadBalancing
+	p.acl(sw, egress, priorityAllow, "allow", from, anyIn("src", own)).Options = afterLoadBalancing
+	p.acl(sw, egress, priorityAllow, "allow", from, "arp.spa == {"+strings.Join(texts(ipv4.prefixes(own)), ", ")+"}").Options = afterLoadBalancing
 }
 
 func (p *projection) qos(port *port, sw ref) {
