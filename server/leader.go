@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/dnszone"
+	"github.com/berthd/berth/server/internal/northbound"
 	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
@@ -57,6 +58,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"dns-zones":           untilCancelled(dnszone.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"keyring":             untilCancelled(s.keyring.Run),
 		"ovn":                 untilCancelled(s.ovn.Lead),
+		"northbound":          untilCancelled(l.runNorthbound),
 		"machines":            untilCancelled(s.api.RunMachines),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
@@ -68,6 +70,13 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s.cluster.setLeader(true)
 	defer s.cluster.setLeader(false)
 	wg.Wait()
+}
+
+func (l *leader) runNorthbound(ctx context.Context) {
+	s := l.server
+	northbound.Run(ctx, northbound.Config{
+		Leader: controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "northbound")}, Endpoints: s.ovn.Endpoints,
+	})
 }
 
 // untilCancelled adapts a loop that returns no error.

@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
+	"github.com/berthd/berth/server/internal/northbound"
 )
 
 // registerMetrics adds the server's metrics to /v1/metrics. The API registers its own.
@@ -35,6 +36,7 @@ func registerMetrics(s *Server) {
 	counter("raft_elections_won_total", "Times that this server became the leader.", func() float64 { return float64(s.Stats().Elections) })
 	s.metrics.MustRegister(panics.Collector(panics.API, panics.Session, panics.Scheduler, panics.Machines, panics.Controller))
 	s.metrics.MustRegister(controller.Collectors()...)
+	s.metrics.MustRegister(northbound.Collectors()...)
 	s.metrics.MustRegister(ovn.Restarts)
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }

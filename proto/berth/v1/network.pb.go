@@ -1082,8 +1082,10 @@ func (x *PortForward) GetTo() uint32 {
 
 // FloatingIPStatus is the state of a floating IP.
 type FloatingIPStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Address of each target, or the reason why it has none.
+	Targets       map[string]string `protobuf:"bytes,2,rep,name=targets,proto3" json:"targets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1123,6 +1125,13 @@ func (x *FloatingIPStatus) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *FloatingIPStatus) GetTargets() map[string]string {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
 }
 
 // DNSZone is a private DNS zone.
@@ -1269,7 +1278,7 @@ type TrafficMirror struct {
 	// Address of the collector, which the nodes must be able to reach.
 	Collector     string `protobuf:"bytes,3,opt,name=collector,proto3" json:"collector,omitempty"`
 	Encapsulation string `protobuf:"bytes,4,opt,name=encapsulation,proto3" json:"encapsulation,omitempty"`
-	// GRE key or ERSPAN index.
+	// GRE key or ERSPAN index. With the direction "both", incoming packets have the next higher one.
 	Key uint32 `protobuf:"varint,5,opt,name=key,proto3" json:"key,omitempty"`
 	// Direction, as seen by the workload.
 	Direction     string `protobuf:"bytes,6,opt,name=direction,proto3" json:"direction,omitempty"`
@@ -1448,9 +1457,13 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\vPortForward\x12\x1a\n" +
 	"\x04port\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04port\x12\x1e\n" +
 	"\x06target\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06target\x12\x18\n" +
-	"\x02to\x18\x03 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x02to\",\n" +
+	"\x02to\x18\x03 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x02to\"\xab\x01\n" +
 	"\x10FloatingIPStatus\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x8a\x01\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12A\n" +
+	"\atargets\x18\x02 \x03(\v2'.berth.v1.FloatingIPStatus.TargetsEntryR\atargets\x1a:\n" +
+	"\fTargetsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
 	"\aDNSZone\x12\x1e\n" +
 	"\x06domain\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06domain\x12\"\n" +
 	"\bnetworks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bnetworks\x12;\n" +
@@ -1481,7 +1494,7 @@ func file_berth_v1_network_proto_rawDescGZIP() []byte {
 	return file_berth_v1_network_proto_rawDescData
 }
 
-var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_berth_v1_network_proto_goTypes = []any{
 	(*OVN)(nil),                   // 0: berth.v1.OVN
 	(*OVNExternal)(nil),           // 1: berth.v1.OVNExternal
@@ -1505,6 +1518,7 @@ var file_berth_v1_network_proto_goTypes = []any{
 	nil,                           // 19: berth.v1.OVNStatus.MembersEntry
 	nil,                           // 20: berth.v1.OVNStatus.ProblemsEntry
 	nil,                           // 21: berth.v1.RouterStatus.PeersEntry
+	nil,                           // 22: berth.v1.FloatingIPStatus.TargetsEntry
 }
 var file_berth_v1_network_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.OVN.external:type_name -> berth.v1.OVNExternal
@@ -1517,12 +1531,13 @@ var file_berth_v1_network_proto_depIdxs = []int32{
 	12, // 7: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
 	12, // 8: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
 	14, // 9: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
-	17, // 10: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	22, // 10: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
+	17, // 11: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_network_proto_init() }
@@ -1538,7 +1553,7 @@ func file_berth_v1_network_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_network_proto_rawDesc), len(file_berth_v1_network_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

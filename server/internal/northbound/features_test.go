@@ -134,7 +134,7 @@ func TestPhysicalNetworks(t *testing.T) {
 	t.Log("a workload cannot configure the other hosts")
 	vTap := f.tap(v.netns, "eth0")
 	own, _ := net.ParseMAC(v.grant.GetMac())
-	advertisement := slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, own, []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 24, 58, 255},
+	advertisement := slices.Concat[[]byte]([]byte{0x33, 0x33, 0, 0, 0, 1}, own, []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 24, 58, 255},
 		net.ParseIP("fd00:9::3"), net.ParseIP("ff02::1"), []byte{134, 0, 0, 0}, make([]byte, 12), []byte{99, 1}, []byte("forged"))
 	f.wantNone(f.tap(on100, "eth0").until("honest", func() {
 		vTap.send(advertisement)
@@ -198,7 +198,7 @@ func TestAutoconfiguration(t *testing.T) {
 		f.check(w.netns.Do(func() (err error) { routes, err = exec.Command(ovn.Path("ip"), "-6", "route").Output(); return err }))
 		return string(bytes.Join(bytes.Fields(routes), []byte(" ")))
 	}, "proto ra")
-	solicit := slices.Concat([]byte{1, 1, 2, 3, 0, 1, 0, 10, 0, 3, 0, 1}, mac, []byte{0, 3, 0, 12}, make([]byte, 12))
+	solicit := slices.Concat[[]byte]([]byte{1, 1, 2, 3, 0, 1, 0, 10, 0, 3, 0, 1}, mac, []byte{0, 3, 0, 12}, make([]byte, 12))
 	solicit[len(solicit)-9] = 1 // IAID
 	v6 := f.listenUDP(w.netns, "udp6", ":546")
 	for _, want := range []string{"fd00:1::3", "fd00:1::2"} {
@@ -228,7 +228,7 @@ func TestVirtualIPAndStaticRoute(t *testing.T) {
 		f.check(w.netns.IP("address add 10.1.0.100/32 dev eth0"))
 		mac, _ := net.ParseMAC(w.grant.GetMac())
 		all, vip := bytes.Repeat([]byte{255}, 6), []byte{10, 1, 0, 100}
-		f.tap(w.netns, "eth0").send(slices.Concat(all, mac, []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 1}, mac, vip, all, vip)) // as keepalived does
+		f.tap(w.netns, "eth0").send(slices.Concat[[]byte](all, mac, []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 1}, mac, vip, all, vip)) // as keepalived does
 		f.expect(
 			probe{from: near.netns, to: "10.1.0.100", port: "80/tcp", want: w.name},
 			probe{from: far.netns, to: "10.1.0.100", port: "80/tcp", want: w.name},

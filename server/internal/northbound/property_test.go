@@ -201,6 +201,9 @@ func (m *modelWorld) probes(f *fixture, r *rand.Rand) []probe {
 				if from.net != nil {
 					allowed, text = f.trace(from.namespace, from.instance(), address, p.port)
 				}
+				if address != to.floating && to.net != nil && strings.Contains(text, "sent to external network") {
+					allowed = false // nothing outside has a private address
+				}
 				if p.comment = "\n" + text + from.name; allowed != (p.want != "") {
 					f.Errorf("%s to %s %s: the trace differs from the model's answer %q", p.comment, address, p.port, p.want)
 				}
