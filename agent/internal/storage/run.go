@@ -49,6 +49,9 @@ func Run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	return out.Bytes(), err
 }
 
+// Failpoint is called after each program. Crash tests replace it.
+var Failpoint = func() {}
+
 // Wait runs a command that was created with ctx, and is killed if the agent exits. An error
 // includes the end of its standard error.
 func Wait(ctx context.Context, cmd *exec.Cmd) error {
@@ -59,6 +62,7 @@ func Wait(ctx context.Context, cmd *exec.Cmd) error {
 	cmd.Stderr, cmd.Env = &stderr, append(os.Environ(), "LC_ALL=C")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	err := cmd.Run()
+	Failpoint()
 	switch {
 	case err == nil:
 		return nil
