@@ -209,7 +209,7 @@ qemu:
 # The real components that container, network and device tests run. Daemons are only unpacked,
 # because installing their packages starts system services.
 UNPACKED ?= $(abspath $(TOOLS))/unpacked
-export PATH := $(PATH):/usr/sbin:$(UNPACKED)/usr/bin:$(UNPACKED)/usr/sbin:$(UNPACKED)/usr/lib/openvswitch-switch
+export PATH := $(PATH):/usr/sbin:$(UNPACKED)/usr/bin:$(UNPACKED)/usr/sbin:$(UNPACKED)/sbin:$(UNPACKED)/usr/lib/openvswitch-switch
 .PHONY: ovn
 ovn:
 	@hack/unpack $(UNPACKED) ovn-northd openvswitch-common openvswitch-switch ovn-common ovn-central ovn-host
@@ -223,6 +223,8 @@ storage:
 	@hack/need /usr/lib/$$(uname -m)-linux-gnu/qemu/block-rbd.so qemu-block-extra
 	@hack/need rbd ceph-common
 	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
+	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
+	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
 
 .PHONY: components
 components:

@@ -31,7 +31,7 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.Rece
 	if err := d.destroy(ctx, t); err != nil { // clean up an earlier attempt
 		return nil, err
 	}
-	received, err := discardIncoming(t)
+	received, err := discardIncoming(d.log, t)
 	if err == nil { // an earlier attempt that has filled the disk corrects the source's estimate
 		err = checkIncomingSpace(t, max(desc.Bytes, received))
 	}

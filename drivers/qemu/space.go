@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 )
 
@@ -82,13 +84,13 @@ func usedBytes(path string) uint64 {
 
 // discardIncoming deletes the files of an unfinished migration to this node, and returns their disk
 // usage. The source still owns the VM.
-func discardIncoming(t *drivers.Task) (used uint64, err error) {
+func discardIncoming(log *slog.Logger, t *drivers.Task) (used uint64, err error) {
 	dir := localDir(t)
 	entries, _ := os.ReadDir(dir) // missing before the first attempt
 	for _, e := range entries {
 		used += usedBytes(filepath.Join(dir, e.Name()))
 	}
-	if err := os.RemoveAll(dir); err != nil {
+	if err := persist.Delete(log, dir, persist.Requested("the retry of an interrupted migration")); err != nil {
 		return 0, unavailable("deleting the disks of an interrupted migration", err)
 	}
 	return used, nil

@@ -46,7 +46,10 @@ func TestHost(t *testing.T) {
 		{"cgroups warn", func() { h.cgroups = func() (string, []string, error) { return "v2", []string{"memory"}, nil } }},
 		{"clock warn", func() { h.adjtimex = func(*unix.Timex) (int, error) { return unix.TIME_ERROR, nil } }},
 		{"kvm warn", func() { h.kvm = func() accel.Result { return accel.Result{Reason: "off"} } }},
-		{"iommu warn", func() { h.root = fstest.MapFS{} }},
+		{"iommu warn", func() { delete(h.root.(fstest.MapFS), "sys/kernel/iommu_groups/0/type") }},
+		{"volumes warn", func() { delete(h.root.(fstest.MapFS), "dev/loop-control") }},
+		{"volumes warn", func() { h.lookPath = without("mkfs.xfs") }},
+		{"", func() { h.lookPath = without("rbd") }},
 		{"qemu warn", func() { h.lookPath = without("qemu-img") }},
 		{"", func() { h.lookPath, agent.Drivers = without("qemu-img"), []string{"exec"} }},
 		{"network warn", func() { h.lookPath = without("host-local") }},
@@ -56,7 +59,7 @@ func TestHost(t *testing.T) {
 		{"", func() { agent.Container = config.Container{Socket: socket + "-absent", Private: true} }},
 	} {
 		h = &host{
-			root: fstest.MapFS{"sys/kernel/iommu_groups/0/type": {}}, lookPath: without(""),
+			root: fstest.MapFS{"dev/loop-control": {}, "sys/kernel/iommu_groups/0/type": {}}, lookPath: without(""),
 			cgroups:  func() (string, []string, error) { return "v2", nil, nil },
 			kvm:      func() accel.Result { return accel.Result{OK: true} },
 			adjtimex: func(*unix.Timex) (int, error) { return unix.TIME_OK, nil },

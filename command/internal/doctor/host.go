@@ -21,7 +21,7 @@ func (h *host) check(cfg *config.Config) []Result {
 		return results
 	}
 	uses := func(driver string) bool { return len(agent.Drivers) == 0 || slices.Contains(agent.Drivers, driver) }
-	results = append(results, h.checkRoot(), h.checkCgroups(), h.checkBridge(agent.Network.CNIPath))
+	results = append(results, h.checkRoot(), h.checkCgroups(), h.checkBridge(agent.Network.CNIPath), h.checkVolumes())
 	if uses("container") {
 		results = append(results, h.checkContainerd(agent.Container))
 	}
@@ -84,6 +84,22 @@ func (h *host) checkBridge(dirs []string) Result {
 		return Result{"network", Warn, "bridge mode is unavailable: iptables not found", "install iptables"}
 	}
 	return pass("network", "CNI plugins and iptables are installed")
+}
+
+func (h *host) checkVolumes() Result {
+	if missing := h.missing("mkfs.xfs", "mkfs.ext4", "blkid", "fsfreeze"); missing != "" {
+		return Result{"volumes", Warn, "filesystem volumes in pools are limited or unavailable: " + missing + " not found", "install xfsprogs, e2fsprogs and util-linux"}
+	}
+	if _, err := fs.Stat(h.root, "dev/loop-control"); err != nil {
+		return Result{"volumes", Warn, "filesystem volumes in pools are unavailable: the host has no loop devices", "run modprobe loop"}
+	}
+	if h.missing("qemu-storage-daemon") != "" {
+		return Result{"volumes", Warn, "encryption, I/O limits, backups and shared pools are unavailable: qemu-storage-daemon not found", "install qemu-system-common and qemu-utils"}
+	}
+	if h.missing("rbd", "rados", "ceph") != "" {
+		return pass("volumes", "local and filesystem pools are available; RBD pools need ceph-common and qemu-block-extra")
+	}
+	return pass("volumes", "the programs for local, filesystem and RBD pools are installed")
 }
 
 func (h *host) checkContainerd(c config.Container) Result {
