@@ -33,7 +33,7 @@ until_true members h1 3
 flowing
 
 say 'All databases are deleted, and rebuilt'
-berth operator snapshot save -without-keys "$LAB/backup" 2>/dev/null || berth operator snapshot save "$LAB/backup"
+berth operator snapshot save "$LAB/backup"
 rm "$LAB"/h*/server/server/ovn/{north,south}bound.db
 rebuilt() { [ "$(ovn_status epoch)" != "$epoch" ]; }
 until_true rebuilt
