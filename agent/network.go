@@ -34,7 +34,7 @@ func (a *Agent) newNetwork() (*network.Hook, error) {
 		return nil, err
 	}
 	h.ConfigureStandby(a.standbyConfig())
-	if err := h.EnableTenantNetworks(nil, names); err != nil {
+	if err := h.EnableTenantNetworks(a.chassis, names); err != nil {
 		a.log.Warn("cannot load the saved DNS zones; reading them from the store", "error", err)
 	}
 	return h, nil
