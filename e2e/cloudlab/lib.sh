@@ -42,3 +42,6 @@ prints() { grep -E -- "$1" <<<"$("${@:2}" 2>&1)"; }
 
 # attribute NODE NAME prints a node's attribute.
 attribute() { berth node status -t "{{index .attributes \"$2\"}}" "$1"; }
+
+# detail KIND NAME FIELD prints a field of a resource's status.
+detail() { berth describe "$1" "$2" | awk -F '"' -v field="$3" '$1 ~ "^" field " +$" { print $2 }'; }

@@ -33,7 +33,7 @@ done
 
 say "An outside client reaches each tenant's floating IP"
 for tenant in red blue; do
-	address=$(berth get floating_ip web -n $tenant -t '{{.status.details.address}}')
+	address=$(BERTH_NAMESPACE=$tenant detail floating_ip web address)
 	echo "outside\$ curl http://$address"
 	output_of prints "^hello from $tenant" cloudlab on outside curl -sS --noproxy '*' --max-time 3 "http://$address"
 done

@@ -4,7 +4,7 @@
 . cloudlab/lib.sh
 image=oci-archive:$1
 
-ovn_status() { berth get ovn default -t "{{.status.details.$1}}"; }
+ovn_status() { detail ovn default "$1"; }
 databases() { echo "$LAB/$1/server/server/ovn"; }
 chassis() { echo "$LAB/$1/agent/ovn"; }
 sbctl() { ovn-sbctl -t 5 --no-leader-only --db="unix:$(databases "${VIA:-h1}")/southbound.sock" "$@"; }
@@ -16,7 +16,7 @@ healthy() {
 		until_true prints '^ok +ovn server +both' doctor "$host" server
 		until_true prints '^ok +ovn node +connected' doctor "$host" agent
 	done
-	until_true prints true berth get ovn default -t '{{.status.ready}}'
+	until_true prints 'default +ready' berth describe ovn default
 }
 members() { [ "$(cloudlab on "$1" ovs-appctl -t "$(databases "$1")/ovsdb-server.$(cat "$(databases "$1")/southbound.pid").ctl" cluster/status OVN_Southbound | grep -c ' at ssl:')" -eq "$2" ]; }
 
@@ -76,7 +76,7 @@ outside_reaches() { [ "$(echo hello | cloudlab on outside timeout 2 busybox nc 2
 # start_client NODE opens one TCP connection to the echo server, and never a second one.
 start_client() {
 	workload client "$1" 10.0.0.8 'until echo | nc -w 1 10.0.0.7 7; do :; done; while echo tick; do sleep 0.1; done | nc 10.0.0.7 7; echo broken; sleep 9999' | berth apply -f -
-	client_log=$(output_of find "$LAB/$1/agent/allocs" -name 'client.stdout*' -print -quit)
+	client_log=$(output_of compgen -G "$LAB/$1/agent/allocs/*/logs/client.stdout.0")
 	flowing
 }
 ticks() { grep -c tick "$client_log" || true; }
