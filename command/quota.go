@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, " +
+const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, storage (volumes in pools), " +
 	"and devices by kind, such as gpu=16. Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
 
 // setQuota applies a limit such as "gpu=16" to q.
@@ -38,6 +38,8 @@ func setQuota(q *berthv1.Quota, limit string) error {
 		q.MemoryMib, err = amount(berthv1.Unit_UNIT_MIB)
 	case "disk":
 		q.DiskMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "storage":
+		q.StorageMib, err = amount(berthv1.Unit_UNIT_MIB)
 	case "allocs":
 		q.Allocs, err = 0, nil
 		if text != "" {
@@ -73,6 +75,9 @@ func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
 	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), formatMilli)
 	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
 	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
+	if used.GetStorageMib()+q.GetStorageMib() > 0 {
+		row("storage", used.GetStorageMib(), q.GetStorageMib(), ui.MiB)
+	}
 	row("allocs", used.GetAllocs(), q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
 	kinds := map[string]bool{}
 	for kind := range q.GetDevicesMilli() {

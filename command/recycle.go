@@ -14,7 +14,7 @@ import (
 
 func (a *app) recycleCommands() *cobra.Command {
 	return a.Group("recycle", "List, restore and delete retained disks",
-		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle.",
+		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle. Deleted volumes in pools are kept for 7 days.",
 		a.recycleList(), a.recycleRestore(), a.recycleDelete())
 }
 

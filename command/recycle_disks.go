@@ -29,7 +29,11 @@ func (a *app) printDisks(disks []*berthv1.RetainedDisk) error {
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {
 			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 		}
-		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), d.GetNodeName(), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
+		owner := d.Instance()
+		if d.GetVolume() != "" {
+			owner = "volume/" + d.GetVolume()
+		}
+		t.Add(ui.ShortID(d.GetId()), owner, cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
 	}
 	return a.Table(t)
 }
@@ -49,6 +53,10 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *cli.Output, 
 		return err
 	}
 	return a.Show(o, r, func() error {
+		if r.GetVolume() != "" {
+			a.Printf("Restored volume %s.\n", r.GetVolume())
+			return nil
+		}
 		effect := "is restarting with it"
 		if r.GetEvaluationId() == "" {
 			effect = "uses it at its next start"

@@ -3,6 +3,7 @@ package command
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,38 +11,64 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"google.golang.org/protobuf/proto"
 )
 
 const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volume with this name"
 
 func (a *app) volumeCommands() *cobra.Command {
-	return a.Group("volume", "Manage volumes (directories that outlive jobs)",
-		"A named volume is stored on one node, and jobs that claim it run there. Host volumes are declared in an agent's configuration.",
-		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeDelete())
+	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
+		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
+		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeUpdate(), a.volumeResize(), a.volumeMove(), a.volumeSnapshotCommands(),
+		a.volumeDelete(), a.volumeRestore(), a.volumePools())
 }
 
 func (a *app) volumeCreate() *cobra.Command {
 	var o cli.Output
 	var q berthv1.CreateVolumeRequest
-	cmd := a.Leaf("create NAME", "Create an empty named volume on a node", "", func(ctx context.Context, args []string) error {
+	var f volumeFlags
+	var cmd *cobra.Command
+	spec := &berthv1.VolumeSpec{}
+	cmd = a.Leaf("create NAME", "Create a volume", "With a size or initial content, the volume is created in a storage pool. Otherwise it is an unlimited directory on a node.", func(ctx context.Context, args []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
 		}
-		q.Name = args[0]
+		if err := f.apply(cmd, spec); err != nil {
+			return err
+		}
+		if q.Name = args[0]; proto.Size(spec) > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, volumeTimeout)
+			defer cancel()
+			q.Spec = spec
+		}
 		v, err := c.Volumes.CreateVolume(ctx, &q)
 		if err != nil {
 			return err
 		}
 		return a.Show(&o, v, func() error {
+			if v.GetSpec() != nil {
+				a.Printf("Created volume %s with %s in %s.\n", v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), volumePlace(v))
+				return nil
+			}
 			a.Printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
 			return nil
 		})
 	})
-	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a cluster with one node")
+	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a pool, and in a cluster with one node")
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "owner of the directory, as numeric `UID:GID`")
 	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
+	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default \"local\")")
+	cmd.Flags().StringVar(&spec.Content, "content", "", "`kind` of content: filesystem for tasks (the default), or disk for VMs")
+	cmd.Flags().BoolVar(&spec.Thick, "thick", false, "allocate all space now")
+	cmd.Flags().BoolVar(&spec.Encrypted, "encrypted", false, "encrypt the volume with a key of its own")
+	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
+	cmd.Flags().StringVar(&spec.Image, "image", "", "create a disk from the cluster image with this `name`")
+	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
+	f.register(cmd)
 	o.Register(cmd)
 	return cmd
 }
@@ -66,21 +93,37 @@ func (a *app) volumeList() *cobra.Command {
 				a.Note("No volumes found. Create one with: berth volume create NAME")
 				return nil
 			}
-			t := ui.NewTable(ui.Column{Title: "VOLUME", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "TYPE", Drop: 1},
-				ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "USED BY", Shrink: 10})
-			for _, v := range list {
-				var users []string
-				for _, claim := range v.GetClaims() {
-					users = append(users, claim.GetAllocName())
-				}
-				t.Add(v.GetName(), cmp.Or(v.GetNamespace(), "*"), v.GetType(), v.GetNodeName(), ui.Status(v.GetStatus().String()), strings.Join(users, " "))
-			}
-			return a.Table(t)
+			return a.printVolumes(list)
 		})
 	})
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.Register(cmd)
 	return cmd
+}
+
+// printVolumes prints a table, which has columns for pools only if a volume is in one.
+func (a *app) printVolumes(list []*berthv1.Volume) error {
+	columns := []ui.Column{{Title: "VOLUME", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "TYPE", Drop: 1}, {Title: "NODE", Shrink: 8}, {Title: "STATUS"}}
+	pools := slices.ContainsFunc(list, func(v *berthv1.Volume) bool { return v.GetSpec() != nil })
+	if pools {
+		columns = append(columns, ui.Column{Title: "POOL"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "BACKUP", Drop: 3})
+	}
+	t := ui.NewTable(append(columns, ui.Column{Title: "USED BY", Shrink: 10})...)
+	for _, v := range list {
+		row := []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), cmp.Or(v.GetSpec().GetContent(), v.GetType()), cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String())}
+		if x, backup := v.GetState(), "-"; pools {
+			if x.GetLastBackup() != nil {
+				backup = ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())
+			}
+			row = append(row, cmp.Or(x.GetPool(), "-"), optionalMiB(x.GetSizeMib()), optionalMiB(x.GetUsedMib()), backup)
+		}
+		var users []string
+		for _, claim := range v.GetClaims() {
+			users = append(users, claim.GetAllocName())
+		}
+		t.Add(append(row, strings.Join(users, " "))...)
+	}
+	return a.Table(t)
 }
 
 func (a *app) volumeStatus() *cobra.Command {
@@ -107,12 +150,22 @@ func (a *app) printVolume(v *berthv1.Volume) error {
 	if v.GetStatusReason() != "" {
 		a.Printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
 	}
-	a.Printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), ui.ShortID(v.GetNodeId()), ui.OneLine(v.GetPath()))
+	if v.GetSpec() != nil {
+		a.printPoolVolume(v)
+	} else {
+		a.Printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), ui.ShortID(v.GetNodeId()), ui.OneLine(v.GetPath()))
+	}
 	if v.GetReadOnly() {
 		a.Printf("Access   read-only\n")
 	}
 	if v.GetCreateTime() != nil {
 		a.Printf("Created  %s\n", ui.Ago(v.GetCreateTime(), time.Now()))
+	}
+	if len(v.GetState().GetSnapshots()) > 0 {
+		a.Printf("\n")
+		if err := a.printVolumeSnapshots(v); err != nil {
+			return err
+		}
 	}
 	if len(v.GetClaims()) == 0 {
 		a.Printf("\nNot in use.\n")
@@ -129,7 +182,7 @@ func (a *app) printVolume(v *berthv1.Volume) error {
 func (a *app) volumeDelete() *cobra.Command {
 	var q berthv1.DeleteVolumeRequest
 	var yes bool
-	cmd := a.Leaf("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume.", func(ctx context.Context, args []string) error {
+	cmd := a.Leaf("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, args []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
@@ -137,6 +190,9 @@ func (a *app) volumeDelete() *cobra.Command {
 		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
 		if err != nil {
 			return err
+		}
+		if v.GetSpec() != nil {
+			return a.deletePoolVolume(ctx, c.Volumes, v, &q, yes)
 		}
 		if err := a.Confirm(yes, "Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
 			return err
@@ -155,6 +211,31 @@ func (a *app) volumeDelete() *cobra.Command {
 	})
 	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
 	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the volume's record and leave its data on the node")
+	cmd.Flags().BoolVar(&q.Purge, "purge", false, "destroy a volume in a pool now, instead of moving it to the recycle bin")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
+}
+
+func (a *app) deletePoolVolume(ctx context.Context, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest, yes bool) error {
+	question := "Move volume %s to the recycle bin?"
+	if q.GetPurge() {
+		question = "Permanently destroy volume %s and its snapshots?"
+	}
+	if err := a.Confirm(yes, question, v.GetName()); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	q.Name = v.GetName()
+	switch r, err := c.DeleteVolume(ctx, q); {
+	case err != nil:
+		return err
+	case r.GetDataKept():
+		a.Printf("Deleted the record of volume %s. Its data remains in %s.\n", v.GetName(), volumePlace(v))
+	case q.GetPurge() || v.GetStatus() == berthv1.Volume_creating:
+		a.Printf("Deleted volume %s.\n", v.GetName())
+	default:
+		a.Suggestf(v.GetNamespace(), "Moved volume %s to the recycle bin. Undo with: %s %s\n", v.GetName(), problem.Command("berth volume restore"), v.GetName())
+	}
+	return nil
 }

@@ -52,6 +52,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 				defaults(g, t)
 			}
 		}
+		diskVolumeDefaults(g)
 	}
 	gangDefaults(job)
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())

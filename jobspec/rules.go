@@ -104,7 +104,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.lifecycle(g, path)
 	c.completion(job, g, path)
 	c.waits(job, g, path)
-	c.volumes(g, path)
+	c.volumes(job, g, path)
 	keys := elementKeysOf(g, "tasks")
 	for i, t := range g.GetTasks() {
 		at := path + ".tasks[" + keys[i] + "]"

@@ -10,7 +10,7 @@ import (
 )
 
 // volumes checks a group's volumes and the mounts of its tasks.
-func (c *checker) volumes(g *berthv1.Group, at string) {
+func (c *checker) volumes(job *berthv1.Job, g *berthv1.Group, at string) {
 	var labels []string
 	claimed := map[string]string{}
 	for i, key := range elementKeysOf(g, "volumes") {
@@ -22,7 +22,11 @@ func (c *checker) volumes(g *berthv1.Group, at string) {
 			c.add(at+".source", "claim the volume once and mount it twice", "%q and %q both claim %s", other, v.GetName(), syntax.Clip(source))
 		}
 		claimed[source], labels = v.GetName(), append(labels, v.GetName())
+		if v.GetPerInstance() != nil {
+			c.perInstance(job, g, v, at+".per_instance")
+		}
 	}
+	c.diskVolumes(g, claimed, at)
 	for i, key := range elementKeysOf(g, "tasks") {
 		c.volumeMounts(g, g.GetTasks()[i], labels, at+".tasks["+key+"]")
 	}
@@ -73,16 +77,13 @@ func volumeWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(
 		update = job.GetUpdate()
 	}
 	for _, v := range g.GetVolumes() {
-		mounted := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
-			return slices.ContainsFunc(t.GetVolumeMounts(), func(m *berthv1.VolumeMount) bool { return m.GetVolume() == v.GetName() })
-		})
-		if !mounted {
+		if !isMounted(g, v.GetName()) && diskOn(g, v.GetName()) == nil {
 			warn("%s: volume %q is claimed, but no task has a volume_mount for it", where, v.GetName())
 		}
 		if v.GetType() == berthv1.VolumeHost || v.Grant("").GetAccess() != berthv1.AccessSingleWriter {
 			continue
 		}
-		if groupCount(g) > 1 {
+		if groupCount(g) > 1 && v.GetPerInstance() == nil {
 			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, where, v.GetName(), groupCount(g))
 		}
 		if strings.Trim(update.GetCanary(), "0%") != "" {

@@ -19,6 +19,11 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
 	}
 	n, old := &f.nodes[slot], a.GetAssignment()
+	for _, v := range g.checks.volumes {
+		if why := VolumeRefuses(n.node, v); why != "" && old.Volume(v.GetNamespace(), v.GetName()) == nil {
+			return nil, misfitOf(problem.New(problem.Conflict, "assignment", "%s", why))
+		}
+	}
 	for _, v := range g.checks.bound {
 		if why := v.refuses(n.node); why != "" && old.Volume(v.Grant.GetNamespace(), v.Grant.GetName()) == nil {
 			return nil, misfitOf(problem.New(problem.Conflict, "assignment", "%s", why))

@@ -29,6 +29,7 @@ var admission = []admissionStep{
 		return resolveImages(view, job)
 	},
 	refusing(checkDrivers),
+	refusing(checkVolumeContents),
 	applyLimits,
 }
 

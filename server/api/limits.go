@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"iter"
 
@@ -40,7 +41,7 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 	if l == nil {
 		return job, nil
 	}
-	err := resource.CheckJob(l, job)
+	err := cmp.Or(resource.CheckJob(l, job), checkInstanceVolumes(view, l, job))
 	if err == nil && view.Job(ns, job.GetName()) == nil {
 		err = resourcerules.CheckCount(resource.CountedJobs(view.Jobs(ns, "")), resource.MaxCount(l, "job"), "job", ns)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -44,6 +45,11 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 			resp.Disks = append(resp.Disks, d)
 		}
 	}
+	for _, v := range volumes.Bin(view, strings.TrimSuffix(ns, anyNamespace)) {
+		if node == nil || node.GetId() == v.GetNodeId() {
+			resp.Disks = append(resp.Disks, retainedVolume(v))
+		}
+	}
 	return resp, nil
 }
 
@@ -53,7 +59,11 @@ func errNoRetainedDisk(idPrefix string) error {
 
 // findRetained returns the disk with the given id or unique prefix.
 func findRetained(view *state.View, idPrefix string) (*berthv1.RetainedDisk, error) {
-	found := slices.DeleteFunc(lineage.Retained(view), func(d *berthv1.RetainedDisk) bool {
+	found := lineage.Retained(view)
+	for _, v := range volumes.Bin(view, "") {
+		found = append(found, retainedVolume(v))
+	}
+	found = slices.DeleteFunc(found, func(d *berthv1.RetainedDisk) bool {
 		return len(idPrefix) < minPrefix || !strings.HasPrefix(d.GetId(), idPrefix)
 	})
 	switch {
@@ -70,6 +80,9 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	d, err := findRetained(view, q.GetDiskId())
 	if err != nil {
 		return nil, err
+	}
+	if d.GetVolume() != "" {
+		return s.restoreVolume(ctx, d, q.GetAllocId())
 	}
 	head, err := restoreTarget(view, d, q.GetAllocId())
 	if err == nil {
@@ -155,6 +168,10 @@ func (s recycleService) DeleteRetainedDisk(ctx context.Context, q *berthv1.Delet
 	d, err := findRetained(view, q.GetDiskId())
 	if err != nil {
 		return nil, err
+	}
+	if v, _ := volumes.FindDeleted(view, d.GetNamespace(), d.GetVolume(), d.GetId()); v != nil {
+		_, err := s.a.volumes.Delete(ctx, v, true, false)
+		return &berthv1.DeleteRetainedDiskResponse{}, err
 	}
 	owner := view.Alloc(d.GetId())
 	claim := lineage.NewIndex(view).Claim(owner)

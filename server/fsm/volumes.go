@@ -58,6 +58,7 @@ func (a *applier) reserveVolume(cmd *berthv1.VolumeChanged, stored *berthv1.Volu
 	if stored == nil {
 		stored = a.newVolume(cmd.GetNamespace(), cmd.GetName(), node)
 	}
+	stored = cloneWith(stored, func(v *berthv1.Volume) { v.Owner, v.Mode = cmd.GetIntent().GetOwner(), cmd.GetIntent().GetMode() })
 	a.beginVolumeChange(stored, berthv1.Volume_creating, cmd.GetIntent())
 	return nil
 }

@@ -165,6 +165,11 @@ func (l *Loop) binder(now time.Time) *binder {
 			b.pending = append(b.pending, p.alloc())
 		}
 	}
+	for id, s := range l.resizing { // a disk may be being attached
+		if a := l.view.Alloc(id); a != nil && len(s.to.GetVolumes()) > 0 {
+			b.pending = append(b.pending, s.resized(a))
+		}
+	}
 	slices.SortFunc(b.pending, func(a, b *berthv1.Alloc) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return b
 }

@@ -105,10 +105,10 @@ func (h jobs) validate(ctx context.Context, job *berthv1.Job) error {
 // checkVolumes refuses a job whose named volume is neither declared nor in the cluster. The servers
 // would accept it, and it would wait forever.
 func (h jobs) checkVolumes(ctx context.Context, c *Change, p *Plan) error {
-	for _, g := range c.spec.(*berthv1.Job).GetGroups() {
+	for _, g := range jobspec.Canonicalize(c.spec.(*berthv1.Job)).GetGroups() {
 		for _, v := range g.GetVolumes() {
 			id := ID{"volume", c.Namespace, cmp.Or(v.GetSource(), v.GetName())}
-			if v.GetType() == berthv1.VolumeHost || p.byID[id] != nil {
+			if v.GetType() == berthv1.VolumeHost || v.GetPerInstance() != nil || p.byID[id] != nil {
 				continue
 			}
 			if _, err := (volumes(h)).get(ctx, id); problem.Is(err, problem.NotFound) {

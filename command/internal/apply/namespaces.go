@@ -19,7 +19,7 @@ func namespaceObject(ns *berthv1.Namespace) *Object {
 		Description: ns.GetDescription(), Meta: ns.GetMeta(), AllowedDrivers: ns.GetAllowedDrivers(), Weight: ns.GetWeight(), Borrow: ns.GetBorrow(),
 	}
 	if q := ns.GetQuota(); proto.Size(q) > 0 {
-		spec.Quota = &berthv1.QuotaManifest{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), Allocs: q.GetAllocs(), Devices: map[string]string{}}
+		spec.Quota = &berthv1.QuotaManifest{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), Devices: map[string]string{}}
 		for kind, milli := range q.GetDevicesMilli() {
 			spec.Quota.Devices[kind] = strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64)
 		}
@@ -45,7 +45,7 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 		Name: c.Name, Description: m.GetDescription(), Meta: m.GetMeta(), AllowedDrivers: m.GetAllowedDrivers(), Weight: m.GetWeight(), Borrow: m.GetBorrow(),
 	}
 	if q := m.GetQuota(); proto.Size(q) > 0 {
-		ns.Quota = &berthv1.Quota{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), Allocs: q.GetAllocs(), DevicesMilli: map[string]uint64{}}
+		ns.Quota = &berthv1.Quota{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), DevicesMilli: map[string]uint64{}}
 		for kind, text := range q.GetDevices() {
 			n, err := strconv.ParseFloat(text, 64)
 			if err != nil || !(n >= 0 && n < 1e12) {

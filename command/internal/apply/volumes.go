@@ -18,8 +18,10 @@ func volumeObject(v *berthv1.Volume) *Object {
 	if v.GetType() != berthv1.VolumeNamed {
 		return nil
 	}
+	m := copyFields(&berthv1.VolumeManifest{Node: v.GetNodeName(), Owner: v.GetOwner(), Mode: v.GetMode()}, v.GetSpec())
+	m.Clone, m.Image, m.Restore = "", "", "" // the source may be gone
 	return &Object{
-		ID: ID{"volume", v.GetNamespace(), v.GetName()}, Spec: &berthv1.VolumeManifest{Node: v.GetNodeName()}, Stored: v,
+		ID: ID{"volume", v.GetNamespace(), v.GetName()}, Spec: m, Stored: v,
 		Status: v.GetStatus().String(), Reason: v.GetStatusReason(), Ready: v.GetStatus() == berthv1.Volume_ready,
 	}
 }
@@ -53,6 +55,8 @@ var (
 func (h volumes) plan(ctx context.Context, c *Change, p *Plan) error {
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
 	switch {
+	case live.GetSpec() != nil || poolSpec(m) != nil:
+		return h.planInPool(ctx, c, p)
 	case !validOwner.MatchString(m.GetOwner()): // otherwise only the agent would check these two
 		return problem.New(problem.Invalid, "owner", "invalid owner %q", m.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
 	case !validMode.MatchString(m.GetMode()):
@@ -75,6 +79,9 @@ func (h volumes) plan(ctx context.Context, c *Change, p *Plan) error {
 
 func (h volumes) write(ctx context.Context, c *Change) error {
 	m := c.spec.(*berthv1.VolumeManifest)
+	if poolSpec(m) != nil {
+		return h.writeInPool(ctx, c, false)
+	}
 	_, err := h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Owner: m.GetOwner(), Mode: m.GetMode()})
 	return err
 }

@@ -386,7 +386,9 @@ type RestoreRetainedDiskResponse struct {
 	// Name of the instance, such as "db.main[0]".
 	Instance string `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
 	// Evaluation that restarts the instance. Empty if the instance is not running.
-	EvaluationId  string `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
+	EvaluationId string `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
+	// Set instead for a deleted volume: its name.
+	Volume        string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -431,6 +433,13 @@ func (x *RestoreRetainedDiskResponse) GetInstance() string {
 func (x *RestoreRetainedDiskResponse) GetEvaluationId() string {
 	if x != nil {
 		return x.EvaluationId
+	}
+	return ""
+}
+
+func (x *RestoreRetainedDiskResponse) GetVolume() string {
+	if x != nil {
+		return x.Volume
 	}
 	return ""
 }
@@ -703,10 +712,11 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\x0einstance_disks\x18\x03 \x03(\v2\x16.berth.v1.RetainedDiskR\rinstanceDisks\"P\n" +
 	"\x1aRestoreRetainedDiskRequest\x12\x17\n" +
 	"\adisk_id\x18\x01 \x01(\tR\x06diskId\x12\x19\n" +
-	"\balloc_id\x18\x02 \x01(\tR\aallocId\"^\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\"v\n" +
 	"\x1bRestoreRetainedDiskResponse\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
-	"\revaluation_id\x18\x02 \x01(\tR\fevaluationId\"4\n" +
+	"\revaluation_id\x18\x02 \x01(\tR\fevaluationId\x12\x16\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\"4\n" +
 	"\x19DeleteRetainedDiskRequest\x12\x17\n" +
 	"\adisk_id\x18\x01 \x01(\tR\x06diskId\"\x1c\n" +
 	"\x1aDeleteRetainedDiskResponse\".\n" +

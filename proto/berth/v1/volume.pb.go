@@ -140,7 +140,7 @@ func (VolumeChanged_Action) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_volume_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// Volume is a directory on one node that outlives the jobs that mount it.
+// Volume is a directory on one node, or a filesystem or disk in a storage pool. It outlives the jobs that use it.
 type Volume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for a host volume, which every namespace can mount.
@@ -164,8 +164,11 @@ type Volume struct {
 	CreateRevision uint64        `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64        `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Set for a volume in a pool. Its node is empty if the pool is shared.
-	Spec          *VolumeSpec  `protobuf:"bytes,13,opt,name=spec,proto3" json:"spec,omitempty"`
-	State         *VolumeState `protobuf:"bytes,14,opt,name=state,proto3" json:"state,omitempty"`
+	Spec  *VolumeSpec  `protobuf:"bytes,13,opt,name=spec,proto3" json:"spec,omitempty"`
+	State *VolumeState `protobuf:"bytes,14,opt,name=state,proto3" json:"state,omitempty"`
+	// As in CreateVolumeRequest, for a volume without a pool. Empty if it is older than these fields.
+	Owner         string `protobuf:"bytes,15,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode          string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,6 +313,20 @@ func (x *Volume) GetState() *VolumeState {
 		return x.State
 	}
 	return nil
+}
+
+func (x *Volume) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Volume) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
 }
 
 // VolumeIntent holds the parameters of an unfinished change to a volume. It is empty for a deletion.
@@ -1508,7 +1525,7 @@ var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x05\n" +
+	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\x05\n" +
 	"\x06Volume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1527,7 +1544,9 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12.\n" +
 	"\x04spec\x18\r \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x121\n" +
-	"\x05state\x18\x0e \x01(\v2\x15.berth.v1.VolumeStateB\x04\xf0\xe0\x18\x03R\x05state\"N\n" +
+	"\x05state\x18\x0e \x01(\v2\x15.berth.v1.VolumeStateB\x04\xf0\xe0\x18\x03R\x05state\x12\x1a\n" +
+	"\x05owner\x18\x0f \x01(\tB\x04\xf0\xe0\x18\x03R\x05owner\x12\x18\n" +
+	"\x04mode\x18\x10 \x01(\tB\x04\xf0\xe0\x18\x03R\x04mode\"N\n" +
 	"\x06Status\x12\t\n" +
 	"\x05ready\x10\x00\x12\f\n" +
 	"\bcreating\x10\x01\x12\f\n" +

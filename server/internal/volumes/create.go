@@ -176,8 +176,12 @@ func chooseNode(view *state.View, namespace, name string, wanted *berthv1.Node) 
 // node can reach, in which case it returns true.
 func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error) {
 	_ = m.note(v, stepDestroy, nil)
+	inBin := volumerules.Deleted(v)
 	v, err = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
 		if !volumerules.Deleted(next) {
+			if inBin {
+				return problem.New(problem.Conflict, "name", "volume %q has just been restored", next.GetName())
+			}
 			if err := checkDeletable(view, next, purge, force); err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -63,4 +64,17 @@ func (r *reconciler) resizeObstacle(g *group, a *berthv1.Alloc) string {
 // successor returns the ask that replaces or resizes a running allocation.
 func (r *reconciler) successor(g *group, a *berthv1.Alloc) Ask {
 	return Ask{Index: a.GetIndex(), Previous: a, Replaces: true, Resizes: !r.draining(a) && r.updateOf(g, a) == resized}
+}
+
+// keptVolumes returns a group's volume blocks, except those of VM disks that the other version
+// of the group lacks. Such a disk is attached or detached while the VM runs.
+func keptVolumes(g, other *berthv1.Group) []*berthv1.VolumeRequest {
+	return slices.DeleteFunc(slices.Clone(g.GetVolumes()), func(v *berthv1.VolumeRequest) bool {
+		isDisk := func(t *berthv1.Task) bool {
+			return slices.ContainsFunc(t.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == v.GetName() })
+		}
+		return slices.ContainsFunc(g.GetTasks(), isDisk) && !slices.ContainsFunc(other.GetVolumes(), func(o *berthv1.VolumeRequest) bool {
+			return o.GetName() == v.GetName() || o.Grant("").GetName() == v.Grant("").GetName()
+		})
+	})
 }

@@ -120,6 +120,7 @@ func compare(oldJob, newJob *berthv1.Job, old, next *berthv1.Group) step {
 	}
 	restarts := append(ignoreRestarts(newJob, before, after), ignoreHotplug(before, after)...)
 	running := proto.CloneOf(before)
+	before.Volumes, after.Volumes = keptVolumes(before, next), keptVolumes(after, old)
 	if !proto.Equal(withoutLimits(before), withoutLimits(after)) {
 		return step{update: replaced}
 	}

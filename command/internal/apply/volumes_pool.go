@@ -1,0 +1,115 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// volumeTimeout bounds a call that may copy a whole volume.
+const volumeTimeout = 24 * time.Hour
+
+// copyFields copies the fields that two messages have in common by name.
+func copyFields[T proto.Message](to T, from proto.Message) T {
+	fields := to.ProtoReflect().Descriptor().Fields()
+	for field, value := range from.ProtoReflect().Range {
+		if same := fields.ByName(field.Name()); same != nil {
+			to.ProtoReflect().Set(same, value)
+		}
+	}
+	return to
+}
+
+// poolSpec returns the settings of a volume in a pool, or nil if the manifest declares a directory.
+func poolSpec(m *berthv1.VolumeManifest) *berthv1.VolumeSpec {
+	spec := copyFields(&berthv1.VolumeSpec{}, m)
+	if proto.Equal(spec, &berthv1.VolumeSpec{Owner: m.GetOwner(), Mode: m.GetMode()}) {
+		return nil
+	}
+	return spec
+}
+
+// planInPool plans a volume that is, or will be, in a pool.
+func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
+	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
+	if jobspec.ApplyDefaults(m); live != nil && live.GetSpec() == nil {
+		return errImmutable(c, "pool")
+	}
+	if live == nil && p.usesAsDisk(c.ID) {
+		m.Content = cmp.Or(m.GetContent(), "disk")
+	}
+	if old := live.GetSpec(); old != nil { // what the block omits was decided at the creation
+		m.Pool, m.SizeMib, m.Content = cmp.Or(m.GetPool(), old.GetPool()), cmp.Or(m.GetSizeMib(), old.GetSizeMib()), cmp.Or(m.GetContent(), old.GetContent())
+		m.Thick, m.Encrypted, m.Owner, m.Mode = m.GetThick() || old.GetThick(), m.GetEncrypted() || old.GetEncrypted(), cmp.Or(m.GetOwner(), old.GetOwner()), cmp.Or(m.GetMode(), old.GetMode())
+		m.Clone, m.Image, m.Restore = "", "", "" // the initial content no longer matters
+		if m.GetNode() == "" || m.GetFollow() || strings.HasPrefix(live.GetNodeId(), m.GetNode()) {
+			m.Node = live.GetNodeName()
+		}
+	}
+	c.compare()
+	spec := poolSpec(m)
+	if err := resource.CheckVolumeSpec(spec); err != nil {
+		return err
+	}
+	source, _, _ := strings.Cut(m.GetClone(), "@")
+	target := ID{Kind: resource.BackupTarget.Name, Name: cmp.Or(m.GetBackup().GetTarget(), "default")}
+	switch pool := p.byID[ID{Kind: resource.StoragePool.Name, Name: m.GetPool()}]; {
+	case !c.Writes(), pool != nil && pool.Writes(), p.creates(target), p.creates(ID{"volume", c.Namespace, source}), p.checkIn(c.Namespace) != c.Namespace:
+		return nil // the servers cannot check it yet
+	default:
+		return h.writeInPool(ctx, c, true)
+	}
+}
+
+// usesAsDisk reports whether a declared job gives a volume to a VM as a disk.
+func (p *Plan) usesAsDisk(id ID) bool {
+	for _, c := range p.byID {
+		job, _ := c.spec.(*berthv1.Job)
+		if job == nil || c.Namespace != id.Namespace {
+			continue
+		}
+		for _, g := range job.GetGroups() {
+			sources := map[string]string{}
+			for _, v := range g.GetVolumes() {
+				sources[v.GetName()] = v.GetSource()
+			}
+			for _, t := range g.GetTasks() {
+				for _, d := range t.VolumeDisks() {
+					if cmp.Or(sources[d.Volume], d.Volume) == id.Name {
+						return true
+					}
+				}
+			}
+		}
+	}
+	return false
+}
+
+func (h volumes) writeInPool(ctx context.Context, c *Change, dryRun bool) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
+	if live == nil {
+		_, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
+	} else {
+		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: poolSpec(m), Previous: live.GetSpec(), DryRun: dryRun}
+		if m.GetNode() != live.GetNodeName() {
+			q.Node = m.GetNode()
+		}
+		_, err = h.Volumes.UpdateVolume(ctx, q)
+	}
+	if err != nil && problem.From(err).Field == "size" {
+		located := *problem.From(err)
+		located.Field = "size_mib"
+		return &located
+	}
+	return err
+}
