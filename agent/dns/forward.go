@@ -39,6 +39,9 @@ type Forwarder struct {
 	// Own, if set, returns a client's own services as ready instances. They are the answer while a
 	// service has no other ready instance.
 	Own func(client netip.Addr) []*berthv1.ServiceInstance
+	// Searches, if set, returns a client's search domains. Those in the zone complete an address query
+	// for a single label, because some clients, such as nginx's resolver, do not search.
+	Searches func(client netip.Addr) []string
 	// Shared lets other Forwarders listen on the same address, so that one can take over from
 	// another without a gap.
 	Shared bool
@@ -121,7 +124,10 @@ func (f *Forwarder) resolvePublic(ctx context.Context, client net.Addr, q *dns.M
 	if f.Own != nil {
 		server.cfg.Catalog = ownCatalog{server.cfg.Catalog, f.Own(from.Addr())}
 	}
-	m := server.reply(lookup, q)
+	m := f.search(lookup, server, from.Addr(), q)
+	if m == nil {
+		m = server.reply(lookup, q)
+	}
 	if f.Upstreams == nil {
 		return m
 	}
@@ -139,6 +145,30 @@ func (f *Forwarder) resolvePublic(ctx context.Context, client net.Addr, q *dns.M
 	}
 	m.Rcode = dns.RcodeServerFailure
 	return m
+}
+
+// search answers an address query for a single label from the first search domain that has the name.
+// It returns nil for other queries.
+func (f *Forwarder) search(ctx context.Context, server *Server, client netip.Addr, q *dns.Msg) *dns.Msg {
+	if f.Searches == nil || len(q.Question) != 1 {
+		return nil
+	}
+	short := q.Question[0]
+	if short.Qtype != dns.TypeA && short.Qtype != dns.TypeAAAA || dns.CountLabel(short.Name) != 1 || dns.IsSubDomain(zone, short.Name) {
+		return nil
+	}
+	for _, domain := range f.Searches(client) {
+		full := q.Copy()
+		full.Question[0].Name = short.Name + dns.Fqdn(domain)
+		if m := server.reply(ctx, full); m.Rcode == dns.RcodeSuccess {
+			m.Question, m.Ns = q.Question, nil // the zone's SOA does not cover the short name
+			for _, record := range m.Answer {
+				record.Header().Name = short.Name
+			}
+			return m
+		}
+	}
+	return nil
 }
 
 func (f *Forwarder) exchange(ctx context.Context, network string, upstream netip.AddrPort, q *dns.Msg) (*dns.Msg, error) {

@@ -34,3 +34,16 @@ func TestOwnNamesAndAmbiguousNamespaces(t *testing.T) {
 		}
 	}
 }
+
+func TestShortNamesUseSearchDomains(t *testing.T) {
+	f := &Forwarder{
+		Server:   New(Config{Region: "eu", Catalog: testCluster()}),
+		Searches: func(netip.Addr) []string { return []string{"example.com", "other.berth", "default.berth"} },
+	}
+	for name, want := range map[string]string{"web.": "NOERROR 10.0.0.7", "absent.": "REFUSED", "web.example.": "REFUSED"} {
+		m := f.resolve(t.Context(), &net.UDPAddr{}, new(dns.Msg).SetQuestion(name, dns.TypeA))
+		if got := formatAnswer(m); got != want || m.Question[0].Name != name || len(m.Answer) > 0 && m.Answer[0].Header().Name != name {
+			t.Errorf("%s: want %s, got:\n%s", name, want, m)
+		}
+	}
+}

@@ -126,6 +126,8 @@ type endpoint struct {
 	Servers []netip.AddrPort `json:"servers"`
 	// Own are the allocation's services, at its own address.
 	Own []*berthv1.ServiceInstance `json:"own"`
+	// Searches are the search domains that the job sets.
+	Searches []string `json:"searches,omitempty"`
 	// Guest is the address of a VM. All VMs share the forwarder on the gateway.
 	Guest netip.Addr `json:"guest"`
 	// Ports are the allocation's ports on tenant networks, whose DNS ports hold its forwarders.
@@ -134,6 +136,7 @@ type endpoint struct {
 
 func endpointOf(t *hook.Task, a *attachment) endpoint {
 	e := endpoint{Namespace: a.namespace(), Address: netip.AddrPortFrom(a.Resolver, dnsPort), Servers: customServers(t, a), Own: ownServices(t, a)}
+	e.Searches = t.Group.GetNetwork().GetDns().GetSearches()
 	if a.Bridge != nil {
 		e.Gateway = a.Bridge.gateway()
 	}
@@ -183,6 +186,12 @@ func (e endpoint) listen(names *dns.Server, guestAt func(netip.Addr) *endpoint) 
 		Own: func(client netip.Addr) []*berthv1.ServiceInstance {
 			if c := guestAt(client); c != nil {
 				return c.Own
+			}
+			return nil
+		},
+		Searches: func(client netip.Addr) []string {
+			if c := guestAt(client); c != nil {
+				return c.Searches
 			}
 			return nil
 		},
