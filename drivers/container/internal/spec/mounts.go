@@ -96,7 +96,7 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	for i, m := range b.Config.GetMounts() {
 		field, path := fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath()
 		if m.GetCreate() {
-			if err := mkdirIn(b.task.Dirs.Task, path); err != nil {
+			if err := b.createDir(path); err != nil {
 				return nil, invalid(field, "cannot create %s: %w", path, err)
 			}
 		}
@@ -123,9 +123,10 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("run: apt-get install tini")
 }
 
-// mkdirIn creates a directory below dir, unless the path exists. It follows no symlink out of dir.
-func mkdirIn(dir, path string) error {
-	root, err := os.OpenRoot(dir)
+// createDir creates a directory in the task directory, unless the path exists. It follows no symlink
+// out of the task directory.
+func (b *Builder) createDir(path string) error {
+	root, err := os.OpenRoot(b.task.Dirs.Task)
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,26 @@ func mkdirIn(dir, path string) error {
 	if _, err := root.Lstat(path); err == nil {
 		return nil
 	}
+	b.created = append(b.created, path)
 	return root.MkdirAll(path, 0o755)
+}
+
+// chownCreated makes the container's user the owner of the directories that createDir has created.
+func (b *Builder) chownCreated() error {
+	if len(b.created) == 0 {
+		return nil
+	}
+	root, err := os.OpenRoot(b.task.Dirs.Task)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, path := range b.created {
+		if err := root.Lchown(path, int(b.Spec.Process.User.UID), int(b.Spec.Process.User.GID)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *Builder) bind(m drivers.Mount) error {

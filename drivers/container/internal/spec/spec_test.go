@@ -4,6 +4,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -125,5 +126,28 @@ func TestMountCreatesOnlyInTaskDirectory(t *testing.T) {
 	}
 	if created, _ := os.ReadDir(outside); len(created) > 0 {
 		t.Errorf("created %v outside the task directory", created)
+	}
+}
+
+func TestCreatedMountBelongsToUser(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing a file's owner needs root")
+	}
+	dir := t.TempDir()
+	if err := os.Mkdir(dir+"/old", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	b, err := newBuilder(t, dir, `"mounts": [{"host_path": "a/new", "path": "/a", "create": true}, {"host_path": "old", "path": "/b", "create": true}]`, Policy{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := b.SetUser(t.TempDir(), "1234:1234"); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]uint32{"a/new": 1234, "old": 0} {
+		var st syscall.Stat_t
+		if err := syscall.Stat(dir+"/"+path, &st); err != nil || st.Uid != want {
+			t.Errorf("%s: got the owner %d, %v; want %d", path, st.Uid, err, want)
+		}
 	}
 }

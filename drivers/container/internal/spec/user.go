@@ -15,7 +15,7 @@ import (
 )
 
 // SetUser resolves the task's user, or else the image's, in the root filesystem at root. It also
-// sets the owners of the task's files and tmpfs mounts.
+// sets the owners of the task's files, new directories and tmpfs mounts.
 func (b *Builder) SetUser(root, imageUser string) error {
 	accounts := rootfs.ReadAccounts(root)
 	extra, err := accounts.Groups(b.Config.GetGroupAdd())
@@ -30,6 +30,9 @@ func (b *Builder) SetUser(root, imageUser string) error {
 	}
 	b.Spec.Process.User = u
 	if err := b.setTmpfsOwners(root, accounts); err != nil {
+		return err
+	}
+	if err := b.chownCreated(); err != nil {
 		return err
 	}
 	return accounts.Chown(b.task.OwnedFiles, int(u.UID), int(u.GID))
