@@ -89,6 +89,16 @@ func TestComposeBehaviour(t *testing.T) {
 		{input: "}\n  b: {image: postgres, tmpfs: /var/lib/postgresql/data}", lacks: "volume"},
 		{input: "volumes: [/cache], scale: 2}", has: `subpath = "${BERTH_ALLOC_INDEX}"`},
 		{input: "volumes: [\"vol:/v\"]}\nvolumes: {vol: {driver_opts: {type: nfs, o: addr=n, device: \":/x\"}}}", has: `type = "host"`, lacks: "populate"},
+		{input: "labels: {com.centurylinklabs.watchtower.enable: true, traefik.enable: true}}", differs: "no longer updated"},
+		{input: "labels: {com.centurylinklabs.watchtower.enable: false}}"},
+		{input: "labels: [diun.enable=true]}", differs: "reads this label"},
+		{input: "command: -H tcp://proxy:2375}", differs: "Docker's API at tcp://proxy:2375"},
+		{input: "deploy: {labels: [traefik.http.services.s.loadbalancer.server.port=81]}}", has: "url: http://a.p.default.berth:81", lacks: "attempts = 0"},
+		{input: "deploy: {labels: [caddy=a.example]}}", differs: "cannot read labels"},
+		{input: "deploy: {update_config: {parallelism: 2, failure_action: rollback}}}", has: `update { max_parallel = "2" min_healthy_time = "5s" auto_revert = true }`, lacks: "attempts = 0"},
+		{input: "deploy: {update_config: {order: start-first}}}", differs: "no equivalent"},
+		{input: "container_name: cc, deploy: {update_config: {parallelism: 2}}}", has: "attempts = 0", lacks: "update {"},
+		{input: "depends_on: {b: {condition: service_completed_successfully}}}" + fmt.Sprintf(other, "deploy: {labels: [a=b]}"), lacks: `mode = "delay"`},
 		{input: `stop_signal: "15"}`, has: "SIGTERM"},
 	} {
 		c.check(t, "name: p\nservices:\n  a: {image: a, "+c.input+"\n")
@@ -114,6 +124,12 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: "|network { mode = \"bridge\" }\nservice { port = \"80\" }||", has: `to = 80 host_address = "127.0.0.1"`},
 		{input: "|network {\nport \"p\" {}\n}||ports = [\"p\"]", has: `NOMAD_PORT_p = "${BERTH_PORT_P}"`},
 		{input: `namespace = "n"||env { A = "v2.my_db.service.dc1.consul:1 n1.node.consul" }|`, has: `"v2.my-db.n.berth:1 n1.node.berth"`},
+		{input: `|||args = ["http://my_db.prod.service.nomad:1"]`, has: "http://my-db.prod.berth:1"},
+		{input: `|||args = ["http://${attr.unique.network.ip-address}:4646"]`, differs: "Nomad's API"},
+		{input: "||template {\ndestination = \"local/c\"\ndata = \"consul_sd_configs: []\"\n}|", differs: "Consul's API"},
+		{input: `|||args = ["${NOMAD_ALLOC_DIR}/logs/a.stdout.0"]`, differs: "/alloc/logs"},
+		{input: `|||args = ["--listen=:8500", "tensorflow:8500"]`},
+		{input: "||service {\nname = \"s\"\ntags = [\"traefik.port=1\", \"traefik.http.routers.r.tls=true\"]\n}|", has: "routes/s.yaml"},
 		{input: `|||args = ["db.query.consul"]`, differs: "only in Consul"},
 		{input: `||env { A = "https://vault.service.consul" }|`, has: "vault.service.consul", differs: "only in Consul"},
 		{input: `||env { a-b = 1 }|`, has: `a_b = "1"`},
@@ -155,11 +171,13 @@ func TestNomadBehaviour(t *testing.T) {
 func TestStepsAreNoted(t *testing.T) {
 	const gpu = "{image: a, deploy: {resources: {reservations: {devices: [{count: 1, capabilities: [gpu]}]}}}}"
 	for want, src := range map[string]string{
-		"share a GPU":    "services:\n  a: " + gpu + "\n  b: " + gpu,
-		"missing.env":    "services:\n  a: {image: a, env_file: missing.env}",
-		"allow_devices":  "services:\n  a: {image: a, devices: [/dev/fuse]}",
-		"systemd-cat":    "services:\n  a: {image: a, logging: {driver: journald}}",
-		"-var PASSWORD=": "services:\n  a: {image: a, environment: [PASSWORD]}",
+		"share a GPU":         "services:\n  a: " + gpu + "\n  b: " + gpu,
+		"missing.env":         "services:\n  a: {image: a, env_file: missing.env}",
+		"allow_devices":       "services:\n  a: {image: a, devices: [/dev/fuse]}",
+		"systemd-cat":         "services:\n  a: {image: a, logging: {driver: journald}}",
+		`on = "both"`:         "services:\n  a: {image: a, labels: [autoheal=true]}",
+		"add p.default.berth": "name: p\nservices:\n  a: {image: a, networks: [n]}\nnetworks: {n: {external: true}}",
+		"-var PASSWORD=":      "services:\n  a: {image: a, environment: [PASSWORD]}",
 	} {
 		r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
 		if err != nil {
@@ -204,6 +222,18 @@ func TestOverrideFiles(t *testing.T) {
 		}
 		if got := r.Job.GetGroups()[0].GetTasks()[0].GetConfig().GetFields()["image"].GetStringValue(); got != want {
 			t.Errorf("got the image %q, want %q", got, want)
+		}
+	}
+}
+
+func TestBuildStepNamesTheFile(t *testing.T) {
+	for name, want := range map[string]string{"compose.yaml": "docker compose build a", "prod.yaml": "docker compose -f prod.yaml build a"} {
+		r, err := Convert(t.Context(), []byte("services: {a: {build: .}}"), Options{Filename: name, Dir: t.TempDir()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if notes := formatNotes(r); !strings.Contains(notes, want) {
+			t.Errorf("no note contains %q:\n%s", want, notes)
 		}
 	}
 }

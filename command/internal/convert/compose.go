@@ -37,6 +37,8 @@ type compose struct {
 	// routes holds the translated Traefik labels. proxy is the service that gets them, or nil.
 	routes routeTree
 	proxy  *node
+	// swarm is set if the file is written for docker stack deploy.
+	swarm bool
 }
 
 type awaitedCondition struct{ service, condition string }
@@ -84,6 +86,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		constraint.setText("among", c.name)
 	}
 	groups := c.survey(job)
+	c.swarm = c.isStack()
 	c.collectRoutes(job)
 	for _, g := range groups {
 		c.group(g)
@@ -169,6 +172,7 @@ func (c *compose) group(g *composeGroup) {
 	if !c.restart(b.section("restart"), n) {
 		b.section("reschedule").setExpr("attempts", "0")
 	}
+	c.update(b, n)
 	names := nameSet{}
 	for _, member := range g.members {
 		member.used = true

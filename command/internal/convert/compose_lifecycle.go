@@ -15,7 +15,7 @@ func (c *compose) mustComplete(n *node) bool {
 }
 
 // restart fills a restart block, and reports whether the service is restarted without limit.
-// By default, Compose never restarts a service.
+// By default, Compose never restarts a service, and Swarm always does.
 func (c *compose) restart(b *block, n *node) (unlimited bool) {
 	policy := n.block("deploy").block("restart_policy")
 	condition, limit, _ := strings.Cut(n.get("restart").text(), ":")
@@ -23,6 +23,10 @@ func (c *compose) restart(b *block, n *node) (unlimited bool) {
 		condition, limit = cmp.Or(policy.get("condition").text(), "any"), policy.get("max_attempts").text()
 		b.set("delay", policy.get("delay"))
 		c.omit(Info, b, policy.peek("window"), "only Swarm uses it")
+	}
+	if condition == "" && c.swarm {
+		condition = "any"
+		c.once(Info, b, n, "the file has settings that only Swarm uses, so services without a restart policy are always restarted, as in Swarm")
 	}
 	always := slices.Contains([]string{"always", "unless-stopped", "any"}, condition)
 	if !always || c.mustComplete(n) {

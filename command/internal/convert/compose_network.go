@@ -211,7 +211,7 @@ func (c *compose) networks(job *block) {
 		switch network := c.project.Networks[n.name]; {
 		case !slices.ContainsFunc(c.services.children, func(s *node) bool { return c.isOn(s.name, n.name) }):
 		case bool(network.External):
-			c.omit(Step, job, n, "to reach the services of another converted project, add PROJECT.%s.berth to dns.searches, and run both jobs on one node", c.namespace)
+			c.omit(Step, job, n, "run the jobs that share this network on one node; add %s.%s.berth to dns.searches in those that connect to this project, such as a proxy, and PROJECT.%[2]s.berth here for the projects that this one connects to", c.name, c.namespace)
 		case !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver):
 			c.omit(Step, job, n, `define a CNI network %s of type %s with this network's interface and subnet in the node's /etc/cni/net.d, and set mode = "cni/%[1]s" in the groups that used it`, n.name, network.Driver)
 		case network.EnableIPv6 != nil && *network.EnableIPv6:

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,6 +44,12 @@ func (c *compose) task(g *composeGroup, n *node, name string) *block {
 	c.resources(b, n)
 	c.logging(b, n.block("logging"), "driver", "options")
 	c.labels(b, n)
+	c.labels(b, n.block("deploy"))
+	for _, key := range []string{"environment", "command", "entrypoint"} {
+		if values := n.peek(key); values != nil && n != c.proxy {
+			values.walk(func(value string) { c.dockerClient(b, values, value) })
+		}
+	}
 	c.storage(g, b, n)
 	n.texts("profiles") // the service is active
 	n.get("attach")     // applies only to the output of docker compose up
@@ -54,7 +62,7 @@ func (c *compose) task(g *composeGroup, n *node, name string) *block {
 func (c *compose) image(g *composeGroup, b *block, n *node) {
 	image := cmp.Or(n.get("image").text(), strings.ToLower(c.project.Name+"-"+n.name)) // the name that Compose builds
 	b.setText("image", image)
-	c.omit(Step, b, n.block("build"), "Berth does not build images; run docker compose build %s, push %s to a registry and set image", n.name, image)
+	c.omit(Step, b, n.block("build"), "Berth does not build images; run docker compose %sbuild %s, push %s to a registry and set image", c.fileFlags(), n.name, image)
 	switch policy := n.peek("pull_policy"); policy.text() {
 	case "always", "never", "missing":
 		b.copy(n, "pull_policy")
@@ -69,6 +77,24 @@ func (c *compose) image(g *composeGroup, b *block, n *node) {
 		constraint.setText("value", goArch(platform[1]))
 	}
 }
+
+// fileFlags returns the flags with which docker compose reads the same files.
+func (c *compose) fileFlags() (flags string) {
+	name := filepath.Base(c.opts.Filename)
+	if len(c.opts.Overrides) == 0 && (c.opts.Dir == "" || c.opts.Filename == "" || slices.Contains(composeFileNames, name)) {
+		return ""
+	}
+	flags = "-f " + c.opts.Filename + " "
+	for _, file := range c.opts.Overrides {
+		if file.Name != os.DevNull {
+			flags += "-f " + file.Name + " "
+		}
+	}
+	return flags
+}
+
+// composeFileNames holds the files that docker compose reads by default.
+var composeFileNames = []string{"compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"}
 
 func (c *compose) config(g *composeGroup, task *block, n *node) {
 	b := task.section("config")

@@ -2,6 +2,7 @@ package convert
 
 import (
 	"cmp"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -19,11 +20,12 @@ func (c *compose) collectRoutes(job *block) {
 	c.routes = routeTree{}
 	for _, n := range c.services.children {
 		labels := map[string]string{}
-		for key, value := range c.project.Services[n.name].Labels {
-			if strings.HasPrefix(key, "traefik.") {
-				labels[key] = value
-			}
+		service := c.project.Services[n.name]
+		maps.Copy(labels, service.Labels)
+		if service.Deploy != nil { // Traefik's Swarm provider reads these
+			maps.Copy(labels, service.Deploy.Labels)
 		}
+		maps.DeleteFunc(labels, func(key, _ string) bool { return !strings.HasPrefix(key, "traefik.") })
 		if len(labels) == 0 || labels["traefik.enable"] == "false" {
 			continue
 		}
@@ -33,6 +35,7 @@ func (c *compose) collectRoutes(job *block) {
 		if ok {
 			c.routes.merge(routes)
 			n.peek("labels").ignore()
+			n.peek("deploy").peek("labels").ignore()
 		}
 	}
 	for _, n := range c.services.children {

@@ -214,11 +214,29 @@ func (c *converter) logging(task *block, n *node, driverKey, optionsKey string) 
 // routingLabel matches the labels and service tags that reverse proxies read.
 var routingLabel = regexp.MustCompile(`^(traefik\.|caddy|urlprefix-)`)
 
+// labelReaders lists the programs that act on a container because of its labels.
+var labelReaders = []struct {
+	label *regexp.Regexp
+	alternative
+}{
+	{regexp.MustCompile(`^autoheal$`), alternative{Step, `autoheal cannot see Berth's containers; to restart the task when it is unhealthy, set on = "both" in its check, or add a check with type = "image" and that setting`}},
+	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.enable$|^io\.containers\.autoupdate$`), alternative{Differs, `the image is no longer updated automatically; set pull_policy = "always", and run berth job restart to update it`}},
+	{regexp.MustCompile(`^(diun|wud|ofelia|deck-chores|docker-volume-backup|homepage|sablier|tsdproxy|kuma)\.`), alternative{Differs, "the program that reads this label cannot see Berth's containers; configure it with a file instead"}},
+}
+
 // labels reports a container's labels, which matter only to programs that read them from Docker.
 func (c *converter) labels(task *block, n *node) {
-	if slices.ContainsFunc(n.peek("labels").items(), func(label *node) bool {
+	labels := n.peek("labels")
+	if slices.ContainsFunc(labels.items(), func(label *node) bool {
 		return !label.used && routingLabel.MatchString(label.name) && !traefikSwitch.MatchString(label.name)
 	}) {
-		c.drop(task, n.peek("labels"), "a proxy cannot read labels from Berth; put the routes in its configuration file")
+		c.drop(task, labels, "a proxy cannot read labels from Berth; put the routes in its configuration file")
+	}
+	for _, reader := range labelReaders {
+		if i := slices.IndexFunc(labels.items(), func(label *node) bool {
+			return reader.label.MatchString(label.name) && label.text() != "false"
+		}); i >= 0 {
+			c.remark(reader.kind, task, labels.children[i], "%s", reader.text)
+		}
 	}
 }

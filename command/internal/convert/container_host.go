@@ -67,6 +67,16 @@ func (c *converter) socketMount(config, mount *block, n *node, source string) {
 	c.note(mount, n, "Berth's containers are not visible through %s; the mount also needs the agent's container.host_paths", source)
 }
 
+// dockerEndpoint matches the address of Docker's API, or of a proxy for its socket.
+var dockerEndpoint = regexp.MustCompile(`\b(tcp|https?)://[\w.-]+:237[56]\b`)
+
+// dockerClient reports a task that uses Docker's API over the network.
+func (c *converter) dockerClient(task *block, n *node, text string) {
+	if endpoint := dockerEndpoint.FindString(text); endpoint != "" && !containerRunner.MatchString(task.section("config").expr("image")) {
+		c.once(Differs, task, n, "Berth's containers are not visible through Docker's API at %s", endpoint)
+	}
+}
+
 // logForwarders holds the command that passes output on to the destination of a logging driver.
 var logForwarders = map[string]string{"journald": "systemd-cat -t JOB", "syslog": "logger -t JOB"}
 

@@ -13,15 +13,44 @@ var (
 	consulName = regexp.MustCompile(`([\w.-]*)\.(service|node)(\.[\w-]+)?\.consul\b`)
 	// consulOnlyName matches the names that have no equivalent.
 	consulOnlyName = regexp.MustCompile(`[\w.-]+\.(query|connect|virtual|ingress)(\.[\w-]+)?\.consul\b`)
+	// nomadDNSName matches NAME.NAMESPACE.service.nomad, which CoreDNS's plugin for Nomad serves.
+	nomadDNSName = regexp.MustCompile(`\b([\w-]+)\.([\w-]+)\.service\.nomad\b`)
 )
+
+// clusterUses matches the signs that a program itself depends on Nomad or Consul.
+var clusterUses = []struct {
+	pattern *regexp.Regexp
+	text    string
+}{
+	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
+	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"},
+	{regexp.MustCompile(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`), "tasks cannot read each other's logs in /alloc/logs; have the program write a file in /alloc, or ship the output of berth logs -f"},
+}
+
+// clusterClient reports the clusterUses in text.
+func (s *nomadScope) clusterClient(b *block, n *node, text string) {
+	for _, use := range clusterUses {
+		if use.pattern.MatchString(text) {
+			s.once(Differs, b, n, "%s", use.text)
+		}
+	}
+}
 
 // domain returns the DNS domain of the job's services.
 func (c *nomad) domain() string {
 	return cmp.Or(c.str(c.job.peek("namespace")), c.opts.Namespace, "default") + ".berth"
 }
 
-// dnsNames replaces the names from Consul's DNS in text with Berth's.
+// dnsNames replaces the names from Consul's and Nomad's DNS in text with Berth's.
 func (s *nomadScope) dnsNames(b *block, n *node, text string) string {
+	s.clusterClient(b, n, text)
+	text = nomadDNSName.ReplaceAllStringFunc(text, func(name string) string {
+		m := nomadDNSName.FindStringSubmatch(name)
+		renamed := dnsLabel(m[1]) + "." + m[2] + ".berth"
+		s.once(Step, b, n, "the name %s is now %s; run that service on Berth too", name, renamed)
+		s.useResolver()
+		return renamed
+	})
 	if !strings.Contains(text, ".consul") {
 		return text
 	}

@@ -85,6 +85,9 @@ func (s *nomadScope) routes(b *block, n *node) {
 			labels[strings.TrimSpace(key)] = strings.TrimSpace(value)
 		}
 	}
+	if slices.ContainsFunc(sortedKeys(labels), traefikLabel.MatchString) {
+		delete(labels, "traefik.port") // left over from Traefik 1; later versions ignore it
+	}
 	if len(labels) == 0 || labels["traefik.enable"] == "false" {
 		return
 	}
