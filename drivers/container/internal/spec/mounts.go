@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -96,7 +97,7 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	for i, m := range b.Config.GetMounts() {
 		field, path := fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath()
 		if m.GetCreate() {
-			if err := b.createDir(path); err != nil {
+			if err := mkdirIn(b.task.Dirs.Task, path); err != nil {
 				return nil, invalid(field, "cannot create %s: %w", path, err)
 			}
 		}
@@ -123,10 +124,9 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("run: apt-get install tini")
 }
 
-// createDir creates a directory in the task directory, unless the path exists. It follows no symlink
-// out of the task directory.
-func (b *Builder) createDir(path string) error {
-	root, err := os.OpenRoot(b.task.Dirs.Task)
+// mkdirIn creates a directory below dir, unless the path exists. It follows no symlink out of dir.
+func mkdirIn(dir, path string) error {
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
@@ -134,26 +134,36 @@ func (b *Builder) createDir(path string) error {
 	if _, err := root.Lstat(path); err == nil {
 		return nil
 	}
-	b.created = append(b.created, path)
 	return root.MkdirAll(path, 0o755)
 }
 
-// chownCreated makes the container's user the owner of the directories that createDir has created.
+// chownCreated gives the directories of mounts with create to the container's user while they are
+// empty. An earlier Builder, which only validated the task, may have created them.
 func (b *Builder) chownCreated() error {
-	if len(b.created) == 0 {
-		return nil
+	for _, m := range b.Config.GetMounts() {
+		if !m.GetCreate() {
+			continue
+		}
+		if err := chownIfEmpty(b.task.Dirs.Task, m.GetHostPath(), b.Spec.Process.User); err != nil {
+			return fmt.Errorf("cannot set the owner of %s: %w", m.GetHostPath(), err)
+		}
 	}
-	root, err := os.OpenRoot(b.task.Dirs.Task)
+	return nil
+}
+
+func chownIfEmpty(dir, path string, owner specs.User) error {
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	for _, path := range b.created {
-		if err := root.Lchown(path, int(b.Spec.Process.User.UID), int(b.Spec.Process.User.GID)); err != nil {
-			return err
-		}
+	if info, _ := root.Lstat(path); info == nil || !info.IsDir() {
+		return nil
 	}
-	return nil
+	if entries, err := fs.ReadDir(root.FS(), filepath.Clean(path)); err != nil || len(entries) > 0 {
+		return err
+	}
+	return root.Lchown(path, int(owner.UID), int(owner.GID))
 }
 
 func (b *Builder) bind(m drivers.Mount) error {

@@ -42,8 +42,6 @@ type Builder struct {
 
 	task   *drivers.Task
 	policy Policy
-	// created holds the directories that mounts have created, relative to the task directory.
-	created []string
 }
 
 // Decode returns a task's config block.

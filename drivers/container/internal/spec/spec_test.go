@@ -134,7 +134,11 @@ func TestCreatedMountBelongsToUser(t *testing.T) {
 		t.Skip("changing a file's owner needs root")
 	}
 	dir := t.TempDir()
-	if err := os.Mkdir(dir+"/old", 0o755); err != nil {
+	if err := os.MkdirAll(dir+"/old/data", 0o755); err != nil {
+		t.Fatal(err)
+	}
+	// The driver validates a task before it starts it.
+	if _, err := newBuilder(t, dir, `"mounts": [{"host_path": "a/new", "path": "/a", "create": true}]`, Policy{}); err != nil {
 		t.Fatal(err)
 	}
 	b, err := newBuilder(t, dir, `"mounts": [{"host_path": "a/new", "path": "/a", "create": true}, {"host_path": "old", "path": "/b", "create": true}]`, Policy{})
