@@ -46,12 +46,13 @@ func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 	g := guest.For(t, "amd64").WithFullKernel(t, modules...).WithFiles(t, map[string]string{"test.sh": script})
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", "-M", "q35", "-cpu", "Westmere", "-m", "3G", "-accel", "tcg",
+	// With -icount, time in the guest follows its instructions, so a busy host causes no timeouts there.
+	cmd := exec.CommandContext(ctx, "qemu-system-x86_64", "-M", "q35", "-cpu", "Westmere", "-m", "3G", "-accel", "tcg", "-icount", "shift=1",
 		"-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot", "-device", "virtio-rng-pci",
 		"-netdev", "user,id=net,ipv6=off", "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap", "-device", "virtio-9p-pci,fsdev=host,mount_tag=host",
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
-		"-append", "no_timer_check nohz=off highres=off panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
+		"-append", "no_timer_check panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
 	var console strings.Builder
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(&console, t.Output()), t.Output()
 	if err := cmd.Run(); err != nil || !strings.Contains(console.String(), "\nGUEST TESTS PASSED") || strings.Contains(console.String(), "--- SKIP") || !strings.Contains(console.String(), "--- PASS") {
