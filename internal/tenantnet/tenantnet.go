@@ -27,6 +27,11 @@ const (
 	AttrPhysical = berthv1.AttributeOVNPhysical
 )
 
+// Uplink returns the name in OVN by which external networks refer to a physical network. Nodes map it
+// to the same bridge, but give it no MAC address of their own. With one, a node that becomes a gateway
+// through a change of priority would keep replacing the router's MAC address (OVN 23.03).
+func Uplink(physical string) string { return physical + ".uplink" }
+
 // Chassis returns the name of a node's chassis.
 func Chassis(node *berthv1.Node) string {
 	return cmp.Or(node.GetAttributes()[AttrChassis], node.GetId())

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/tenantnet"
 )
 
 // layout is the bridges of a switch.
@@ -117,7 +118,7 @@ func (c *Chassis) planPhysical(d *desired, l *layout, t *transaction, original s
 			problems = append(problems, fmt.Sprintf("physical network %s: %v", name, err))
 			continue
 		}
-		mappings, c.uplinks[name] = append(mappings, name+":"+bridge), devices
+		mappings, c.uplinks[name] = append(mappings, name+":"+bridge, tenantnet.Uplink(name)+":"+bridge), devices
 	}
 	c.physicalProblem = strings.Join(problems, "; ")
 	return strings.Join(mappings, ",")

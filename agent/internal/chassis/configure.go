@@ -116,7 +116,7 @@ func (c *Chassis) configure(ctx context.Context, d *desired) error {
 		want[savedKey] = string(text)
 	}
 	t.setIDs(have, want)
-	if err := cmp.Or(t.commit(ctx, d.sw), underlayErr); err != nil {
+	if err := cmp.Or(t.commit(ctx, d.sw), underlayErr, checkBridge(ctx, d.sw)); err != nil {
 		return err
 	}
 	if err := underlay.attach(ctx, d.sw); err != nil {
@@ -124,6 +124,18 @@ func (c *Chassis) configure(ctx context.Context, d *desired) error {
 	}
 	c.configured, c.configuredAt = description, time.Now()
 	return nil
+}
+
+// checkBridge returns an error unless the integration bridge exists in the datapath. ovs-vsctl succeeds
+// even if ovs-vswitchd cannot create it.
+func checkBridge(ctx context.Context, s ovn.Switch) error {
+	rows, err := s.Select(ctx, "Interface", "name", "ofport")
+	for _, row := range rows {
+		if number, _ := row["ofport"].(float64); row.String("name") == s.Bridge && number > 0 {
+			return nil
+		}
+	}
+	return cmp.Or(err, fmt.Errorf("ovs-vswitchd cannot create the bridge %s; see its log", s.Bridge))
 }
 
 // settings returns the external_ids that ovn-controller reads.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/internal/testkit/wiring"
 )
 
@@ -33,7 +34,7 @@ func (o *OVN) Chassis(name string) *Chassis {
 	for bridge, port := range map[string]string{"br-phy": "underlay", "br-ex": "physical"} {
 		o.ctl(c.Switch, "add-br %[1]s -- set bridge %[1]s datapath_type=netdev -- add-port %[1]s %s", bridge, port)
 	}
-	o.ctl(c.Switch, "set open . external_ids:ovn-bridge-mappings=%s:br-ex", Physical)
+	o.ctl(c.Switch, "set open . external_ids:ovn-bridge-mappings=%q", Physical+":br-ex,"+tenantnet.Uplink(Physical)+":br-ex")
 	o.check(n.IP("link set underlay arp off", "address add "+c.Address+"/24 dev br-phy", "link set br-phy up"))
 	return c
 }

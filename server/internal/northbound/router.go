@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -109,7 +111,9 @@ func (p *projection) externalNetwork(e *external) {
 	if e == nil {
 		return
 	}
-	sw := p.addSwitch("berth-external."+e.name(), e.spec.GetPhysical())
+	uplink := proto.CloneOf(e.spec.GetPhysical())
+	uplink.Name = tenantnet.Uplink(uplink.GetName())
+	sw := p.addSwitch("berth-external."+e.name(), uplink)
 	for _, d := range []direction{ingress, egress} {
 		p.acl(sw, d, priorityInfrastructure, "allow", "nd") // its hop limit of 255 shows that it was not routed
 	}

@@ -174,7 +174,7 @@ func (s *Service) configure(next *berthv1.SyncOVNRequest) error {
 	if err := atomicfile.Write(s.configFile(), data, 0o600, atomicfile.SyncDir); err != nil {
 		return err
 	}
-	s.local = next
+	s.local = proto.CloneOf(next) // the leader passes its own status to its own server
 	select {
 	case s.configured <- struct{}{}:
 	default:
