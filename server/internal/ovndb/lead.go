@@ -21,7 +21,7 @@ const (
 	pollInterval  = 200 * time.Millisecond
 	checkInterval = 2 * time.Second
 	pruneInterval = 10 * time.Second
-	syncTimeout   = 10 * time.Second
+	syncTimeout   = time.Minute // a request may start four daemons
 	// grace is how long a cluster may be without a leader before it is created again. A single copy
 	// may be disconnected twice as long before it is replaced.
 	grace = 30 * time.Second
@@ -121,6 +121,9 @@ func (l *leader) cleanup(ctx context.Context, _ *berthv1.Resource, _ *berthv1.OV
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, server := range servers {
+		if !server.Alive {
+			continue
+		}
 		wg.Go(func() {
 			if _, err := l.cfg.Cluster.SyncOVN(ctx, server.ID, &berthv1.SyncOVNRequest{}); err != nil {
 				l.cfg.Log.Warn("cannot stop the OVN databases of a server", "server", server.Name, "error", err)

@@ -130,11 +130,11 @@ func (s *Service) Sync(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1
 	if _, err := netip.ParseAddr(q.GetAddress()); err != nil {
 		return nil, problem.New(problem.Invalid, "address", "%w", err)
 	}
-	steady := context.WithoutCancel(ctx) // every step has its own timeout
+	steady := context.WithoutCancel(ctx) // an interrupted step could leave half a file; each has its own timeout
 	if err := s.configure(&berthv1.SyncOVNRequest{Status: q.GetStatus(), Address: q.GetAddress()}); err != nil {
 		return &berthv1.SyncOVNResponse{Problem: err.Error()}, nil
 	}
-	if err := s.act(ctx, q); err != nil {
+	if err := s.act(steady, q); err != nil {
 		return nil, problem.New(problem.Unavailable, "", "%w", err)
 	}
 	resp := &berthv1.SyncOVNResponse{Installed: ovn.Central.Check() == nil, Connected: map[string]bool{}}

@@ -179,7 +179,7 @@ func (p *pass) found(ctx context.Context) (reason string) {
 		p.status.Founder, p.settling = candidates[p.foundings%len(candidates)].ID, true
 	case founder != nil && p.do(ctx, founder, &berthv1.SyncOVNRequest{Action: &berthv1.SyncOVNRequest_Create{Create: true}}):
 		p.status.Members = map[string]string{founder.ID: founder.address}
-	case founder == nil || p.lasted(grace, "founding"):
+	case p.lasted(grace, "founding", p.status.GetEpoch()):
 		newEpoch(p.status)
 	}
 	return creating
