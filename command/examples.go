@@ -46,6 +46,8 @@ var examples = map[string][]string{
 	"image import":  {"berth image import debian-12 debian-12-generic-amd64.qcow2"},
 
 	"network enable":  {"berth network enable", "berth network enable -underlay-mtu 9000"},
+	"network status":  {"berth network status shop"},
+	"network trace":   {"berth network trace 'shop.web[0]' 'shop.db[0]' 5432/tcp", "berth network trace 198.51.100.7 www 443/tcp"},
 	"network capture": {"berth network capture -duration 30s 3f0c2d11 web.pcap", "berth network capture -network back 3f0c2d11 | tcpdump -n -r - port 5432"},
 
 	"node list":          {`berth node list -filter 'status == "down"'`},

@@ -23,7 +23,7 @@ var watchable = []string{"list", "status", "info", "members", "queue", "explain"
 // namespacedLists are the commands that list the objects of a namespace.
 var namespacedLists = []string{
 	"status", "ps", "top", "queue", "events", "job list", "job status", "job periodic list", "alloc list", "alloc status",
-	"deployment list", "eval list", "service list", "var list", "volume list", "recycle list",
+	"deployment list", "eval list", "service list", "var list", "volume list", "recycle list", "network list", "network status",
 }
 
 // AddAllNamespacesFlag adds -A to a command that lists namespaced objects.

@@ -15,7 +15,7 @@ func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("network", "Manage tenant networks",
 		"Tenant networks are private networks that span nodes. Enable them once, then declare networks, routers, security groups and floating IPs with `berth apply`.",
-		a.enableCommand(),
+		a.enableCommand(), a.listCommand(), a.statusCommand(), a.traceCommand(),
 		a.captureCommand(),
 	)
 }

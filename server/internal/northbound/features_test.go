@@ -131,16 +131,13 @@ func TestPhysicalNetworks(t *testing.T) {
 		trunkTap.send(udpFrame(mac, broadcast, 0, "10.2.0.3", "10.2.0.200", 9, "honest"))
 	}), "forged")
 
-	t.Log("a workload cannot configure the other hosts")
+	t.Log("a workload cannot answer DHCP requests")
 	vTap := f.tap(v.netns, "eth0")
-	own, _ := net.ParseMAC(v.grant.GetMac())
-	advertisement := slices.Concat[[]byte]([]byte{0x33, 0x33, 0, 0, 0, 1}, own, []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 24, 58, 255},
-		net.ParseIP("fd00:9::3"), net.ParseIP("ff02::1"), []byte{134, 0, 0, 0}, make([]byte, 12), []byte{99, 1}, []byte("forged"))
-	f.wantNone(f.tap(on100, "eth0").until("honest", func() {
-		vTap.send(advertisement)
-		vTap.send(udpFrame(own.String(), broadcast, 0, "10.1.0.3", "255.255.255.255", 68, "forged"))
-		vTap.send(udpFrame(own.String(), broadcast, 0, "10.1.0.3", "255.255.255.255", 9, "honest"))
-	}), "forged")
+	frames := f.tap(on100, "eth0").until("honest", func() {
+		vTap.send(udpFrame(v.grant.GetMac(), broadcast, 0, "10.1.0.3", "255.255.255.255", 68, "forged"))
+		vTap.send(udpFrame(v.grant.GetMac(), broadcast, 0, "10.1.0.3", "255.255.255.255", 9, "honest"))
+	})
+	f.wantNone(frames, "forged")
 
 	t.Log("the router gets a gateway, and the network another VLAN")
 	f.set("", "public", publicNetwork(300))

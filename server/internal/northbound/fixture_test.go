@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -142,12 +144,15 @@ func (f *fixture) eventually(get func() string, want string) {
 // wantStatus waits for "ready", or a part of the reason.
 func (f *fixture) wantStatus(kind, namespace, name, want string) {
 	f.Helper()
+	if want == "ready" {
+		want = "<ready>"
+	}
 	f.eventually(func() string {
 		if r := f.get(kind, namespace, name); r.GetStatus().GetObservedGeneration() == r.GetGeneration() {
 			return cmp.Or(r.GetStatus().GetReason(), "<ready>")
 		}
 		return "pending"
-	}, strings.Replace(want, "ready", "<ready>", 1))
+	}, want)
 }
 
 // settle waits until the database has all earlier changes. The projector sees changes in order.
@@ -188,6 +193,17 @@ func (f *fixture) startChassis(ids ...string) {
 	for _, id := range ids {
 		f.chassis[id] = f.ovn.Chassis(id)
 		f.node(id, "up", nil)
+		f.Cleanup(func() { // OVN ignores an ACL that does not parse
+			logs, _ := filepath.Glob(f.chassis[id].Dir + "/*controller*.log")
+			for _, path := range logs {
+				if text, _ := os.ReadFile(path); strings.Contains(string(text), "error parsing") {
+					f.Errorf("%s:\n%s", path, text)
+				}
+			}
+			if len(logs) == 0 {
+				f.Error("ovn-controller has no log")
+			}
+		})
 	}
 }
 

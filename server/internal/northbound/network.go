@@ -95,9 +95,8 @@ func (p *projection) defaultRules(n *network, sw ref) {
 	}
 	p.acl(all, egress, priorityInfrastructure, allow, out, "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67")
 	p.acl(all, egress, priorityInfrastructure, allow, out, "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
-	if n.spec.GetPhysical() != nil { // other hosts share it, so a workload must not configure them
-		p.acl(all, egress, priorityGuard, drop, out, "(ip4 && udp.dst == 68 || ip6 && udp.dst == 546)")
-		p.acl(all, egress, priorityGuard, drop, out, "nd_ra").Options = afterLoadBalancing // the first stage passes all of ND
+	if n.spec.GetPhysical() != nil { // other hosts share it, so a workload must not answer their DHCP requests
+		p.acl(all, egress, priorityGuard, drop, out, "udp.dst == {68, 546}")
 	}
 	if n.spec.GetPhysical().GetTrunk() {
 		p.acl(all, ingress, priorityInfrastructure, stateless, in, "vlan.present")
