@@ -18,8 +18,8 @@ import (
 // input or busy computing does not notice its cancelled context, and is then abandoned.
 const interruptGrace = 750 * time.Millisecond
 
-// slowToStop lists the commands, other than daemons, that undo changes to the host after a signal.
-var slowToStop = []string{"berth bench", "berth machine ramdisk"}
+// slowToStop lists the commands, other than daemons, that undo changes to the host or save a file after a signal.
+var slowToStop = []string{"berth bench", "berth machine ramdisk", "berth network capture"}
 
 // NeedsTimeToStop reports whether a command must never be abandoned.
 func NeedsTimeToStop(cmd *cobra.Command) bool {
