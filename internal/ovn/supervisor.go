@@ -64,7 +64,7 @@ func (s *Supervisor) Ensure(ctx context.Context, d Daemon) error {
 	case pid != 0 && !h.hung(ctx, d):
 		return nil
 	case time.Since(h.started) < h.delay:
-		return errors.Join(h.err, h.crashed(d))
+		return h.reason(d)
 	case len(record) > 0:
 		s.Log.Warn("restarting a daemon that has exited or hung", "daemon", d.Name, "log", d.LogFile())
 		Restarts.WithLabelValues(d.Name).Inc()
@@ -82,10 +82,11 @@ func (s *Supervisor) Ensure(ctx context.Context, d Daemon) error {
 	return h.err
 }
 
-// crashed describes a daemon that started and has exited again.
-func (h *history) crashed(d Daemon) error {
+// reason explains why a daemon waits for its next start. The error is not wrapped, so that a caller does
+// not take it for a new failure.
+func (h *history) reason(d Daemon) error {
 	if h.err != nil {
-		return nil
+		return errors.New(h.err.Error())
 	}
 	return errors.New(d.Name + " keeps exiting; see " + d.LogFile())
 }

@@ -29,9 +29,10 @@ type transaction []string
 
 func (t *transaction) add(words ...string) { *t = append(append(*t, "--"), words...) }
 
+// commit has a short timeout, because no daemon is restarted while it waits for one that has died.
 func (t transaction) commit(ctx context.Context, s ovn.Switch) (err error) {
 	if len(t) > 0 {
-		_, err = s.Ctl(ctx, t...)
+		_, err = s.Ctl(ctx, append([]string{"--timeout=3"}, t...)...)
 	}
 	return err
 }
