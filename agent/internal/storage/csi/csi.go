@@ -18,13 +18,13 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-const (
-	// Root holds a directory for each plugin, which the plugin's task sees at the same path.
-	Root = "/run/berth/csi"
-	// handleID is the key of the plugin's volume ID in a handle. The keys of the volume's context
-	// follow handleContext.
-	handleID, handleContext = "volume_id", "context/"
-)
+// handleID is the key of the plugin's volume ID in a handle. The keys of the volume's context follow
+// handleContext.
+const handleID, handleContext = "volume_id", "context/"
+
+// pluginsDir holds a directory for each plugin, which the plugin's task sees at the same path. Tests
+// replace it.
+var pluginsDir = "/run/berth/csi"
 
 // Backend implements storage.Backend.
 type Backend struct {
@@ -40,10 +40,9 @@ var (
 )
 
 // New returns the backend of a pool, without accessing it.
-func New(pool storage.Pool) (*Backend, error) { return NewAt(pool, Root) }
+func New(pool storage.Pool) (*Backend, error) { return newAt(pool, pluginsDir) }
 
-// NewAt is like New, but finds the plugin under another directory than Root.
-func NewAt(pool storage.Pool, root string) (*Backend, error) {
+func newAt(pool storage.Pool, root string) (*Backend, error) {
 	job := pool.Spec.GetCsi().GetPlugin()
 	if strings.Count(job, "/") != 1 || !filepath.IsLocal(job) || filepath.Clean(job) != job {
 		return nil, problem.New(problem.Invalid, "csi.plugin", "invalid job %q", job).WithRemedy("use NAMESPACE/NAME")

@@ -23,7 +23,7 @@ func must(t testing.TB, err error) {
 var poolSpec = &berthv1.StoragePool{Csi: &berthv1.CSIPool{Plugin: "default/csi"}}
 
 func backendAt(t *testing.T, root string) *Backend {
-	b, err := NewAt(storage.Pool{NodeID: root, Spec: poolSpec}, root)
+	b, err := newAt(storage.Pool{NodeID: root, Spec: poolSpec}, root)
 	must(t, err)
 	return b
 }

@@ -31,11 +31,13 @@ var (
 	_ storage.Lister = (*Backend)(nil)
 )
 
-// New returns the backend of a pool, without accessing it.
-func New(pool storage.Pool) (*Backend, error) { return NewAt(pool, "/sys", "/dev") }
+// sysDir and devDir are where LUNs are found. Tests replace them.
+var sysDir, devDir = "/sys", "/dev"
 
-// NewAt is like New, but finds the LUNs in other directories than /sys and /dev.
-func NewAt(pool storage.Pool, sys, dev string) (*Backend, error) {
+// New returns the backend of a pool, without accessing it.
+func New(pool storage.Pool) (*Backend, error) { return newAt(pool, sysDir, devDir) }
+
+func newAt(pool storage.Pool, sys, dev string) (*Backend, error) {
 	if len(pool.Credentials) > 0 {
 		return nil, problem.New(problem.Invalid, "credentials", "a pool of LUNs takes no credentials").WithRemedy("set CHAP secrets in /etc/iscsi/iscsid.conf on each node")
 	}

@@ -45,7 +45,7 @@ func (a *array) set(t *testing.T, path, value string) {
 }
 
 func (a *array) backend(t *testing.T) *Backend {
-	b, err := NewAt(storage.Pool{NodeID: a.dev, Spec: &berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: a.wwids}}}, a.sys, a.dev)
+	b, err := newAt(storage.Pool{NodeID: a.dev, Spec: &berthv1.StoragePool{Lun: &berthv1.LUNPool{Wwids: a.wwids}}}, a.sys, a.dev)
 	must(t, err)
 	return b
 }

@@ -1,0 +1,28 @@
+package csi
+
+import (
+	"cmp"
+	"os"
+	"testing"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// pluginsEnv passes the plugin's directory to the agents of the crash tests.
+const pluginsEnv = "BERTH_TEST_CSI_DIR"
+
+// InheritPlugin selects the plugin of the parent process, if it has one.
+func InheritPlugin() { pluginsDir = cmp.Or(os.Getenv(pluginsEnv), pluginsDir) }
+
+// StartPool starts a plugin that New finds. The test fails if a volume or snapshot remains in it.
+func StartPool(t *testing.T) *berthv1.PoolAccess {
+	t.Setenv(pluginsEnv, t.TempDir())
+	InheritPlugin()
+	p := startPlugin(t, pluginsDir, "none")
+	t.Cleanup(func() {
+		if left, _ := os.ReadDir(p.dir); len(left) > 0 {
+			t.Errorf("the plugin still has %v", left)
+		}
+	})
+	return &berthv1.PoolAccess{Name: "plugin", Spec: poolSpec}
+}
