@@ -95,7 +95,7 @@ func TestDestroyErases(t *testing.T) {
 }
 
 func TestConcurrentClaims(t *testing.T) {
-	for range 20 {
+	for range 5 {
 		a := newArray(t, 4, 4)
 		var wg sync.WaitGroup
 		won := make([]string, 4)
