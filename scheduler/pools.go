@@ -37,6 +37,7 @@ func (g *Group) WithVolumes(bound []*BoundVolume) *Group {
 		}
 	}
 	c.checks.computeKey()
+	c.compileDomains() // a partition holds only the nodes that pass the checks
 	c.req = g.req.WithVolumes(grants)
 	return &c
 }
