@@ -23,6 +23,8 @@ type Pool struct {
 	Access *berthv1.PoolAccess
 	// Snapshots, Lists and Fences enable the cases for these capabilities.
 	Snapshots, Lists, Fences bool
+	// OnlyThin is set if the pool refuses thick volumes.
+	OnlyThin bool
 }
 
 // fixture is one case's node, with volumes that are destroyed afterwards.
@@ -173,7 +175,10 @@ func testFilesystem(t *testing.T, f *fixture) {
 }
 
 func testFull(t *testing.T, f *fixture) {
-	v, other := f.create(&berthv1.VolumeSpec{SizeMib: 16}), f.create(&berthv1.VolumeSpec{SizeMib: 16, Thick: true})
+	if f.OnlyThin {
+		f.refused(problem.Unsupported, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_create, Access: f.declare(&berthv1.VolumeSpec{SizeMib: 16, Thick: true})}, nil)
+	}
+	v, other := f.create(&berthv1.VolumeSpec{SizeMib: 16}), f.create(&berthv1.VolumeSpec{SizeMib: 16, Thick: !f.OnlyThin})
 	dir := f.Use(Claim("a", v)).Dir
 	size, data := sizeMiB(t, dir), random(1<<20)
 	if err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, (size+1)<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
