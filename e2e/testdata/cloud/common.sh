@@ -12,7 +12,7 @@ sbctl() { ovn-sbctl -t 5 --no-leader-only --db="unix:$(databases "${VIA:-h1}")/s
 crash() { for file in "${@:2}"; do cloudlab on "$1" kill -9 "$(cat "$file")"; done; }
 doctor() { cloudlab on "$1" berth doctor -role "$2" -config "$LAB/$1/$2.d" -config "$LAB/config"; }
 healthy() {
-	for host in ${*:-h1 h2 h3}; do
+	for host in "$@"; do
 		until_true prints '^ok +ovn server +both' doctor "$host" server
 		until_true prints '^ok +ovn node +connected' doctor "$host" agent
 	done

@@ -36,7 +36,7 @@ berth operator keyring rotate
 renewed() { ! cmp -s "$(chassis h2)/chassis.pem" "$LAB/node.pem"; }
 until_true renewed
 [ "$(ovn_status authority)" != "$old" ] || fail 'the authority is unchanged'
-healthy
+healthy h1 h2 h3
 flowing
 accepts_new_ports h1
 until_true as "$(chassis h2)/chassis.pem" nodes ovn-sbctl 6642 show
@@ -45,7 +45,7 @@ if as "$LAB/node.pem" nodes ovn-sbctl 6642 show; then fail 'the old certificate 
 say 'The databases connect to each other with the new certificates'
 epoch=$(ovn_status epoch)
 crash h1 "$(databases h1)"/*bound.pid
-healthy
+healthy h1 h2 h3
 accepts_new_ports h1
 [ "$(ovn_status epoch)" = "$epoch" ] || fail 'the databases were rebuilt'
 say Done

@@ -40,7 +40,7 @@ openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=own -keyout "$LAB/own/key" -
 for db in nb sb; do
 	ovsdb-tool create "$LAB/own/$db" "$share/ovn/ovn-$db.ovsschema"
 	[ $db = nb ] && remote=pssl:6641:192.0.2.254 || remote=ptcp:6642:192.0.2.254
-	ovsdb-server "${daemon[@]::3}" --remote=$remote --remote="punix:$LAB/own/$db.sock" -p "$LAB/own/key" -c "$LAB/own/cert" -C "$LAB/own/cert" "$LAB/own/$db"
+	ovsdb-server "${daemon[@]::3}" --remote="$remote" --remote="punix:$LAB/own/$db.sock" -p "$LAB/own/key" -c "$LAB/own/cert" -C "$LAB/own/cert" "$LAB/own/$db"
 done
 ovn-northd "${daemon[@]}" --ovnnb-db="unix:$LAB/own/nb.sock" --ovnsb-db="unix:$LAB/own/sb.sock"
 unset OVS_RUNDIR OVN_RUNDIR

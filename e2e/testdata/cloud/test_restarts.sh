@@ -12,13 +12,13 @@ for host in h1 h2 h3; do for role in agent server; do SIGNAL=KILL cloudlab stop 
 flowing
 until_true outside_reaches
 for host in h1 h2 h3; do for role in server agent; do cloudlab start $host $role; done; done
-healthy
+healthy h1 h2 h3
 accepts_new_ports h1
 [ "$before" = "$(cat "$LAB"/h*/{agent,server/server}/ovn/*.pid)" ] || fail 'a daemon was restarted'
 
 say 'Every daemon crashes'
 for host in h1 h2 h3; do crash $host "$(databases $host)"/*.pid "$(chassis $host)"/*.pid; done
-healthy
+healthy h1 h2 h3
 flowing
 until_true outside_reaches
 
@@ -27,7 +27,7 @@ rm "$(databases h2)/southbound.db"
 dd if=/dev/urandom of="$(databases h3)/northbound.db" bs=512 count=1 conv=notrunc status=none
 crash h3 "$(databases h3)/northbound.pid"
 until_true test -e "$(databases h2)/southbound.db" -a -e "$(databases h3)/northbound.db.corrupt"
-healthy
+healthy h1 h2 h3
 until_true members h1 3
 [ "$(ovn_status epoch)" = "$epoch" ] || fail 'the databases were rebuilt'
 flowing
@@ -37,7 +37,7 @@ berth operator snapshot save "$LAB/backup"
 rm "$LAB"/h*/server/server/ovn/{north,south}bound.db
 rebuilt() { [ "$(ovn_status epoch)" != "$epoch" ]; }
 until_true rebuilt
-healthy
+healthy h1 h2 h3
 flowing
 until_true outside_reaches
 accepts_new_ports h1
@@ -45,7 +45,7 @@ accepts_new_ports h1
 say 'A backup from before the rebuild is restored'
 berth operator snapshot restore -yes "$LAB/backup"
 until_true rebuilt
-healthy
+healthy h1 h2 h3
 flowing
 accepts_new_ports h1
 

@@ -1,4 +1,4 @@
-# shellcheck shell=dash
+# shellcheck shell=dash disable=SC2016 # tasks expand their own scripts
 # Two nodes on the kernel datapath: "host", and "far" in a network namespace that is also the outside.
 mkdir -p /usr /ovn
 for tag in usr ovn; do mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 $tag /$tag || fail "mounting /$tag"; done
@@ -35,7 +35,7 @@ expect 'host +ready' berth node status
 expect 'kernel datapath: 2' berth network enable -wait 5m
 expect 'eth0 has the address 192.0.2.1' berth node status -json host
 
-job() { # job NAME SCRIPT
+job() { # job NODE ADDRESS SCRIPT
 	cat <<END
 job "$1" {
   constraint {
@@ -91,7 +91,7 @@ expect '^300000' nsenter -n/run/netns/outside sh -c 'nc -w 10 203.0.113.19 8080 
 expect 'genev_sys_6081' ovs-dpctl show
 if logs host | grep 'and [1-9]'; then fail 'a closed port answered'; fi
 
-berth job stop -purge -yes host && berth job stop -purge -yes far || fail 'stopping the jobs'
+for name in host far; do berth job stop -purge -yes $name || fail "stopping $name"; done
 for object in floating_ip:web security_group:web network:private external_network:public ovn:default; do
 	expect 'not found|no .* named' sh -c "berth delete -yes ${object%:*} ${object#*:}; berth get ${object%:*} ${object#*:}"
 done
