@@ -20,6 +20,7 @@ import { Jobs } from "./pages/job/Jobs";
 import { NewJob } from "./pages/job/NewJob";
 import { Machine } from "./pages/machine/Machine";
 import { Machines } from "./pages/machine/Machines";
+import { Networks } from "./pages/network/Networks";
 import { Node } from "./pages/node/Node";
 import { Nodes } from "./pages/node/Nodes";
 import { Overview } from "./pages/Overview";
@@ -32,7 +33,8 @@ import { NewResource } from "./pages/resource/ResourceEditor";
 import { Kinds, Resources } from "./pages/resource/Resources";
 import { Service, Services } from "./pages/service/Services";
 import { Variables } from "./pages/Variables";
-import { Volumes } from "./pages/Volumes";
+import { Volume } from "./pages/volume/Volume";
+import { Volumes } from "./pages/volume/Volumes";
 
 /** menu lists the pages by section. Some need a cluster capability. */
 const menu: Record<string, [path: string, name: string, capability?: string][]> = {
@@ -46,6 +48,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/jobs", "Jobs"],
     ["/allocs", "Allocations"],
     ["/services", "Services"],
+    ["/networks", "Networks"],
     ["/queue", "Queue"],
     ["/quotas", "Quotas"],
   ],
@@ -205,6 +208,10 @@ function Content() {
         <Route path="/quotas" component={Quotas} />
         <Route path="/images" component={Images} />
         <Route path="/volumes" component={Volumes} />
+        <Route path="/volumes/:namespace/:name">
+          {({ namespace, name }) => <Volume namespace={namespace} name={name} />}
+        </Route>
+        <Route path="/networks" component={Networks} />
         <Route path="/recycle" component={Recycle} />
         <Route path="/variables" component={Variables} />
         <Route>

@@ -46,6 +46,7 @@ function Quota({ name }: { name: string }) {
           {meter("CPU threads", milli, used?.cpu_milli, quota?.cpu_milli)}
           {meter("Memory", mib, used?.memory_mib, quota?.memory_mib)}
           {meter("Disk", mib, used?.disk_mib, quota?.disk_mib)}
+          {meter("Volumes", mib, used?.storage_mib, quota?.storage_mib)}
           {meter("Allocations", count, used?.allocs, quota?.allocs)}
           {Object.keys({ ...used?.devices_milli, ...quota?.devices_milli }).map((kind) =>
             meter(`Devices: ${kind}`, milli, used?.devices_milli[kind], quota?.devices_milli[kind]),

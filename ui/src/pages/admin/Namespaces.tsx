@@ -17,6 +17,7 @@ const amounts = [
   { key: "cpu_milli", label: "CPU threads", scale: 1000, format: (n?: string) => `${milli(n)} CPU` },
   { key: "memory_mib", label: "Memory (MiB)", scale: 1, format: (n?: string) => `${mib(n)} memory` },
   { key: "disk_mib", label: "Disk (MiB)", scale: 1, format: (n?: string) => `${mib(n)} disk` },
+  { key: "storage_mib", label: "Volumes (MiB)", scale: 1, format: (n?: string) => `${mib(n)} of volumes` },
   { key: "allocs", label: "Allocations", scale: 1, format: (n?: string) => `${count(n)} allocations` },
 ] as const;
 

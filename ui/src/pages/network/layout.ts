@@ -1,0 +1,120 @@
+import type { Api } from "../../api/types";
+import { resourceUrl, allocUrl } from "../../routes";
+import { stateOf } from "../resource/kind";
+
+type Resource = Api<"Resource">;
+
+export interface Box {
+  id: string;
+  kind: string;
+  name: string;
+  lines: string[];
+  href?: string;
+  /** state is that of a resource, and empty for other boxes. */
+  state: string;
+  column: number;
+  /** y is the top edge. */
+  y: number;
+}
+
+export interface Edge {
+  from: Box;
+  to: Box;
+  dashed?: boolean;
+}
+
+export const boxWidth = 210;
+export const columnWidth = 260;
+export const lineHeight = 16;
+export const heightOf = (box: Box) => 44 + box.lines.length * lineHeight;
+
+const gap = 12;
+/** maxInstances is the number of instances that are drawn for one network. */
+const maxInstances = 12;
+
+const field = (object: unknown, name: string) => (object as Record<string, unknown> | undefined)?.[name];
+const strings = (object: unknown, name: string) => [field(object, name) ?? []].flat() as string[];
+
+export interface Inventory {
+  networks: Resource[];
+  routers: Resource[];
+  floatingIps: Resource[];
+  attachments: Api<"Attachment">[];
+}
+
+/** layOut arranges one namespace in four columns: external networks, routers, networks and instances. */
+export function layOut({ networks, routers, floatingIps, attachments }: Inventory) {
+  const boxes = new Map<string, Box>();
+  const edges: Edge[] = [];
+  const bottoms = [0, 0, 0, 0];
+  /** add places a new box as close to the height y as its column allows, or returns the existing one. */
+  const add = (column: number, y: number, kind: string, name: string, rest: Partial<Box> = {}): Box => {
+    const id = rest.id ?? `${kind}/${name}`;
+    const box = boxes.get(id) ?? {
+      id,
+      kind,
+      name,
+      lines: [],
+      state: "",
+      column,
+      y: Math.max(y, bottoms[column] ?? 0),
+      ...rest,
+    };
+    if (!boxes.has(id)) bottoms[column] = box.y + heightOf(box) + gap;
+    boxes.set(id, box);
+    return box;
+  };
+  const about = (r: Resource) => ({ href: resourceUrl(r), state: stateOf(r) });
+  const addRouter = (r: Resource, y: number) => {
+    const id = `router of ${r.kind}/${r.name}`;
+    const known = boxes.has(id);
+    const router = add(1, y, "router", r.name, {
+      id,
+      lines: strings(r.status?.details, "external_addresses"),
+      ...about(r),
+    });
+    for (const name of known ? [] : strings(r.spec, "gateway")) {
+      const lines = floatingIps
+        .filter((ip) => field(ip.spec, "external_network") === name)
+        .map((ip) => `${strings(ip.status?.details, "address").join()} ${ip.name}`);
+      edges.push({ from: add(0, router.y, "external network", name, { lines }), to: router });
+    }
+    return router;
+  };
+
+  const routerOf = (network: Resource) =>
+    field(network.spec, "gateway") ? network : routers.find((r) => strings(r.spec, "networks").includes(network.name));
+  for (const n of networks.toSorted((a, b) => (routerOf(a)?.name ?? "").localeCompare(routerOf(b)?.name ?? ""))) {
+    const members = attachments.filter((a) => a.grant?.network === n.name);
+    const network = add(2, bottoms[3] ?? 0, "network", n.name, { lines: strings(n.spec, "subnets"), ...about(n) });
+    const router = routerOf(n);
+    if (router) edges.push({ from: addRouter(router, network.y), to: network });
+    for (const a of members.slice(0, maxInstances)) {
+      const rest = {
+        id: `${a.grant?.port}/${a.alloc_id}`,
+        lines: a.grant?.addresses ?? [],
+        href: a.alloc_id && allocUrl(a.alloc_id),
+      };
+      edges.push({
+        from: network,
+        to: add(3, network.y, a.node_name ? `on ${a.node_name}` : "reserved", a.instance, rest),
+      });
+    }
+    if (members.length > maxInstances) {
+      const rest = add(3, network.y, "instances", `${members.length - maxInstances} more`, { id: `more/${n.name}` });
+      edges.push({ from: network, to: rest });
+    }
+  }
+  for (const r of routers) {
+    const router = addRouter(r, 0);
+    for (const name of strings(r.spec, "peers")) {
+      const local = routers.find((other) => name === other.name || name === `${other.namespace}/${other.name}`);
+      edges.push({
+        from: local ? addRouter(local, 0) : add(0, router.y, "peer router", name),
+        to: router,
+        dashed: true,
+      });
+    }
+  }
+  return { boxes: [...boxes.values()], edges, height: Math.max(...bottoms) };
+}

@@ -1,0 +1,191 @@
+import { Link } from "wouter";
+import { api, polled, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import type { Need } from "../../auth/session";
+import { Action, Field } from "../../components/Action";
+import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
+import { Load, Warnings } from "../../components/Load";
+import { byId, byName, Table } from "../../components/Table";
+import { bytes, mib, num, time } from "../../format";
+import { allocUrl, nodeUrl } from "../../routes";
+
+type Props = { volume: Api<"Volume"> };
+
+const needOf = (volume: Api<"Volume">): Need => ["storage", volume.namespace];
+
+/** Volume shows a volume in a storage pool. */
+export function Volume({ namespace, name }: { namespace: string; name: string }) {
+  const query = useQuery(
+    "get",
+    "/v1/volumes/{name}",
+    { params: { path: { name }, query: { namespace } } },
+    { refetchInterval: 15_000 },
+  );
+  return (
+    <Load query={query}>
+      {(volume) => {
+        const { spec, state } = volume;
+        return (
+          <Page title={name} status={<Badge status={volume.status} />} actions={spec && <Grow volume={volume} />}>
+            <Warnings
+              warnings={[volume.status_reason, state?.snapshot_error ?? "", state?.backup_error ?? ""].filter(Boolean)}
+            />
+            <div className="card stack">
+              <Facts
+                facts={{
+                  Namespace: namespace,
+                  Pool: state?.pool,
+                  Node: volume.node_id && <Link href={nodeUrl(volume.node_id)}>{volume.node_name}</Link>,
+                  Content: spec?.content,
+                  Encrypted: spec?.encrypted && "yes",
+                  "Snapshot schedule": spec?.snapshot?.schedule,
+                  "Backup schedule": spec?.backup?.schedule,
+                  "Newest backup": time(state?.last_backup?.create_time),
+                  "Used by": volume.claims.length > 0 && <Claims volume={volume} />,
+                }}
+              />
+              {state && (
+                <Meter
+                  used={state.used_mib}
+                  total={state.size_mib}
+                  label={`${mib(state.used_mib)} of ${mib(state.size_mib)} used`}
+                />
+              )}
+            </div>
+            {spec && <Snapshots volume={volume} />}
+            {spec?.backup && <Backups volume={volume} />}
+          </Page>
+        );
+      }}
+    </Load>
+  );
+}
+
+export const Claims = ({ volume }: Props) =>
+  volume.claims.map((c) => (
+    <p key={c.alloc_id}>
+      <Link href={allocUrl(c.alloc_id)}>{c.alloc_name}</Link> ({c.access})
+    </p>
+  ));
+
+function Grow({ volume }: Props) {
+  const { name, namespace, spec } = volume;
+  const size = num(spec?.size_mib);
+  return (
+    <Action
+      label="Grow"
+      title={`Grow volume ${name}`}
+      need={needOf(volume)}
+      run={(form) =>
+        api.PUT("/v1/volumes/{name}", {
+          params: { path: { name } },
+          body: { namespace, previous: spec, spec: { ...spec, size_mib: form("size") } },
+        })
+      }
+    >
+      <p>A volume cannot shrink afterwards.</p>
+      <Field label="Size in MiB" name="size" type="number" required min={size} defaultValue={size} />
+    </Action>
+  );
+}
+
+function Snapshots({ volume }: Props) {
+  const { name, namespace } = volume;
+  const need = needOf(volume);
+  const create = (
+    <Action
+      label="Take snapshot"
+      title={`Take a snapshot of ${name}`}
+      need={need}
+      run={(form) =>
+        api.POST("/v1/volumes/{name}/snapshots", {
+          params: { path: { name } },
+          body: { namespace, item: form("item") },
+        })
+      }
+    >
+      <Field label="Name" name="item" required />
+    </Action>
+  );
+  return (
+    <Card title="Snapshots" actions={create}>
+      <Table
+        rows={volume.state?.snapshots ?? []}
+        id={byName}
+        empty="No snapshots."
+        columns={{
+          Name: (s) => s.name,
+          Created: (s) => time(s.create_time),
+          Size: (s) => mib(s.size_mib),
+          Actions: ({ name: item }) => (
+            <div className="row">
+              <Action
+                label="Revert"
+                tone="danger"
+                title={`Revert ${name} to ${item}?`}
+                need={need}
+                run={() =>
+                  api.POST("/v1/volumes/{name}/snapshots/{item}/revert", {
+                    params: { path: { name, item } },
+                    body: { namespace },
+                  })
+                }
+              >
+                <p>Everything that was written after the snapshot is permanently lost.</p>
+              </Action>
+              <Action
+                label="Delete"
+                tone="danger"
+                title={`Delete snapshot ${item}?`}
+                need={need}
+                run={() =>
+                  api.DELETE("/v1/volumes/{name}/snapshots/{item}", {
+                    params: { path: { name, item }, query: { namespace } },
+                  })
+                }
+              >
+                <p>The snapshot is permanently deleted.</p>
+              </Action>
+            </div>
+          ),
+        }}
+      />
+    </Card>
+  );
+}
+
+function Backups({ volume }: Props) {
+  const { name, namespace } = volume;
+  const backups = useQuery(
+    "get",
+    "/v1/volumes/{name}/backups",
+    { params: { path: { name }, query: { namespace } } },
+    polled(60_000),
+  );
+  const create = (
+    <Action
+      label="Back up now"
+      need={needOf(volume)}
+      run={() => api.POST("/v1/volumes/{name}/backups", { params: { path: { name } }, body: { namespace } })}
+    />
+  );
+  return (
+    <Card title="Backups" actions={create}>
+      <Load query={backups}>
+        {({ backups }) => (
+          <Table
+            rows={backups}
+            id={byId}
+            empty="No backups."
+            columns={{
+              ID: (b) => b.id,
+              Created: (b) => time(b.create_time),
+              Size: (b) => mib(b.size_mib),
+              Uploaded: (b) => bytes(b.uploaded_bytes),
+            }}
+          />
+        )}
+      </Load>
+    </Card>
+  );
+}

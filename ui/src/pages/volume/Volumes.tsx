@@ -1,0 +1,110 @@
+import { Link } from "wouter";
+import { api, useQuery } from "../../api/client";
+import { useCan } from "../../auth/session";
+import { Action, Choice, Field } from "../../components/Action";
+import { Badge, Page } from "../../components/layout";
+import { listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { Table } from "../../components/Table";
+import { mib } from "../../format";
+import { nodeUrl, volumeUrl } from "../../routes";
+import { DeletedVolumes } from "./DeletedVolumes";
+import { Pools } from "./Pools";
+import { Claims } from "./Volume";
+
+export function Volumes() {
+  const namespace = useNamespace();
+  const can = useCan();
+  const volumes = useQuery(
+    "get",
+    "/v1/volumes",
+    { params: { query: { ...useList(["name", "node_name"]), namespace } } },
+    listOptions,
+  );
+  const create = (
+    <Action
+      label="Create"
+      tone="primary"
+      title="Create a volume"
+      need={["storage", namespace]}
+      run={(form) => {
+        const sized = form("size") || form("pool") || form("content") === "disk";
+        const spec = sized
+          ? { size_mib: form("size") || "0", pool: form("pool"), content: form("content") }
+          : undefined;
+        return api.POST("/v1/volumes", {
+          body: { name: form("name"), namespace: form("namespace"), node: form("node"), spec },
+        });
+      }}
+    >
+      <Field label="Name" name="name" required />
+      <Field label="Namespace" name="namespace" required defaultValue={namespace === "*" ? "default" : namespace} />
+      <Field label="Size in MiB" name="size" type="number" min={1} placeholder="Empty: a directory without a limit" />
+      <Field label="Pool" name="pool" placeholder="local" />
+      <Choice label="Content" name="content" options={{ filesystem: "Filesystem for tasks", disk: "Disk for VMs" }} />
+      <Field label="Node" name="node" placeholder="For a volume that is not in a shared pool" />
+    </Action>
+  );
+  return (
+    <Page title="Volumes" actions={create}>
+      <div className="row">
+        <Search label="Search volumes" />
+        <NamespaceFilter />
+      </div>
+      <Load query={volumes}>
+        {(page) => (
+          <div className="card stack">
+            <Table
+              rows={page.volumes}
+              id={(v) => `${v.namespace}/${v.name}/${v.node_id}`}
+              empty="No volumes match."
+              columns={{
+                Name: (v) => (v.spec ? <Link href={volumeUrl(v.namespace, v.name)}>{v.name}</Link> : v.name),
+                Namespace: (v) => v.namespace || "all",
+                Type: (v) => v.spec?.content ?? v.type,
+                Pool: (v) => v.state?.pool ?? "",
+                Size: (v) => (v.spec ? mib(v.spec.size_mib) : "unlimited"),
+                Status: (v) => (
+                  <>
+                    <Badge status={v.status} /> {v.status_reason}
+                  </>
+                ),
+                Node: (v) => v.node_id && <Link href={nodeUrl(v.node_id)}>{v.node_name}</Link>,
+                "Used by": (v) => <Claims volume={v} />,
+                Actions: (v) =>
+                  v.type === "named" && (
+                    <Action
+                      label="Delete"
+                      tone="danger"
+                      title={`Delete volume ${v.name}?`}
+                      need={["storage", v.namespace]}
+                      run={() =>
+                        api.DELETE("/v1/volumes/{name}", {
+                          params: { path: { name: v.name }, query: { namespace: v.namespace, node: v.node_id } },
+                        })
+                      }
+                    >
+                      <p>
+                        {v.spec
+                          ? "The volume moves to the recycle bin, and is destroyed when its retention expires."
+                          : `All files in ${v.namespace}/${v.name} on ${v.node_name} are permanently deleted.`}
+                      </p>
+                    </Action>
+                  ),
+              }}
+              sortBy={{
+                Name: (v) => v.name,
+                Size: (v) => Number(v.spec?.size_mib ?? Infinity),
+                Status: (v) => v.status,
+                Node: (v) => v.node_name,
+              }}
+            />
+            <Pager next={page.next_page_token} />
+          </div>
+        )}
+      </Load>
+      <DeletedVolumes namespace={namespace} />
+      {can("cluster-read") && <Pools />}
+    </Page>
+  );
+}
