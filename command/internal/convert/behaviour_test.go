@@ -89,12 +89,24 @@ func TestComposeBehaviour(t *testing.T) {
 		{input: "}\n  b: {image: postgres, tmpfs: /var/lib/postgresql/data}", lacks: "volume"},
 		{input: "volumes: [/cache], scale: 2}", has: `subpath = "${BERTH_ALLOC_INDEX}"`},
 		{input: "volumes: [\"vol:/v\"]}\nvolumes: {vol: {driver_opts: {type: nfs, o: addr=n, device: \":/x\"}}}", has: `type = "host"`, lacks: "populate"},
-		{input: "labels: {com.centurylinklabs.watchtower.enable: true, traefik.enable: true}}", differs: "no longer updated"},
+		{input: "labels: {com.centurylinklabs.watchtower.enable: true, traefik.enable: true}}"},
+		{input: "labels: {com.centurylinklabs.watchtower.monitor-only: true}}", differs: "no replacement"},
+		{input: "}\n  b: {image: containrrr/watchtower, volumes: [\"/var/run/docker.sock:/var/run/docker.sock\"]}", lacks: "watchtower"},
+		{input: "}\n  b: {image: containrrr/watchtower, environment: {WATCHTOWER_NOTIFICATION_URL: u}}", differs: "notifications"},
+		{input: "restart: always, labels: [autoheal=true], healthcheck: {test: ok}}", has: `on = "both"`},
+		{input: "labels: [autoheal=false], healthcheck: {test: ok}}", lacks: `on = "both"`},
+		{input: "healthcheck: {test: ok}, depends_on: [b]}\n  b: {image: willfarrell/autoheal, environment: {AUTOHEAL_CONTAINER_LABEL: all}}", has: `on = "both"`, lacks: "autoheal"},
+		{input: `volumes: ["/var/lib/docker:/d:ro"]}`, differs: "not visible"},
+		{input: "environment: {VIRTUAL_HOST: a.example}}", differs: "nginx-proxy"},
+		{
+			input: `labels: {caddy: a.example, caddy.10_handle.import: auth, caddy.2_handle: /p, caddy.2_handle.reverse_proxy: "{{upstreams http 81}}"}}`,
+			has:   "# a.example { # handle /p { # reverse_proxy http://a.p.default.berth:81 # } # handle { # import auth # } # }",
+		},
 		{input: "labels: {com.centurylinklabs.watchtower.enable: false}}"},
-		{input: "labels: [diun.enable=true]}", differs: "reads this label"},
+		{input: "labels: [wud.watch=true]}", differs: "reads this label"},
 		{input: "command: -H tcp://proxy:2375}", differs: "Docker's API at tcp://proxy:2375"},
 		{input: "deploy: {labels: [traefik.http.services.s.loadbalancer.server.port=81]}}", has: "url: http://a.p.default.berth:81", lacks: "attempts = 0"},
-		{input: "deploy: {labels: [caddy=a.example]}}", differs: "cannot read labels"},
+		{input: `deploy: {labels: {caddy: a.example, caddy.respond: "{{.ID}}"}}}`, differs: "cannot read labels"},
 		{input: "deploy: {update_config: {parallelism: 2, failure_action: rollback}}}", has: `update { max_parallel = "2" min_healthy_time = "5s" auto_revert = true }`, lacks: "attempts = 0"},
 		{input: "deploy: {update_config: {order: start-first}}}", differs: "no equivalent"},
 		{input: "container_name: cc, deploy: {update_config: {parallelism: 2}}}", has: "attempts = 0", lacks: "update {"},
@@ -153,6 +165,12 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: `|ephemeral_disk { sticky = true }||volumes = ["local/data:/data"]`, has: `subpath = "data"`},
 		{input: "constraint {\nattribute = \"${attr.kernel.arch}\"\noperator = \"set_contains_any\"\nvalue = \"aarch64, x86_64\"\n}|||", has: "(arm64|amd64)"},
 		{input: `meta { run = uuidv4() }|||`, lacks: "run ="},
+		{input: "|service {\nname = \"w\"\ntags = [\"urlprefix-/a strip=/a\"]\n}||", has: `route add w /a http://{{ .address }}:{{ .port }}/ opts "strip=/a"`},
+		{input: "|service {\nname = \"w\"\ntags = [\"urlprefix-:1 proto=tcp\"]\n}||", lacks: "route add"},
+		{
+			input: "|service {\nname = \"w\"\nconnect {\nsidecar_service {\nproxy {\nupstreams {\ndestination_name = \"a-b\"\nlocal_bind_port = 81\n}\n}\n}\n}\n}|env { A = \"${NOMAD_UPSTREAM_ADDR_a_b}\" }|",
+			has:   `A = "127.0.0.1:81"`, differs: "not encrypted",
+		},
 		{input: `||vault {}|`, differs: "no token"},
 		{input: "|||auth { password = \"secret\" }", has: `auth_variable = "j/t-registry"`, lacks: "secret"},
 	} {
@@ -171,13 +189,15 @@ func TestNomadBehaviour(t *testing.T) {
 func TestStepsAreNoted(t *testing.T) {
 	const gpu = "{image: a, deploy: {resources: {reservations: {devices: [{count: 1, capabilities: [gpu]}]}}}}"
 	for want, src := range map[string]string{
-		"share a GPU":         "services:\n  a: " + gpu + "\n  b: " + gpu,
-		"missing.env":         "services:\n  a: {image: a, env_file: missing.env}",
-		"allow_devices":       "services:\n  a: {image: a, devices: [/dev/fuse]}",
-		"systemd-cat":         "services:\n  a: {image: a, logging: {driver: journald}}",
-		`on = "both"`:         "services:\n  a: {image: a, labels: [autoheal=true]}",
-		"add p.default.berth": "name: p\nservices:\n  a: {image: a, networks: [n]}\nnetworks: {n: {external: true}}",
-		"-var PASSWORD=":      "services:\n  a: {image: a, environment: [PASSWORD]}",
+		"share a GPU":             "services:\n  a: " + gpu + "\n  b: " + gpu,
+		"skopeo inspect":          "services:\n  a: {image: a, labels: [com.centurylinklabs.watchtower.enable=true]}",
+		"providers.file.filename": "services:\n  a: {image: a, labels: [diun.enable=true]}",
+		"missing.env":             "services:\n  a: {image: a, env_file: missing.env}",
+		"allow_devices":           "services:\n  a: {image: a, devices: [/dev/fuse]}",
+		"systemd-cat":             "services:\n  a: {image: a, logging: {driver: journald}}",
+		`on = "both"`:             "services:\n  a: {image: a, labels: [autoheal=true]}",
+		"add p.default.berth":     "name: p\nservices:\n  a: {image: a, networks: [n]}\nnetworks: {n: {external: true}}",
+		"-var PASSWORD=":          "services:\n  a: {image: a, environment: [PASSWORD]}",
 	} {
 		r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
 		if err != nil {

@@ -39,6 +39,8 @@ type compose struct {
 	proxy  *node
 	// swarm is set if the file is written for docker stack deploy.
 	swarm bool
+	// healLabel is the label that selects services for autoheal, or "all".
+	healLabel string
 }
 
 type awaitedCondition struct{ service, condition string }
@@ -79,6 +81,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 	job := c.file.add("job", c.name)
 	job.setText("namespace", c.namespace)
 	c.inputs(job)
+	c.removeWatchers(job)
 	if len(c.services.children) > 1 {
 		constraint := job.add("constraint", "")
 		constraint.setText("attribute", "node.id")

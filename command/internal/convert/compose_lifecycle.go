@@ -67,6 +67,7 @@ func (c *compose) health(g *composeGroup, n *node, task string) {
 	health := n.block("healthcheck")
 	if !c.hasCheck(n) {
 		health.ignore()
+		c.autoheal(g, nil, n)
 		return
 	}
 	service := g.out.add("service", c.healthService(n.name))
@@ -84,6 +85,7 @@ func (c *compose) health(g *composeGroup, n *node, task string) {
 		b.setText("type", "image")
 	}
 	b.setText("task", task)
+	c.autoheal(g, b, n)
 	for _, name := range []string{"interval", "timeout", "start_period"} {
 		if d := health.get(name); !isZeroDuration(d.text()) { // 0 selects the default
 			b.set(name, d)

@@ -220,11 +220,11 @@ func (c *compose) networks(job *block) {
 	}
 	for i, a := range c.services.children {
 		if c.isInternal(a) {
-			c.note(job, a, "%s can now connect to outside addresses, although its networks are internal", a.name)
+			c.note(job, a, "%s can now connect to outside addresses, although its networks are internal; a security group with egress rules on a tenant network prevents that", a.name)
 		}
 		for _, b := range c.services.children[:i] {
 			if c.areIsolated(a.name, b.name) {
-				c.once(Differs, job, networks, "services that share no network can now reach each other, because all use the node's bridge")
+				c.once(Differs, job, networks, "services that share no network can now reach each other, because all use the node's bridge; security groups on a tenant network isolate them, but published ports then need a floating IP (docs/start/migrate.md)")
 			}
 		}
 	}

@@ -43,6 +43,10 @@ func (c *compose) task(g *composeGroup, n *node, name string) *block {
 	}
 	c.resources(b, n)
 	c.logging(b, n.block("logging"), "driver", "options")
+	c.caddySites(b, n)
+	if host := n.peek("environment").peek("VIRTUAL_HOST"); host != nil {
+		c.note(b, host, "nginx-proxy cannot see Berth's containers; if it serves this host, write a server block that passes requests to %s", c.serviceHost(n))
+	}
 	c.labels(b, n)
 	c.labels(b, n.block("deploy"))
 	for _, key := range []string{"environment", "command", "entrypoint"} {

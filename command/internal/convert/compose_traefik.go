@@ -30,7 +30,7 @@ func (c *compose) collectRoutes(job *block) {
 			continue
 		}
 		routes, ok := traefikRoutes(labels, backend{name: dnsLabel(n.name + "-" + c.project.Name), server: func(port string) string {
-			return c.groups[n.name].owner.name + "." + c.name + "." + c.namespace + ".berth:" + c.backendPort(job, n, port)
+			return c.serviceHost(n) + ":" + c.backendPort(job, n, port)
 		}})
 		if ok {
 			c.routes.merge(routes)

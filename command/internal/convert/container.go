@@ -37,7 +37,8 @@ func addMount(config *block, source, target string, readOnly bool) *block {
 	return b
 }
 
-var dockerSocket = regexp.MustCompile(`/(docker|podman)\.sock$`)
+// dockerSocket matches the paths through which a program inspects Docker's containers.
+var dockerSocket = regexp.MustCompile(`/(docker|podman)\.sock$|^/var/lib/docker(/containers)?/?$`)
 
 func (c *converter) hostMount(config *block, n *node, source, target string, readOnly bool) *block {
 	b := addMount(config, source, target, readOnly)
@@ -220,8 +221,10 @@ var labelReaders = []struct {
 	alternative
 }{
 	{regexp.MustCompile(`^autoheal$`), alternative{Step, `autoheal cannot see Berth's containers; to restart the task when it is unhealthy, set on = "both" in its check, or add a check with type = "image" and that setting`}},
-	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.enable$|^io\.containers\.autoupdate$`), alternative{Differs, `the image is no longer updated automatically; set pull_policy = "always", and run berth job restart to update it`}},
-	{regexp.MustCompile(`^(diun|wud|ofelia|deck-chores|docker-volume-backup|homepage|sablier|tsdproxy|kuma)\.`), alternative{Differs, "the program that reads this label cannot see Berth's containers; configure it with a file instead"}},
+	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.enable$|^io\.containers\.autoupdate$`), alternative{Step, "to keep the image updated, " + updateStep}},
+	{regexp.MustCompile(`^com\.centurylinklabs\.watchtower\.(lifecycle|monitor-only|depends-on)`), alternative{Differs, "Watchtower's hooks, dependencies and notifications have no replacement"}},
+	{regexp.MustCompile(`^diun\.enable$`), alternative{Step, `Diun cannot see Berth's containers; add "- name: IMAGE", with the options of any other diun labels, to the YAML file in Diun's providers.file.filename`}},
+	{regexp.MustCompile(`^(wud|ofelia|deck-chores|docker-volume-backup|homepage|sablier|tsdproxy|kuma)\.`), alternative{Differs, "the program that reads this label cannot see Berth's containers; configure it with a file instead"}},
 }
 
 // labels reports a container's labels, which matter only to programs that read them from Docker.
@@ -234,7 +237,7 @@ func (c *converter) labels(task *block, n *node) {
 	}
 	for _, reader := range labelReaders {
 		if i := slices.IndexFunc(labels.items(), func(label *node) bool {
-			return reader.label.MatchString(label.name) && label.text() != "false"
+			return !label.used && reader.label.MatchString(label.name) && label.text() != "false"
 		}); i >= 0 {
 			c.remark(reader.kind, task, labels.children[i], "%s", reader.text)
 		}

@@ -24,6 +24,7 @@ var clusterUses = []struct {
 }{
 	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
 	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"},
+	{regexp.MustCompile(`\b(consul|nomad)_sd_configs\b`), "Prometheus finds Berth's services with dns_sd_configs: [{names: [_NAME._tcp.NAMESPACE.berth]}], but only their ready instances, and without labels for tags; Berth's own metrics have other names than Nomad's (docs/operate/monitoring.md)"},
 	{regexp.MustCompile(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`), "tasks cannot read each other's logs in /alloc/logs; have the program write a file in /alloc, or ship the output of berth logs -f"},
 }
 

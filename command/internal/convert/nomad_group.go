@@ -23,13 +23,15 @@ type nomadGroup struct {
 	volumeNames  nameSet
 	// unreferenced holds the labels of the dynamic ports that no setting passes to a task.
 	unreferenced []string
+	// upstreams holds the variables of Connect upstreams, by their envName.
+	upstreams map[string]string
 }
 
 func (c *nomad) group(job *block, n *node, names nameSet) {
 	b := job.add("group", "")
 	b.label = c.rename(b, n, n.label, names.add(validName(n.label, maxName)))
 	g := &nomadGroup{node: n, out: b, ports: map[string]*block{}, taskNames: map[*node]string{}, portNames: nameSet{}, serviceNames: nameSet{}}
-	g.namedVolumes, g.volumeNames = map[string]string{}, nameSet{}
+	g.namedVolumes, g.volumeNames, g.upstreams = map[string]string{}, nameSet{}, map[string]string{}
 	s := &nomadScope{nomad: c, group: g}
 	tasks, taskNames := n.blocks("task"), nameSet{}
 	for _, task := range tasks {

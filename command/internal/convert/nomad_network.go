@@ -39,6 +39,8 @@ func (s *nomadScope) network(tasks []*node) {
 		switch {
 		case bridged && onHost && !slices.ContainsFunc(tasks, s.needsNodeNetwork):
 			s.remark(Info, b, g.node, "the tasks that run before or after the containers now connect from the containers' bridge network")
+		case bridged && onHost && s.canSplit(tasks):
+			s.remark(Step, b, g.node, "a group has one network; in the Nomad file, move the tasks on the node's network to a group of their own, with their ports, services and the group's settings, and convert again")
 		case bridged && onHost:
 			s.note(b, g.node, "the tasks that used the node's network now share a bridge network with the containers, and only declared ports are reachable")
 		case bridged && mainTasks(tasks) > 1:
@@ -67,6 +69,19 @@ func (s *nomadScope) network(tasks []*node) {
 	for _, task := range tasks {
 		s.taskNetwork(b, task)
 	}
+}
+
+// sharedInGroup matches the signs that a task depends on the other tasks of its group.
+var sharedInGroup = regexp.MustCompile(`\balloc\b|NOMAD_ALLOC_DIR|NOMAD_(HOST_)?(ADDR|IP)_`)
+
+// canSplit reports whether the tasks would run on the same nodes, and in the same way, in separate groups.
+func (s *nomadScope) canSplit(tasks []*node) bool {
+	independent := s.runsOnEveryNode()
+	for _, task := range tasks {
+		independent = independent && task.peek("lifecycle") == nil && task.peek("leader") == nil && task.peek("constraint") == nil
+		task.walk(func(text string) { independent = independent && !sharedInGroup.MatchString(text) })
+	}
+	return independent
 }
 
 var localAddress = regexp.MustCompile(`localhost|127\.0\.0\.1|\b(ip|iptables|nft|sysctl|consul|nomad|vault) `)

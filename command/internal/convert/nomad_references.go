@@ -75,6 +75,9 @@ func (s *nomadScope) resolve(b *block, n *node, name string) (string, bool) {
 	if value, ok := nomadVariables[name]; ok {
 		return value, true
 	}
+	if s.group != nil && s.group.upstreams[envName(name)] != "" {
+		return s.group.upstreams[envName(name)], true
+	}
 	if key, ok := strings.CutPrefix(name, "NOMAD_META_"); ok {
 		return "${BERTH_META_" + envName(key) + "}", s.hasMeta(key)
 	}

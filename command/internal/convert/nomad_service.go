@@ -26,7 +26,9 @@ func (s *nomadScope) services(owner *node) {
 		if n.peek("connect") == nil && n.peek("check") == nil {
 			n.get("task") // it selects the task of script checks and of Connect
 		}
+		s.connect(b, n)
 		s.routes(b, n)
+		s.fabioRoutes(b, n)
 		s.tags(b, n, "tags")
 		s.tags(b, n, "canary_tags")
 		s.entries(b, n, "meta")
