@@ -92,6 +92,11 @@ func validTraining(job *berthv1.Job) {
 		if slices.ContainsFunc(g.Tasks, func(t *berthv1.Task) bool { return t.HasNetworkStack() || t.Driver == "metal" }) {
 			g.Checkpoint = nil
 		}
+		if !g.HasPersistentDisks() || g.MetalTask() != nil {
+			g.Backup = nil
+		} else if g.Backup != nil {
+			g.Backup.Schedule = "0 2 * * *"
+		}
 		if c := g.Checkpoint; c != nil {
 			c.Signal, c.Grace = "SIGUSR2", durationpb.New(time.Second/2)
 		}
