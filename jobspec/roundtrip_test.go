@@ -282,6 +282,7 @@ func validExec(x *berthv1.ExecConfig) {
 
 func validVolumes(group *berthv1.Group) {
 	for i, v := range group.Volumes {
+		v.PerInstance = nil // full.hcl has a valid one
 		if v.Source != "" {
 			v.Source = fmt.Sprint("source-", i)
 		}

@@ -48,6 +48,7 @@ var fieldRules = map[string]fieldRule{
 
 	"disks.name":         {value: "renamed", abandons: "data"},
 	"disks.storage":      {value: "fast", abandons: "data"},
+	"disks.volume":       {value: "pgdata", with: settings{"disks.size_mib": 0}, abandons: "data"},
 	"disks.image":        {value: "/images/data", replaces: "data"},
 	"disks.checksum":     {value: digest, with: hasData, replaces: "data"},
 	"disks.signature":    {value: "/images/sig", with: hasData, replaces: "data"},

@@ -265,6 +265,28 @@ job "example" {
       # }
     }
 
+    # volume "index" {
+    #   per_instance {                # creates index-0, index-1, ...
+    #     pool      = "fast"
+    #     size      = "10GiB"
+    #     content   = "filesystem"    # or "disk", for a VM
+    #     thick     = true
+    #     encrypted = true
+    #     clone     = "fixtures@v1"   # or image = "debian-12", or restore = "index-0"
+    #     iops      = 1000
+    #     bandwidth = "100MiB"
+    #     follow    = false           # true lets a drain move a local volume
+    #     snapshot {
+    #       schedule = "0 * * * *"
+    #       keep     = 24
+    #     }
+    #     backup {
+    #       target   = "offsite"
+    #       schedule = "0 2 * * *"
+    #     }
+    #   }
+    # }
+
     volume "uploads" {
       type   = "host"
       source = "shop-uploads"

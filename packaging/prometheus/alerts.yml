@@ -89,3 +89,24 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: GPU {{ $labels.id }} on {{ $labels.instance }} is above 85 °C.
+
+      - alert: BerthVolumeBackupLate
+        expr: berth_volume_backup_overdue_seconds > 3600
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
+
+      - alert: BerthStoragePoolUnhealthy
+        expr: berth_storage_pool_healthy == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A node cannot use storage pool {{ $labels.pool }}.
+
+      - alert: BerthStoragePoolFull
+        expr: berth_storage_pool_used_bytes > 0.9 * (berth_storage_pool_capacity_bytes > 0)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Storage pool {{ $labels.pool }} is more than 90% full.
