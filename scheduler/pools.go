@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/internal/constraint"
+	"github.com/berthd/berth/scheduler/internal/index"
 )
 
 // poolLevel is the feature level from which agents have storage pools.
@@ -39,6 +40,7 @@ func (g *Group) WithVolumes(bound []*BoundVolume) *Group {
 	c.checks.computeKey()
 	c.compileDomains() // a partition holds only the nodes that pass the checks
 	c.req = g.req.WithVolumes(grants)
+	c.shape = index.ShapeOf(c.req) // the index remembers by shape which nodes refused a claim
 	return &c
 }
 
