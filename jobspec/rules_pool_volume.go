@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -90,6 +91,11 @@ func (c *checker) perInstance(job *berthv1.Job, g *berthv1.Group, v *berthv1.Vol
 	spec, source := v.GetPerInstance(), v.Grant("").GetName()
 	if err := resource.CheckVolumeSpec(spec); err != nil {
 		c.add(at+"."+err.Field, err.Remedy, "%s", err.Reason)
+	}
+	for _, s := range [][2]string{{"snapshot", spec.GetSnapshot().GetSchedule()}, {"backup", spec.GetBackup().GetSchedule()}} {
+		if err := cron.Check(s[1]); s[1] != "" && err != nil {
+			c.add(at+"."+s[0]+".schedule", `use a cron expression such as "0 2 * * *"`, "invalid schedule %q: %v", syntax.Clip(s[1]), err)
+		}
 	}
 	shared := slices.ContainsFunc(job.GetGroups()[:max(slices.Index(job.GetGroups(), g), 0)], func(other *berthv1.Group) bool {
 		return slices.ContainsFunc(other.GetVolumes(), func(o *berthv1.VolumeRequest) bool {

@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"maps"
-	"net/netip"
 	"path"
 	"regexp"
 	"slices"
@@ -136,15 +135,14 @@ func validatePool(p *berthv1.StoragePool) (err error) {
 	return cmp.Or(err, matchAll("namespaces", validName, "default", p.GetNamespaces()...))
 }
 
-// checkPorts checks the ports, and the addresses in brackets, of values that match cephMonitor.
+// checkPorts checks the ports of values that match cephMonitor.
 func checkPorts(field string, addresses []string) error {
 	for _, address := range addresses {
-		host, port := address, "1"
+		port := "1"
 		if i := strings.LastIndexByte(address, ':'); i > strings.LastIndexByte(address, ']') {
-			host, port = address[:i], address[i+1:]
+			port = address[i+1:]
 		}
-		n, portErr := strconv.ParseUint(port, 10, 16)
-		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); portErr != nil || n == 0 || host[0] == '[' && err != nil {
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 			return problem.New(problem.Invalid, field, "invalid address %q", address)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -22,7 +21,8 @@ var (
 	volumeImage = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
 )
 
-// CheckVolumeSpec checks what the options of a volume's settings cannot express. The size may be unset.
+// CheckVolumeSpec checks what the options of a volume's settings cannot express, except for the
+// schedules. The size may be unset.
 func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
 	invalid := func(field, format string, args ...any) *problem.Error {
 		return problem.New(problem.Invalid, field, format, args...)
@@ -31,11 +31,6 @@ func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
 		name, item, hasItem := strings.Cut(source[1], "@")
 		if source[1] != "" && (!berthv1.ValidVolumeName(name) || hasItem && !berthv1.ValidVolumeName(item) && !backupID.MatchString(item)) {
 			return invalid(source[0], "invalid source %.80q", source[1]).WithRemedy(`use the name of a volume, optionally followed by "@" and a snapshot or backup`)
-		}
-	}
-	for _, schedule := range [][2]string{{"snapshot.schedule", s.GetSnapshot().GetSchedule()}, {"backup.schedule", s.GetBackup().GetSchedule()}} {
-		if err := cron.Check(schedule[1]); schedule[1] != "" && err != nil {
-			return invalid(schedule[0], "invalid schedule %.80q: %w", schedule[1], err).WithRemedy(`use a cron expression such as "0 2 * * *", or "@every 15m"`)
 		}
 	}
 	switch disk := s.GetContent() == "disk" || s.GetImage() != ""; {

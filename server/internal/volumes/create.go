@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/volumerules"
@@ -33,6 +34,12 @@ func canonical(spec *berthv1.VolumeSpec) (*berthv1.VolumeSpec, error) {
 	}
 	if err := resource.CheckVolumeSpec(spec); err != nil {
 		return nil, err
+	}
+	for _, s := range [][2]string{{"snapshot", spec.GetSnapshot().GetSchedule()}, {"backup", spec.GetBackup().GetSchedule()}} {
+		if err := cron.Check(s[1]); s[1] != "" && err != nil {
+			return nil, problem.New(problem.Invalid, s[0]+".schedule", "invalid schedule %.80q: %w", s[1], err).
+				WithRemedy(`use a cron expression such as "0 2 * * *", or "@every 15m"`)
+		}
 	}
 	spec = proto.CloneOf(spec)
 	jobspec.ApplyDefaults(spec)
