@@ -144,6 +144,9 @@ func (s *Service) Sync(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1
 	for _, db := range databases {
 		if s.has(db) {
 			row := s.serves(ctx, db)
+			if row == nil && s.databaseServer(db).PID() != 0 { // its state is unknown, which is not a failure
+				return nil, problem.New(problem.Unavailable, "", "the %s database does not respond", db.name)
+			}
 			resp.Connected[db.name] = row["connected"] == true
 			s.upgrade(ctx, db, row)
 		}

@@ -127,7 +127,9 @@ func (p *pass) reconcile(ctx context.Context) (reason string) {
 		if p.find(func(c *candidate) bool { return c.connected(db) }) != nil {
 			continue
 		}
-		if p.lasted(grace, "no leader", db.name) || p.lostQuorum(db) {
+		// A member that is alive but too busy to answer may be the leader.
+		known := p.find(func(c *candidate) bool { return c.Alive && c.state == nil && p.status.GetMembers()[c.ID] != "" }) == nil
+		if known && p.lasted(grace, "no leader", db.name) || p.lasted(20*grace, "no answer", db.name) || p.lostQuorum(db) {
 			p.cfg.Log.Warn("an OVN database has lost its quorum; creating both again", "database", db.name)
 			newEpoch(p.status)
 			p.settling = true
