@@ -92,6 +92,11 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 			if results[i] = (&probed{usedMiB: result.GetUsedMib(), unknown: result.GetVolumeIds()}); err != nil {
 				results[i].problem = reasonOf(err)
 			}
+			if place.Pool == volumerules.LocalPool && result.GetSizeMib() > result.GetUsedMib() {
+				// The node reports its whole filesystem, of which only the capacity is Berth's.
+				capacity := view.Node(node).GetHardware().GetDiskMib()
+				results[i].usedMiB = capacity - min(capacity, result.GetSizeMib()-result.GetUsedMib())
+			}
 			return nil
 		})
 	}
