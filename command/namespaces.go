@@ -114,9 +114,11 @@ func (a *app) namespaceApply() *cobra.Command {
 		if cmd.Flags().Changed("borrow") || f.noQuota && len(f.quota) == 0 {
 			n.Borrow = f.borrow
 		}
+		hadDefault := n.GetQuota() == nil && n.GetDefaultQuota() != nil
 		if err := f.apply(n); err != nil {
 			return err
 		}
+		a.Warn(quotaWarnings(f.quota, hadDefault))
 		n, err = c.Namespaces.SetNamespace(ctx, &berthv1.SetNamespaceRequest{Namespace: n})
 		if err != nil {
 			return err

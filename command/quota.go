@@ -60,6 +60,21 @@ func setQuota(q *berthv1.Quota, limit string) error {
 	return err
 }
 
+// quotaWarnings returns a warning for each way in which -quota flags leave a resource unlimited.
+func quotaWarnings(limits []string, hadDefault bool) (warnings []string) {
+	for _, limit := range limits {
+		var q berthv1.Quota
+		if key, text, _ := strings.Cut(limit, "="); text != "" && setQuota(&q, limit) == nil &&
+			q.GetCpuMilli()+q.GetMemoryMib()+q.GetDiskMib()+q.GetStorageMib()+q.GetAllocs()+q.GetDevicesMilli()[key] == 0 {
+			warnings = append(warnings, fmt.Sprintf("-quota %s sets no limit; to allow almost nothing, use the smallest amount", limit))
+		}
+	}
+	if hadDefault && len(limits) > 0 {
+		warnings = append(warnings, "this quota replaces the default quota, so the resources that it does not name are now unlimited")
+	}
+	return warnings
+}
+
 // printQuota prints a namespace's usage and limits.
 func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
 	t := ui.NewTable(ui.Column{Title: "RESOURCE"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})

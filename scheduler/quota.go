@@ -157,6 +157,22 @@ func (f *Fleet) SetBorrowing(namespace string, borrows bool) {
 	f.quotas.SetBorrowing(namespace, borrows)
 }
 
+// SetQuotaIsDefault sets whether explanations call a namespace's quota its default quota. Call it
+// after SetQuota.
+func (f *Fleet) SetQuotaIsDefault(namespace string, isDefault bool) {
+	if a := f.quotas.accounts[namespace]; a != nil {
+		a.isDefault = isDefault
+	}
+}
+
+// raiseRemedy returns the remedy that raises a namespace's quota.
+func (l *Ledger) raiseRemedy(namespace string) string {
+	if a := l.accounts[namespace]; a != nil && a.isDefault {
+		return fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: berth namespace apply %s -quota ...", namespace, namespace)
+	}
+	return fmt.Sprintf("raise the quota: berth namespace apply %s -quota ...", namespace)
+}
+
 // Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
 // otherwise one instance of the first ask.
 func (f *Fleet) Borrows(asks []*Ask) bool {
@@ -234,7 +250,7 @@ func (f *Fleet) overQuota(g *Group, remaining int, reason string) *berthv1.Expla
 	}
 	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: []string{
 		"stop a job in namespace " + g.Key.Namespace,
-		fmt.Sprintf("raise the quota: berth namespace apply %s -quota ...", g.Key.Namespace),
+		f.quotas.raiseRemedy(g.Key.Namespace),
 	}}
 }
 

@@ -69,6 +69,7 @@ type account struct {
 	resources []quotaResource
 	limited   bool
 	borrows   bool
+	isDefault bool // the quota comes from the limit max_share_percent
 	used      Use
 	nodes     map[string]*Use // usage by node, so that DropNode can subtract it
 }
@@ -126,8 +127,12 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 		if r.of(more) <= l.available(a, r) {
 			continue
 		}
-		why := fmt.Sprintf("namespace %s: quota exceeded: %s of %s %s in use, %s more requested",
-			namespace, r.format(r.of(&a.used)), r.format(r.of(&a.quota)), r.name, r.format(r.of(more)))
+		name := "quota"
+		if a.isDefault {
+			name = "default quota"
+		}
+		why := fmt.Sprintf("namespace %s: %s exceeded: %s of %s %s in use, %s more requested",
+			namespace, name, r.format(r.of(&a.used)), r.format(r.of(&a.quota)), r.name, r.format(r.of(more)))
 		if a.borrows {
 			why += fmt.Sprintf(" (limit with borrowing: %s)", r.format(l.limit(a, r)))
 		}

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 
 	"github.com/berthd/berth/internal/resource"
@@ -51,6 +52,16 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 // limitDefaultPriority lowers a default priority that the namespace's limits would refuse.
 func limitDefaultPriority(ctx context.Context, view *state.View, job, sent *berthv1.Job) *berthv1.Job {
 	return resource.LimitDefaultPriority(limitsOf(ctx, view, job.GetNamespace()), job, sent)
+}
+
+// shareWarnings announces the default quota that limitShare would set. A dry run does not know it.
+func shareWarnings(ctx context.Context, view *state.View, namespace string) []string {
+	first := share.First(view, namespace, limitsOf(ctx, view, namespace))
+	if first == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("with this job, namespace %q gets a default quota (%g CPU threads, %d MiB of memory); the plan does not check it",
+		namespace, float64(first.GetQuota().GetCpuMilli())/1000, first.GetQuota().GetMemoryMib())}
 }
 
 // limitShare gives a namespace its default quota before the caller adds work to it.

@@ -60,6 +60,8 @@ func TestDefaultQuota(t *testing.T) {
 	addNode("n1", "default")
 	c.rest(operator, "PUT", "/v1/resources/default_limits/default", `{"spec": {"max_share_percent": 50}}`).contains(t, 200, "")
 	submit(operator, "ops")
+	c.rest(developer, "POST", "/v1/jobs/plan", `{"job": {"name": "j", "namespace": "lab", "groups": [{"name": "g",
+		"tasks": [{"name": "t", "driver": "exec", "config": {"command": "true"}}]}]}}`).contains(t, 200, "gets a default quota (1 CPU threads, 512 MiB")
 	submit(developer, "lab")
 	if got := c.leader.store.View().Namespace("lab").EffectiveQuota(); !proto.Equal(got, quota(1000, 512, 50, 500, 1)) {
 		t.Errorf("the tenant's first job was registered under the quota %v", got)

@@ -70,7 +70,10 @@ func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolume
 	view := s.a.store.View()
 	v, err := volumes.Find(view, namespaceOf(q), q.GetName())
 	node, nodeErr := optionalNode(view, q.GetNode())
-	if err = cmp.Or(err, nodeErr); err != nil {
+	if err = cmp.Or(err, nodeErr); err == nil && !q.GetDryRun() {
+		err = s.a.limitShare(ctx, namespaceOf(q))
+	}
+	if err != nil {
 		return nil, err
 	}
 	return s.describe(s.a.volumes.Update(ctx, v, volumes.Change{

@@ -102,6 +102,8 @@ func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.Sched
 	}
 	condition := fmt.Sprintf("priority %d or more", needed+1)
 	switch {
+	case needed >= spec.GetPriority() && spec.Preempt != nil && !spec.GetPreempt():
+		condition += " and preempt = true, if the namespace's limits allow them,"
 	case needed >= spec.GetPriority():
 	case config.GetNoPreemption():
 		condition = "preemption, which is disabled in this cluster,"

@@ -293,6 +293,9 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, allocs []*
 	if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
 		for _, g := range e.GetGroups() {
 			if g.GetGroup() == allocs[0].GetGroup() && g.GetExplanation() != nil {
+				if slices.ContainsFunc(g.GetExplanation().GetFailed(), func(f *berthv1.FailedCheck) bool { return f.GetCheck() == "quota" }) {
+					return "the replacement exceeds the namespace's quota", g.GetExplanation(), nil
+				}
 				return "no other node has capacity", g.GetExplanation(), nil
 			}
 		}

@@ -142,7 +142,10 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	if err != nil {
 		return err
 	}
-	return SpaceOf(s, pool).Check(place.NodeID, mib)
+	if place.Pool != PlaceOf(stored).Pool { // a move within a pool does not change the namespace's share
+		growth = mib
+	}
+	return cmp.Or(SpaceOf(s, pool).Check(place.NodeID, mib), checkShare(s, namespace, pool, growth))
 }
 
 func checkQuota(s State, namespace string, more uint64) error {

@@ -153,7 +153,7 @@ func (m *Manager) credentials(view *state.View, variable, owner string) (map[str
 	v, err := m.cfg.Keyring.Decrypt(view, view.Variable(namespace, name))
 	if v == nil && err == nil {
 		err = problem.New(problem.Conflict, "credentials", "the credentials of %s are missing: variable %s does not exist", owner, variable).
-			WithRemedy("create it with berth var set -namespace %s %s", namespace, name)
+			WithRemedy("create it with berth var put -namespace %s %s", namespace, name)
 	}
 	return v.GetItems(), err
 }

@@ -1,0 +1,37 @@
+package volumerules
+
+import (
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+)
+
+// checkShare returns an error if a namespace with the default quota would hold more than
+// max_share_percent of a pool. The capacity of a local pool is the sum over all nodes.
+func checkShare(s State, namespace string, p Pool, more uint64) error {
+	if ns := s.Namespace(namespace); more == 0 || ns.GetQuota() != nil || ns.GetDefaultQuota() == nil {
+		return nil
+	}
+	var capacity, used uint64
+	if p.Local() {
+		for n := range s.Nodes("") {
+			capacity += p.Capacity(s, n.GetId())
+		}
+	} else {
+		capacity = p.Capacity(s, "")
+	}
+	percent := uint64(resource.TenantLimits(s.Resource, namespace).GetMaxSharePercent())
+	if capacity == 0 || percent == 0 {
+		return nil
+	}
+	for v := range s.Volumes(namespace) {
+		if PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name {
+			used += Size(v)
+		}
+	}
+	if limit := min(capacity, 1<<48) * uint64(p.Overcommit()) / 100 * percent / 100; used+more > limit {
+		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its default quota of %d MiB in storage pool %s, and needs %d MiB more",
+			namespace, used, limit, p.Name, more).
+			WithRemedy("delete volumes and remove them from the recycle bin, or ask an operator to raise max_share_percent or set a quota")
+	}
+	return nil
+}
