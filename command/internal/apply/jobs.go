@@ -40,7 +40,9 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 		o.Failed = true
 	case eval != nil && eval.GetStatus() == berthv1.Evaluation_pending, current && deployment.GetStatus() <= berthv1.Deployment_paused:
 		if o.Status == berthv1.JobHealthy { // the health may still describe the previous version
-			o.Status, o.Reason = berthv1.JobStarting, deployment.GetStatusReason()
+			if o.Status, o.Reason = berthv1.JobStarting, ""; current {
+				o.Reason = deployment.GetStatusReason()
+			}
 		}
 	default: // servers before feature level 3 report no health
 		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete || health == nil && job.GetStatus() != berthv1.Job_pending

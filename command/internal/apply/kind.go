@@ -89,7 +89,7 @@ func New(c *client.Client) *Cluster {
 		"namespace": namespaces{c}, "policy": policies{c}, "scheduler": scheduler{c}, "machine": machines{c},
 		"reservation": reservations{c}, "var": variables{c}, "volume": volumes{c},
 	}
-	var own, generic []*Kind
+	var own, limits, generic []*Kind
 	for _, m := range resource.Manifests {
 		persistent := slices.Contains([]string{"scheduler", "machine", "var", "volume"}, m.Name)
 		own = append(own, &Kind{DocumentKind: jobspec.DocumentKind(m), Persistent: persistent, handler: handlers[m.Name]})
@@ -97,14 +97,19 @@ func New(c *client.Client) *Cluster {
 	for _, def := range resource.Kinds() {
 		info := def.About()
 		persistent := info.Persistent || info.Name == resource.DefaultLimits.Name // every tenant would become unlimited
-		generic = append(generic, &Kind{
+		kind := &Kind{
 			DocumentKind: jobspec.DocumentKind{Name: info.Name, Spec: def.New(), Namespaced: info.Scope == resource.Namespaced},
 			Columns:      def.Describe().GetColumns(), Persistent: persistent, handler: resources{c, def},
-		})
+		}
+		if info.Name == resource.Limits.Name || info.Name == resource.DefaultLimits.Name {
+			limits = append(limits, kind)
+		} else {
+			generic = append(generic, kind)
+		}
 	}
 	job := &Kind{DocumentKind: jobspec.DocumentKind{Name: "job", Spec: &berthv1.Job{}, Namespaced: true}, Columns: []string{"type", "ready"}, handler: jobs{c}}
 	// Limits come directly after their namespaces, because they apply to everything else.
-	return &Cluster{api: c, Kinds: slices.Concat(own[:1], generic, own[1:], []*Kind{job})}
+	return &Cluster{api: c, Kinds: slices.Concat(own[:1], limits, generic, own[1:], []*Kind{job})}
 }
 
 // Kind returns a kind by its name or plural.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
@@ -51,9 +50,10 @@ func (c *Change) checkEmptyLists() error {
 		return nil
 	}
 	m := limits.ProtoReflect()
-	for _, name := range []protoreflect.Name{"node_pools", "drivers", "static_ports"} {
-		if c.doc.Sets(string(name)) && !m.Has(m.Descriptor().Fields().ByName(name)) {
-			return problem.New(problem.Invalid, string(name), "%s is empty, which would set no limit", name).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		if field, name := fields.Get(i), string(fields.Get(i).Name()); field.IsList() && c.doc.Sets(name) && !m.Has(field) {
+			return problem.New(problem.Invalid, name, "%s is empty, which would set no limit", name).WithRemedy(`omit it, or use ["none"] to allow nothing`)
 		}
 	}
 	return nil

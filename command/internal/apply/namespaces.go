@@ -1,8 +1,11 @@
 package apply
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"math"
+	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
@@ -21,7 +24,9 @@ func namespaceObject(ns *berthv1.Namespace) *Object {
 	if q := ns.GetQuota(); proto.Size(q) > 0 {
 		spec.Quota = &berthv1.QuotaManifest{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), Devices: map[string]string{}}
 		for kind, milli := range q.GetDevicesMilli() {
-			spec.Quota.Devices[kind] = strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64)
+			if milli > 0 { // 0 sets no limit
+				spec.Quota.Devices[kind] = strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64)
+			}
 		}
 	}
 	return ready(ID{Kind: "namespace", Name: ns.GetName()}, spec, ns)
@@ -57,9 +62,27 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 	return ns, nil
 }
 
+// checkZeroQuota refuses an amount of 0. It reads as "allow none", but is stored as unlimited.
+func checkZeroQuota(c *Change, q *berthv1.Quota) error {
+	amounts := map[string]uint64{
+		"cpu_milli": q.GetCpuMilli(), "memory_mib": q.GetMemoryMib(), "disk_mib": q.GetDiskMib(), "storage_mib": q.GetStorageMib(), "allocs": q.GetAllocs(),
+	}
+	maps.DeleteFunc(amounts, func(field string, _ uint64) bool { return c.doc.Place("quota."+field) == c.doc.Place("quota") }) // not in the file
+	for kind, milli := range q.GetDevicesMilli() {
+		amounts["devices["+kind+"]"] = milli
+	}
+	for _, field := range slices.Sorted(maps.Keys(amounts)) {
+		if amounts[field] == 0 {
+			return problem.New(problem.Invalid, "quota."+field, "a quota of 0 would set no limit").
+				WithRemedy(`omit it, or use the smallest amount, such as "1m" of CPU, "1MiB" or 0.001 devices`)
+		}
+	}
+	return nil
+}
+
 func (h namespaces) plan(ctx context.Context, c *Change, _ *Plan) error {
 	ns, err := namespaceOf(c)
-	if err != nil {
+	if err = cmp.Or(err, checkZeroQuota(c, ns.GetQuota())); err != nil {
 		return err
 	}
 	c.spec = namespaceObject(ns).Spec

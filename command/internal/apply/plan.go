@@ -180,6 +180,10 @@ func (c *Change) references() (ids []ID) {
 			add(ref.Kind, ref.Name)
 		}
 	}
+	if volume, ok := c.spec.(*berthv1.VolumeManifest); ok && volume.GetClone() != "" {
+		source, _, _ := strings.Cut(volume.GetClone(), "@")
+		ids = append(ids, ID{c.Kind, c.Namespace, source})
+	}
 	if job, ok := c.spec.(*berthv1.Job); ok {
 		ids = append(ids, ID{Kind: "reservation", Name: job.GetReservation()})
 		for _, d := range job.GetDependsOn() {

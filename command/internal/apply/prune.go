@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// purgeTimeout is how long pruning waits for purged jobs to release the objects that they use.
+	// purgeTimeout is how long pruning waits for deleted objects to release the objects that they use.
 	purgeTimeout      = time.Minute
 	purgePollInterval = 250 * time.Millisecond
 )
@@ -26,7 +26,7 @@ func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _
 	}
 	var err error
 	if kind, _ := s.cluster.Kind(o.Kind); !dryRun {
-		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && s.awaitPurged(ctx) {
+		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && s.awaitDeleted(ctx) {
 			err = kind.delete(ctx, o)
 		}
 	}
@@ -36,8 +36,8 @@ func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _
 	case err != nil && !problem.Is(err, problem.NotFound):
 		return "", err
 	}
-	if o.Kind == "job" && !o.KeepsDisks() {
-		s.purged = append(s.purged, o)
+	if !o.KeepsDisks() {
+		s.deleted = append(s.deleted, o)
 	}
 	s.remove(o)
 	return "", nil
@@ -82,16 +82,17 @@ func (s *Set) keeps(o *Object) string {
 	return ""
 }
 
-// awaitPurged waits until the purged jobs are gone, and reports whether there were any.
-func (s *Set) awaitPurged(ctx context.Context) bool {
+// awaitDeleted waits until the deleted objects are gone, and reports whether there were any.
+func (s *Set) awaitDeleted(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
 	defer cancel()
-	purged := s.purged
-	s.purged = nil
-	for _, job := range purged {
-		for _, err := (jobs{s.cluster.api}).get(ctx, job.ID); err == nil; _, err = (jobs{s.cluster.api}).get(ctx, job.ID) {
+	deleted := s.deleted
+	s.deleted = nil
+	for _, o := range deleted {
+		kind, _ := s.cluster.Kind(o.Kind)
+		for _, err := kind.get(ctx, o.ID); err == nil; _, err = kind.get(ctx, o.ID) {
 			time.Sleep(purgePollInterval)
 		}
 	}
-	return len(purged) > 0
+	return len(deleted) > 0
 }

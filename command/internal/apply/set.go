@@ -21,8 +21,9 @@ type Set struct {
 	home *Change
 	// others names another set for each object that is in one.
 	others map[string]ID
-	// purged are the jobs that Prune has purged. They exist until their allocations have stopped.
-	purged []*Object
+	// deleted are the objects that Prune has deleted. A job exists until its allocations have stopped,
+	// and a resource until its finalizers have run.
+	deleted []*Object
 	// Obsolete are the members that still exist but are no longer declared, in the order in which
 	// to delete them.
 	Obsolete []*Object
@@ -64,10 +65,37 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 	// Objects that were declared at different times are deleted in the reverse order of their kinds too.
 	rank := func(o *Object) int { return slices.IndexFunc(c.Kinds, func(k *Kind) bool { return k.Name == o.Kind }) }
 	slices.SortStableFunc(s.Obsolete, func(a, b *Object) int { return rank(b) - rank(a) })
+	s.Obsolete = usersFirst(s.Obsolete)
 	if err := s.readOthers(ctx, self); err != nil {
 		return nil, err
 	}
 	return s, s.write(ctx, true)
+}
+
+// usersFirst moves each resource before the resources that it refers to.
+func usersFirst(objects []*Object) (sorted []*Object) {
+	users := map[ID][]*Object{}
+	for _, o := range objects {
+		r, _ := o.Stored.(*berthv1.Resource)
+		for _, ref := range r.GetReferences() {
+			if resource.Lookup(ref.GetKind()) != nil {
+				users[resourceID(ref)] = append(users[resourceID(ref)], o)
+			}
+		}
+	}
+	seen := map[*Object]bool{}
+	var visit func(objects []*Object)
+	visit = func(objects []*Object) {
+		for _, o := range objects {
+			if !seen[o] {
+				seen[o] = true
+				visit(users[o.ID])
+				sorted = append(sorted, o)
+			}
+		}
+	}
+	visit(objects)
+	return sorted
 }
 
 // readOthers reads the members of the other sets that the caller can see.

@@ -3,6 +3,7 @@ package apply
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -61,17 +62,50 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 	}
 	source, _, _ := strings.Cut(m.GetClone(), "@")
 	target := ID{Kind: resource.BackupTarget.Name, Name: cmp.Or(m.GetBackup().GetTarget(), "default")}
-	switch pool := p.byID[ID{Kind: resource.StoragePool.Name, Name: m.GetPool()}]; {
-	case !c.Writes(), pool != nil && pool.Writes(), p.creates(target), p.creates(ID{"volume", c.Namespace, source}), p.checkIn(c.Namespace) != c.Namespace:
-		return nil // the servers cannot check it yet
-	default:
-		return h.writeInPool(ctx, c, true)
+	needs := []ID{{Kind: resource.StoragePool.Name, Name: m.GetPool()}}
+	if m.GetBackup() != nil {
+		needs = append(needs, target)
 	}
+	if !c.Writes() {
+		return nil
+	}
+	if err := p.checkCredentials(needs); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(needs, func(id ID) bool { return p.pending(id) != nil }) ||
+		p.creates(ID{"volume", c.Namespace, source}) || p.checkIn(c.Namespace) != c.Namespace {
+		return nil // the servers cannot check it yet
+	}
+	err := h.writeInPool(ctx, c, true)
+	if err != nil && problem.From(err).Field == "credentials" && slices.ContainsFunc(p.Changes, func(v *Change) bool { return v.Kind == "var" && v.Writes() }) {
+		return nil // the variable may be among those that this plan has yet to write
+	}
+	return err
+}
+
+// checkCredentials refuses declared pools and backup targets whose credentials are an exported
+// variable that the cluster does not have.
+func (p *Plan) checkCredentials(ids []ID) error {
+	for _, id := range ids {
+		if p.byID[id] == nil {
+			continue
+		}
+		spec, ok := p.byID[id].spec.(interface{ GetCredentials() string })
+		if !ok {
+			continue
+		}
+		namespace, name, _ := strings.Cut(spec.GetCredentials(), "/")
+		if v := p.byID[ID{"var", namespace, name}]; v != nil && v.Skipped && v.Live == nil {
+			return problem.New(problem.Invalid, "", "the credentials of %s are in %s, which has no values", id, v.ID).
+				WithRemedy("set items at %s, or first create the namespace and run berth var put -namespace %s %s", v.doc.Place(""), namespace, name)
+		}
+	}
+	return nil
 }
 
 // usesAsDisk reports whether a declared job gives a volume to a VM as a disk.
 func (p *Plan) usesAsDisk(id ID) bool {
-	for _, c := range p.byID {
+	for _, c := range p.Changes {
 		job, _ := c.spec.(*berthv1.Job)
 		if job == nil || c.Namespace != id.Namespace {
 			continue
