@@ -4,6 +4,9 @@ import { Card } from "../../components/layout";
 import { Table } from "../../components/Table";
 import { mib, time } from "../../format";
 
+/** nameOf returns the name before the deletion. In the recycle bin, it is followed by "~" and the ID. */
+const nameOf = (v: { name: string }) => v.name.replace(/~.*/, "");
+
 /** DeletedVolumes lists the volumes in the recycle bin, if there are any. */
 export function DeletedVolumes({ namespace }: { namespace: string }) {
   const volumes =
@@ -16,16 +19,21 @@ export function DeletedVolumes({ namespace }: { namespace: string }) {
         id={(v) => v.state?.id ?? v.name}
         empty=""
         columns={{
-          Name: (v) => v.name,
+          Name: nameOf,
           Namespace: (v) => v.namespace,
           Size: (v) => mib(v.state?.size_mib),
           Deleted: (v) => time(v.state?.delete_time),
           Expires: (v) => time(v.state?.expire_time) || "never",
-          Actions: ({ name, namespace }) => (
+          Actions: (v) => (
             <Action
               label="Restore"
-              need={["storage", namespace]}
-              run={() => api.POST("/v1/volumes/{name}/restore", { params: { path: { name } }, body: { namespace } })}
+              need={["storage", v.namespace]}
+              run={() =>
+                api.POST("/v1/volumes/{name}/restore", {
+                  params: { path: { name: nameOf(v) } },
+                  body: { namespace: v.namespace, item: v.state?.id },
+                })
+              }
             />
           ),
         }}
