@@ -165,12 +165,16 @@ func (f *Fleet) SetQuotaIsDefault(namespace string, isDefault bool) {
 	}
 }
 
-// raiseRemedy returns the remedy that raises a namespace's quota.
-func (l *Ledger) raiseRemedy(namespace string) string {
-	if a := l.accounts[namespace]; a != nil && a.isDefault {
-		return fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: berth namespace apply %s -quota ...", namespace, namespace)
+// remedies returns the remedies for a job that a namespace's quota blocks.
+func (l *Ledger) remedies(namespace string) []string {
+	stop, set := "stop a job in namespace "+namespace, "berth namespace apply "+namespace+" -quota ..."
+	switch a := l.accounts[namespace]; {
+	case a == nil || !a.isDefault:
+		return []string{stop, "raise the quota: " + set}
+	case a.shareOfNothing():
+		return []string{"join a node to one of the namespace's node pools"}
 	}
-	return fmt.Sprintf("raise the quota: berth namespace apply %s -quota ...", namespace)
+	return []string{stop, fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: %s", namespace, set)}
 }
 
 // Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
@@ -248,10 +252,7 @@ func (f *Fleet) overQuota(g *Group, remaining int, reason string) *berthv1.Expla
 	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
 		reason = over
 	}
-	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: []string{
-		"stop a job in namespace " + g.Key.Namespace,
-		f.quotas.raiseRemedy(g.Key.Namespace),
-	}}
+	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: f.quotas.remedies(g.Key.Namespace)}
 }
 
 // quotaCheck is the name of the failed check for an exceeded quota.

@@ -84,6 +84,10 @@ func (a *account) setQuota(q *berthv1.Quota) {
 	a.limited = len(a.resources) > 0
 }
 
+// shareOfNothing reports whether the account has the default quota of node pools without nodes.
+// That quota is the smallest amount, because 0 would be unlimited.
+func (a *account) shareOfNothing() bool { return a.isDefault && a.quota.CPUMilli == 1 }
+
 // within reports whether the account's own quota covers an additional usage, without borrowing.
 func (a *account) within(more *Use) bool {
 	return !slices.ContainsFunc(a.resources, func(r quotaResource) bool {
@@ -126,6 +130,9 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 	for _, r := range resources {
 		if r.of(more) <= l.available(a, r) {
 			continue
+		}
+		if a.shareOfNothing() {
+			return fmt.Sprintf("namespace %s: the default quota is empty, because the namespace's node pools have no nodes", namespace)
 		}
 		name := "quota"
 		if a.isDefault {

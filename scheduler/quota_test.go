@@ -174,3 +174,15 @@ func TestLedgerMatchesRecount(t *testing.T) {
 }
 
 func jobOfRapid(o options) *berthv1.Job { return jobOf(nil, "job", o) }
+
+func TestDefaultQuotaReasons(t *testing.T) {
+	for cpu, want := range map[uint64][2]string{1: {"node pools have no nodes", "join a node"}, 500: {"default quota exceeded", "raise max_share_percent"}} {
+		f := NewFleet()
+		f.SetQuota("lab", &berthv1.Quota{CpuMilli: cpu}, func(func(*berthv1.Alloc) bool) {})
+		f.SetQuotaIsDefault("lab", true)
+		reason, remedies := f.quotas.OverUse("lab", &Use{CPUMilli: 1000}), strings.Join(f.quotas.remedies("lab"), "; ")
+		if !strings.Contains(reason, want[0]) || !strings.Contains(remedies, want[1]) {
+			t.Errorf("quota of %dm: got %q and %q, want %q", cpu, reason, remedies, want)
+		}
+	}
+}
