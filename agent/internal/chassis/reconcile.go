@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -163,7 +164,26 @@ func (c *Chassis) startSwitch(ctx context.Context, d *desired) error {
 	if err := c.supervisor.Ensure(ctx, d.sw.Database()); err != nil {
 		return err
 	}
+	ctx, stop := whileRunning(ctx, d.sw.Database()) // ovs-vswitchd does not become ready without it
+	defer stop()
 	return c.supervisor.Ensure(ctx, forwarder)
+}
+
+// whileRunning returns a context that is cancelled when a daemon has exited.
+func whileRunning(ctx context.Context, d ovn.Daemon) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer cancel()
+		for d.PID() != 0 {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(checkInterval):
+			}
+		}
+	})
+	return ctx, func() { cancel(); wg.Wait() }
 }
 
 // describeExternal reads the settings of a chassis that an operator has configured, and returns its name.
