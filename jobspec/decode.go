@@ -22,6 +22,8 @@ type decoder struct {
 	positions positions
 	// failed holds the paths that have an error, so that each is reported once.
 	failed map[string]bool
+	// emptyLists holds the paths that are set to a list without elements.
+	emptyLists []string
 }
 
 func newDecoder(hcl bool) *decoder {
@@ -119,7 +121,9 @@ func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.
 			return
 		}
 		if f.List {
-			d.scalars(msg, f, member, path)
+			if d.scalars(msg, f, member, path); !msg.Has(f.Desc) {
+				d.emptyLists = append(d.emptyLists, path)
+			}
 			return
 		}
 		d.scalar(f, value, member, path, func(v protoreflect.Value) { msg.Set(f.Desc, v) })

@@ -36,7 +36,7 @@ type Document struct {
 
 	file       string
 	positions  positions
-	attributes []string
+	emptyLists []string
 }
 
 // Place returns "file:line:col" of a field, or of the nearest block that encloses it.
@@ -45,8 +45,9 @@ func (d *Document) Place(field string) string {
 	return (&Diagnostic{File: d.file, Line: pos.Line, Col: pos.Col}).Place()
 }
 
-// Sets reports whether the file specifies a top-level attribute of a resource, with any value but null.
-func (d *Document) Sets(attribute string) bool { return slices.Contains(d.attributes, attribute) }
+// EmptyLists returns the fields of a resource that the file sets to an empty list, such as
+// "ingress[0].from". In Spec, they are unset.
+func (d *Document) EmptyLists() []string { return d.emptyLists }
 
 // ParseDocuments parses files that declare jobs and other objects. In HCL, an object is a block
 // KIND "NAME". In JSON and YAML, it is at KIND.NAME, where a list holds objects of the same name in
@@ -214,12 +215,8 @@ func (d *decoder) document(doc *Document, m *tree.Member, kind DocumentKind) {
 		doc.Namespace, d.positions["namespace"] = ns.Value.Text, ns.Pos
 		body.Members = slices.DeleteFunc(slices.Clone(body.Members), func(other *tree.Member) bool { return other == ns })
 	}
-	for _, member := range body.Members {
-		if member.Value.Kind != tree.Null {
-			doc.attributes = append(doc.attributes, member.Name)
-		}
-	}
 	where := fmt.Sprintf("%s %q", m.Name, doc.Name)
 	d.message(doc.Spec.ProtoReflect(), &body, "", where)
 	d.report(ValidateMessage(doc.Spec, where))
+	doc.emptyLists = d.emptyLists
 }

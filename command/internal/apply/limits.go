@@ -2,6 +2,7 @@ package apply
 
 import (
 	"cmp"
+	"path"
 
 	"google.golang.org/protobuf/proto"
 
@@ -43,17 +44,17 @@ func (p *Plan) checkCount(c *Change, declared int) error {
 	return nil
 }
 
-// checkEmptyLists refuses an empty list in limits. It reads as "allow none", but is stored as unset.
+// checkEmptyLists refuses an empty list that reads as "allow none", but is stored as unset and so
+// allows everything.
 func (c *Change) checkEmptyLists() error {
-	limits, ok := c.spec.(*berthv1.Limits)
-	if !ok {
-		return nil
-	}
-	m := limits.ProtoReflect()
-	fields := m.Descriptor().Fields()
-	for i := range fields.Len() {
-		if field, name := fields.Get(i), string(fields.Get(i).Name()); field.IsList() && c.doc.Sets(name) && !m.Has(field) {
-			return problem.New(problem.Invalid, name, "%s is empty, which would set no limit", name).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+	for _, field := range c.doc.EmptyLists() {
+		switch c.spec.(type) {
+		case *berthv1.Limits:
+			return problem.New(problem.Invalid, field, "%s is empty, which would set no limit", field).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+		case *berthv1.SecurityGroup:
+			if all := map[string]string{".ports": "ports", ".from": "sources", ".to": "destinations"}[path.Ext(field)]; all != "" {
+				return problem.New(problem.Invalid, field, "%s is empty, which would allow all %s", field, all).WithRemedy("remove the rule, or omit the list to allow all")
+			}
 		}
 	}
 	return nil
