@@ -239,6 +239,7 @@ func (r *applyRun) pruneSet(ctx context.Context) error {
 	if !r.prune {
 		return nil
 	}
+	r.set.Deleter.OnWait = r.noteWaiting
 	for _, o := range r.set.Obsolete {
 		reason, err := r.set.Prune(ctx, o, r.dryRun)
 		if err != nil {

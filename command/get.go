@@ -221,8 +221,13 @@ func (a *app) declaredObjects(ctx context.Context, cluster *apply.Cluster, files
 	return objects, err
 }
 
-// releaseTimeout is how long a deletion waits for the jobs that the same command has stopped.
-const releaseTimeout = time.Minute
+func (a *app) noteWaiting(o *apply.Object) {
+	if o.Kind == "job" {
+		a.Note("Waiting for %s to stop.", o.ID)
+	} else {
+		a.Note("Waiting for the cleanup of %s.", o.ID)
+	}
+}
 
 func (a *app) deleteObjects(ctx context.Context, cluster *apply.Cluster, objects []*apply.Object, yes bool) error {
 	if len(objects) == 0 {
@@ -236,19 +241,11 @@ func (a *app) deleteObjects(ctx context.Context, cluster *apply.Cluster, objects
 	if err := a.Confirm(yes, "Delete %s?", strings.Join(names, ", ")); err != nil {
 		return err
 	}
-	var deadline time.Time
-	for _, o := range objects {
-		kind, _ := cluster.Kind(o.Kind)
-		err := kind.Delete(ctx, o)
-		for problem.Is(err, problem.Conflict) && time.Now().Before(deadline) && ctx.Err() == nil {
-			time.Sleep(applyPollInterval)
-			err = kind.Delete(ctx, o)
-		}
-		if err != nil {
+	deleter := cluster.Deleter()
+	deleter.OnWait = a.noteWaiting
+	for _, o := range apply.UsersFirst(objects) {
+		if err := deleter.Delete(ctx, o); err != nil && !problem.Is(err, problem.NotFound) { // an earlier deletion may have finished
 			return cmp.Or(ctx.Err(), err)
-		}
-		if o.Kind == "job" {
-			deadline = time.Now().Add(releaseTimeout)
 		}
 		a.Printf("%s  %s\n", o.ID, deletedWord(o))
 	}

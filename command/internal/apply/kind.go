@@ -148,9 +148,6 @@ func (k *Kind) List(ctx context.Context, namespace string) ([]*Object, error) {
 	return k.list(ctx, namespace)
 }
 
-// Delete deletes an object.
-func (k *Kind) Delete(ctx context.Context, o *Object) error { return k.delete(ctx, o) }
-
 // collect converts the items of every page.
 func collect[T any](convert func(T) *Object, page func(token string) ([]T, string, error)) (objects []*Object, _ error) {
 	for item, err := range client.Pages(page) {

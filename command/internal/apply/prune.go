@@ -3,16 +3,9 @@ package apply
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
-)
-
-const (
-	// purgeTimeout is how long pruning waits for deleted objects to release the objects that they use.
-	purgeTimeout      = time.Minute
-	purgePollInterval = 250 * time.Millisecond
 )
 
 // Prune deletes an obsolete object, or returns why it is kept. Save then records the result.
@@ -25,19 +18,14 @@ func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _
 		return kept, nil
 	}
 	var err error
-	if kind, _ := s.cluster.Kind(o.Kind); !dryRun {
-		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && s.awaitDeleted(ctx) {
-			err = kind.delete(ctx, o)
-		}
+	if !dryRun {
+		err = s.Deleter.Delete(ctx, o)
 	}
 	switch {
 	case problem.Is(err, problem.Conflict): // in use, or a namespace that is not empty
 		return problem.From(err).Reason, nil
 	case err != nil && !problem.Is(err, problem.NotFound):
 		return "", err
-	}
-	if !o.KeepsDisks() {
-		s.deleted = append(s.deleted, o)
 	}
 	s.remove(o)
 	return "", nil
@@ -80,19 +68,4 @@ func (s *Set) keeps(o *Object) string {
 		}
 	}
 	return ""
-}
-
-// awaitDeleted waits until the deleted objects are gone, and reports whether there were any.
-func (s *Set) awaitDeleted(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
-	defer cancel()
-	deleted := s.deleted
-	s.deleted = nil
-	for _, o := range deleted {
-		kind, _ := s.cluster.Kind(o.Kind)
-		for _, err := kind.get(ctx, o.ID); err == nil; _, err = kind.get(ctx, o.ID) {
-			time.Sleep(purgePollInterval)
-		}
-	}
-	return len(deleted) > 0
 }

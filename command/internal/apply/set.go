@@ -21,9 +21,8 @@ type Set struct {
 	home *Change
 	// others names another set for each object that is in one.
 	others map[string]ID
-	// deleted are the objects that Prune has deleted. A job exists until its allocations have stopped,
-	// and a resource until its finalizers have run.
-	deleted []*Object
+	// Deleter deletes the objects that Prune does not keep.
+	Deleter *Deleter
 	// Obsolete are the members that still exist but are no longer declared, in the order in which
 	// to delete them.
 	Obsolete []*Object
@@ -31,7 +30,7 @@ type Set struct {
 
 // OpenSet reads a set, which need not exist, and checks that it can hold the plan's objects.
 func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, error) {
-	s := &Set{cluster: c, name: name, plan: p}
+	s := &Set{cluster: c, name: name, plan: p, Deleter: c.Deleter()}
 	self := ID{resource.ApplySet.Name, c.api.Namespace(), name}
 	if change := p.byID[self]; change != nil {
 		return nil, join(change.locate(problem.New(problem.Invalid, "", "a set cannot contain itself").WithRemedy("remove this block, or omit -set")))
@@ -65,15 +64,15 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 	// Objects that were declared at different times are deleted in the reverse order of their kinds too.
 	rank := func(o *Object) int { return slices.IndexFunc(c.Kinds, func(k *Kind) bool { return k.Name == o.Kind }) }
 	slices.SortStableFunc(s.Obsolete, func(a, b *Object) int { return rank(b) - rank(a) })
-	s.Obsolete = usersFirst(s.Obsolete)
+	s.Obsolete = UsersFirst(s.Obsolete)
 	if err := s.readOthers(ctx, self); err != nil {
 		return nil, err
 	}
 	return s, s.write(ctx, true)
 }
 
-// usersFirst moves each resource before the resources that it refers to.
-func usersFirst(objects []*Object) (sorted []*Object) {
+// UsersFirst moves each resource before the resources that it refers to.
+func UsersFirst(objects []*Object) (sorted []*Object) {
 	users := map[ID][]*Object{}
 	for _, o := range objects {
 		r, _ := o.Stored.(*berthv1.Resource)

@@ -18,7 +18,7 @@ func TestUsersFirst(t *testing.T) {
 		return &Object{ID: resourceID(resource.Lookup(kind).About().Ref("shop", "x")), Stored: r}
 	}
 	var got []string
-	for _, o := range usersFirst([]*Object{object("external_network"), object("network", "external_network"), object("router", "router"), object("dns_zone", "network")}) {
+	for _, o := range UsersFirst([]*Object{object("external_network"), object("network", "external_network"), object("router", "router"), object("dns_zone", "network")}) {
 		got = append(got, o.Kind)
 	}
 	if want := []string{"dns_zone", "network", "external_network", "router"}; !slices.Equal(got, want) {
