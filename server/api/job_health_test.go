@@ -150,6 +150,19 @@ func TestJobHealth(t *testing.T) {
 			c.job.Groups[0].Restart = &berthv1.RestartPolicy{On: "failure"}
 			c.allocs[0].Status, c.allocs[1].Status = berthv1.Alloc_complete, berthv1.Alloc_complete
 		}, "complete 2/2"},
+		"no address": {func(c *healthCase) {
+			c.block(1)
+			c.eval.Groups[0].Explanation = &berthv1.Explanation{Remedies: []string{"no free address"}}
+		}, "degraded 1/2 cannot place 1 of g: no free address"},
+		"no nodes": {func(c *healthCase) {
+			c.block(0)
+			c.eval.Groups[0].Explanation = &berthv1.Explanation{Needs: "1 GiB", Remedies: []string{"start an agent"}}
+		}, "waiting 0/2 cannot place 2 of g: there are no nodes"},
+		"pinned to a full node": {func(c *healthCase) {
+			c.block(0)
+			x := c.eval.Groups[0].GetExplanation()
+			x.Failed = append([]*berthv1.FailedCheck{{Check: "constraint", Detail: "constraint node.name = n1"}}, x.GetFailed()...)
+		}, "waiting 0/2 cannot place 2 of g: constraint node.name = n1; on other nodes: too little memory"},
 		"waits for a group": {func(c *healthCase) {
 			c.allocs, c.eval.Groups = nil, []*berthv1.GroupOutcome{{Group: "g", Explanation: &berthv1.Explanation{Needs: "it waits for init"}}}
 		}, "starting 0/2 it waits for init"},

@@ -15,7 +15,9 @@ func (a *App) PrintExplanation(x *berthv1.Explanation) {
 	if x.GetNeeds() != "" {
 		a.Printf("  needs per instance   %s\n", ui.OneLine(x.GetNeeds()))
 	}
-	a.Printf("  %s evaluated\n", ui.Count(x.GetNodes(), "node"))
+	if x.GetNeeds() != "" || x.GetNodes() > 0 { // otherwise the cause does not depend on nodes
+		a.Printf("  %s evaluated\n", ui.Count(x.GetNodes(), "node"))
+	}
 	for _, f := range x.GetFailed() {
 		a.Printf("  %6d  %s\n", f.GetNodes(), ui.OneLine(cmp.Or(f.GetDetail(), f.GetCheck())))
 	}

@@ -151,12 +151,19 @@ func (t *tally) unplaced() (_ string, mention *berthv1.Mention) {
 		case len(failed) > 0 && failed[0].GetCheck() == "predecessor":
 			continue // an ordinary step of an update
 		case len(failed) > 0:
+			// A constraint or pool excludes nodes on purpose. The cause is on the remaining nodes.
+			if check := failed[0].GetCheck(); len(failed) > 1 && (check == "constraint" || check == "pool") {
+				text += ": " + failed[0].GetDetail() + "; on other nodes"
+				failed = failed[1:]
+			}
 			if m := failed[0].GetDetailMention(); m != nil {
 				mention = &berthv1.Mention{Namespaces: m.GetNamespaces(), Anonymous: text + ": " + m.GetAnonymous()}
 			}
 			text += ": " + cmp.Or(failed[0].GetDetail(), failed[0].GetCheck())
 		case x.GetNodes() == 0 && len(t.Job.GroupNamed(g.GetGroup()).GetGroupDependencies()) > 0:
 			text += ": " + x.GetNeeds()
+		case x.GetNeeds() == "" && len(x.GetRemedies()) > 0: // refused before any node was evaluated
+			text += ": " + x.GetRemedies()[0]
 		case x.GetNodes() == 0:
 			text += ": there are no nodes"
 		}
