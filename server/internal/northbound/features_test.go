@@ -100,6 +100,21 @@ func TestOutsideAccess(t *testing.T) {
 	}
 }
 
+func TestUpstreamRouterReplaced(t *testing.T) {
+	usual := neighborSeconds
+	neighborSeconds = "3"
+	t.Cleanup(func() { neighborSeconds = usual })
+	f := newLab(t)
+	f.set("", "public", publicNetwork(100))
+	out := f.outside(100, "outside", "203.0.113.1/24")
+	f.set("a", "shop", overlay("public", "10.1.0.0/24"))
+	web := f.run("a", "web", "n1", on("shop"), "10.1.0.3/24")
+	for _, mac := range []string{"0a:00:00:00:ff:01", "0a:00:00:00:ff:02"} {
+		f.check(out.IP("link set eth0 address " + mac)) // sends no gratuitous ARP
+		f.expect(probe{from: web.netns, to: "203.0.113.1", port: "80/tcp", want: "outside 203.0.113.10."})
+	}
+}
+
 func TestPhysicalNetworks(t *testing.T) {
 	f := newLab(t)
 	physical := func(subnet string, vlan uint32, trunk bool) *berthv1.TenantNetwork {

@@ -13,6 +13,10 @@ import (
 
 const externalMTU = 1500
 
+// neighborSeconds is how long a router keeps a learned MAC address. By default OVN keeps it forever,
+// so traffic never reaches an upstream router that was replaced. Tests shorten it.
+var neighborSeconds = "300"
+
 func (r *router) routerName() string { return "berth-" + r.kind + "." + r.namespace + "." + r.name }
 
 // uplinkName returns the name of the router's port on the external network's switch.
@@ -26,9 +30,12 @@ func (p *projection) explicitRouter(r *router) {
 
 // router adds a router and returns its external addresses. Each network adds its own port.
 func (p *projection) router(r *router) []string {
-	// Without these options, the flows and MAC bindings on an external network grow with the square
-	// of the number of routers.
-	p.add("", &logicalRouter{Name: r.routerName(), Options: map[string]string{"dynamic_neigh_routers": "true", "always_learn_from_arp_request": "false"}})
+	p.add("", &logicalRouter{Name: r.routerName(), Options: map[string]string{
+		// Without these two, the flows and MAC bindings on an external network grow with the square of
+		// the number of routers.
+		"dynamic_neigh_routers": "true", "always_learn_from_arp_request": "false",
+		"mac_binding_age_threshold": neighborSeconds,
+	}})
 	for _, route := range r.routes {
 		p.addRoute(route.to, route.via, route.network.routerPortName())
 	}
