@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
+	"github.com/berthd/berth/agent/internal/metal/switchhook"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -31,6 +32,9 @@ type Metal struct {
 	BootTimeout, StallTimeout, LLDPWait time.Duration
 	// ImageCacheMiB limits the disk space of images that no deployment uses.
 	ImageCacheMiB uint64
+	// SwitchHook is the program, with its arguments, that moves a machine's switch port to a VLAN.
+	SwitchHook    []string
+	SwitchTimeout time.Duration
 }
 
 // MetalNetwork is a provisioning network. If the range from First to Last is unset, the conductor
@@ -55,6 +59,9 @@ func (a *Agent) newConductor() (*conductor.Conductor, error) {
 		Attempts: m.Attempts, BootTimeout: m.BootTimeout, StallTimeout: m.StallTimeout, LLDPWait: m.LLDPWait, Log: a.log, Version: a.cfg.Version,
 		// The conductor runs only after compose has set the client.
 		Servers: func() (berthv1.ConductorServiceClient, error) { return a.client.Conductor() },
+	}
+	if len(m.SwitchHook) > 0 {
+		cfg.MovePort, cfg.SwitchTimeout = switchhook.Command(m.SwitchHook).Move, m.SwitchTimeout
 	}
 	for _, n := range m.Networks {
 		cfg.Networks = append(cfg.Networks, netboot.Network{Interface: n.Interface, First: n.First, Last: n.Last, Router: n.Router, DNS: n.DNS, DisableDHCP: n.DisableDHCP})

@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"path"
@@ -65,6 +66,7 @@ func (c *checker) metal(job *berthv1.Job, t *berthv1.Task, at string) {
 	for _, g := range job.GetGroups() {
 		if slices.Contains(g.GetTasks(), t) {
 			m.unsupportedSettings(job, g, t)
+			m.groupNetwork(g.GetNetwork(), config)
 		}
 	}
 	m.bootSource(config)
@@ -87,7 +89,6 @@ func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *be
 		{canary(g.GetUpdate()) || g.GetUpdate() == nil && canary(job.GetUpdate()), "canaries", "use max_parallel"},
 		{g.GetEphemeral(), "ephemeral", "erase the disks with berth machine clean"},
 		{g.GetStateful().GetStickyDisk() || g.GetStateful().GetRecycle() != nil, "sticky_disk and recycle", "a machine keeps its disks until it is cleaned"},
-		{g.GetNetwork() != nil, "the group's network block", "use the network block in config"},
 		{len(g.GetServices()) > 0, "services", useCloudInit},
 		{len(t.GetArtifacts())+len(t.GetTemplates()) > 0, "artifacts and templates", useCloudInit},
 		{len(t.GetEnv()) > 0 || t.GetUser() != "", "env and user", useCloudInit},
@@ -95,6 +96,22 @@ func (m metalTask) unsupportedSettings(job *berthv1.Job, g *berthv1.Group, t *be
 		if s.set {
 			m.add(m.path+".driver", s.remedy, "driver metal does not support %s", s.feature)
 		}
+	}
+}
+
+// groupNetwork accepts one attachment, without the settings that need a port in Open vSwitch.
+func (m metalTask) groupNetwork(n *berthv1.Network, config *berthv1.MetalConfig) {
+	field, a := m.path+".driver", cmp.Or(n.GetAttachments()...)
+	switch {
+	case n == nil:
+	case a == nil || !proto.Equal(n, &berthv1.Network{Mode: n.GetMode(), Attachments: n.GetAttachments()}):
+		m.add(field, "use the network block in config", "driver metal does not support the group's network block, except for attach")
+	case len(n.GetAttachments()) > 1:
+		m.add(field, "connect the other networks with a router", "driver metal supports only one attach block")
+	case config.GetNetboot() != nil:
+		m.add(field, "use an image", "an installer cannot be configured for an attach block")
+	case !proto.Equal(a, &berthv1.NetworkAttach{Network: a.GetNetwork(), Address: a.GetAddress(), Addresses: a.GetAddresses(), SecurityGroups: a.GetSecurityGroups()}):
+		m.add(field, "remove the other settings", "driver metal supports only address, addresses and security_groups in an attach block")
 	}
 }
 

@@ -25,7 +25,7 @@ type staticChecks struct {
 	volumes       []*berthv1.VolumeGrant
 	bound         []*BoundVolume // the volumes in pools
 	network       string         // network mode; empty for host networking
-	physical      []string       // physical networks of the attachments
+	physical      []string       // physical networks of the attachments; for a machine, its one PhysicalSegment
 	hostAddresses []string       // addresses on which ports are published
 	constraints   []constraint.Check
 	affinities    []affinity
@@ -178,6 +178,9 @@ func networkFailure(n *berthv1.Node, mode string, physical []string) string {
 	case "":
 		return ""
 	case berthv1.NetworkTenant:
+		if n.IsMachine() {
+			return berthv1.MachineNetworkRefuses(n.GetAttributes()[berthv1.MachineNetworkAttribute], strings.Join(physical, ""))
+		}
 		return tenantFailure(n.GetAttributes(), physical)
 	}
 	switch status := n.GetAttributes()[berthv1.NetworkAttribute(mode)]; status {

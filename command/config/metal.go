@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -23,6 +24,9 @@ type Metal struct {
 	LLDPWait     time.Duration  `cfg:"lldp_wait" doc:"How long inspection waits for the switches' LLDP announcements. Default 35s."`
 	ImageCache   Size           `cfg:"image_cache" doc:"Disk space for cached images that no installation is using. Default 32GiB."`
 	Networks     []MetalNetwork `cfg:"network" doc:"A provisioning network. The label is the name of the conductor's interface on that network."`
+
+	SwitchHook    []string      `cfg:"switch_hook" doc:"Absolute path and arguments of the program that moves a machine's switch port to a VLAN."`
+	SwitchTimeout time.Duration `cfg:"switch_timeout" doc:"How long the switch hook may run. Default 1m."`
 }
 
 // MetalNetwork configures DHCP on one interface.
@@ -50,11 +54,14 @@ func (n MetalNetwork) Addresses() (first, last netip.Addr) {
 var consolePattern = regexp.MustCompile(`^[A-Za-z0-9,]{0,64}$`)
 
 func (m Metal) check(drivers []string, report func(field, remedy, format string, args ...any)) {
-	if (len(m.Networks) > 0 || m.Zone != "") && !slices.Contains(drivers, "metal") {
+	if (len(m.Networks)+len(m.SwitchHook) > 0 || m.Zone != "") && !slices.Contains(drivers, "metal") {
 		report("agent.metal", `add "metal" to agent.drivers`, "the block has no effect without the metal driver")
 	}
 	if !consolePattern.MatchString(m.Console) {
 		report("agent.metal.console", `use a value such as "ttyS1,115200"`, "invalid console %q", m.Console)
+	}
+	if len(m.SwitchHook) > 0 && !filepath.IsAbs(m.SwitchHook[0]) {
+		report("agent.metal.switch_hook", "start the list with a path that starts with /", "%q is not an absolute path", m.SwitchHook[0])
 	}
 	if m.HTTPPort != 0 && m.HTTPPort == m.HTTPSPort {
 		report("agent.metal.https_port", "use two ports", "%d is also the http_port", m.HTTPPort)

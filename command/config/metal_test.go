@@ -19,6 +19,8 @@ func TestMetalBlock(t *testing.T) {
 		{"metal", `network "eth1" { router = "10.0.0.1" }`, "no effect with proxy DHCP"},
 		{"metal", "network \"eth1\" {\nrange = \"10.0.0.9-10.0.0.20\"\ndns = [\"fd00::1\"]\n}", "not an IPv4 address"},
 		{"metal", `console = "ttyS0 init=/bin/sh"`, "invalid console"},
+		{"metal", "switch_hook = [\"/bin/hook\", \"-v\"]\nswitch_timeout = \"10s\"", "<nil>"},
+		{"metal", `switch_hook = ["hook"]`, "not an absolute path"},
 		{"metal", "http_port = 80\nhttps_port = 80", "also the http_port"},
 	} {
 		c := Default()

@@ -18,6 +18,7 @@ type State interface {
 	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
 	ResourceUsers(ref *berthv1.ResourceRef) iter.Seq[*berthv1.Resource]
 	Ports(namespace, network string) iter.Seq[*berthv1.NetworkPort]
+	Node(id string) *berthv1.Node
 }
 
 // Admission is the context of a new or changed spec.

@@ -76,7 +76,7 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 			return err
 		}
 	}
-	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n)); err != nil {
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n), keepsMachines(a, n)); err != nil {
 		return err
 	}
 	if ovn := a.Resource(OVN.Ref("", OVN.FixedName)); ovn != nil {
@@ -91,6 +91,19 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 		return a.checkRouting(r.GetNamespace(), Router.Spec(r), "subnets", n.GetSubnets())
 	}
 	return a.checkRouting(a.Ref.GetNamespace(), &berthv1.Router{Networks: []string{a.Ref.GetName()}, Gateway: n.GetGateway()}, "subnets", n.GetSubnets())
+}
+
+// keepsMachines refuses a change of VLAN that would leave machines behind on the old one.
+func keepsMachines(a Admission, n *berthv1.TenantNetwork) error {
+	if physicalOf(a.Resource(a.Ref)).GetVlan() == n.GetPhysical().GetVlan() {
+		return nil
+	}
+	for port := range a.Ports(a.Ref.GetNamespace(), a.Ref.GetName()) {
+		if node := a.Node(cmp.Or(port.BoundNodes()...)); node.IsMachine() {
+			return conflict("physical", "the VLAN cannot change while machine %s is on it", node.GetName()).WithRemedy("stop job %s first", port.GetJob())
+		}
+	}
+	return nil
 }
 
 // keepsAddresses refuses a change that would invalidate an instance's address or default route.

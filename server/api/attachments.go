@@ -74,7 +74,12 @@ func checkAttachments(view *state.View, job *berthv1.Job) error {
 		var joined []netip.Prefix
 		for _, attach := range g.GetNetwork().GetAttachments() {
 			name, field := attach.GetNetwork(), attachField(g, attach)
-			subnets := tenantnet.Subnets(resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), name))))
+			network := resource.Network.Spec(view.Resource(resource.Network.Ref(job.GetNamespace(), name)))
+			subnets := tenantnet.Subnets(network)
+			if len(subnets) > 0 && g.MetalTask() != nil && (network.GetPhysical() == nil || network.GetPhysical().GetTrunk()) {
+				return problem.New(problem.Invalid, field, "network %q is an overlay or a trunk, which a bare-metal machine cannot join", name).
+					WithRemedy("attach it to a flat or VLAN network, and connect the two with a router")
+			}
 			for _, address := range attach.FixedAddresses() {
 				if reason := ipam.Unassignable(subnets, name, address); reason != "" {
 					return problem.New(problem.Invalid, field, "%s", reason).WithRemedy("see its subnets with %s %s", problem.Command("berth get network"), name)

@@ -89,11 +89,14 @@ func (l *Loop) wakeAddressWaiters(network ipam.Network, now time.Time) {
 	delete(l.addressWaiters, network)
 }
 
-// physicalNetworks returns the physical networks that a group's nodes must be connected to.
+// physicalNetworks returns the physical networks that a group's nodes must be connected to. For
+// machines, the name includes the VLAN.
 func physicalNetworks(view *state.View, namespace string, g *berthv1.Group) (names []string) {
 	for _, attach := range g.GetNetwork().GetAttachments() {
 		physical := resource.Network.Spec(view.Resource(resource.Network.Ref(namespace, attach.GetNetwork()))).GetPhysical()
-		if physical != nil && !slices.Contains(names, physical.GetName()) {
+		if physical != nil && g.MetalTask() != nil {
+			names = append(names, berthv1.PhysicalSegment(physical.GetName(), physical.GetVlan()))
+		} else if physical != nil && !slices.Contains(names, physical.GetName()) {
 			names = append(names, physical.GetName())
 		}
 	}

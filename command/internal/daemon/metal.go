@@ -21,7 +21,7 @@ func metalConfig(c config.Agent) *agent.Metal {
 	converted := &agent.Metal{
 		Zone: m.Zone, BootDir: m.BootDir, HTTPPort: uint16(m.HTTPPort), HTTPSPort: uint16(m.HTTPSPort), Console: m.Console,
 		BMCCAFile: m.BMCCAFile, Attempts: m.Attempts, ImageCacheMiB: uint64(m.ImageCache),
-		BootTimeout: m.BootTimeout, StallTimeout: m.StallTimeout, LLDPWait: m.LLDPWait,
+		BootTimeout: m.BootTimeout, StallTimeout: m.StallTimeout, LLDPWait: m.LLDPWait, SwitchHook: m.SwitchHook, SwitchTimeout: m.SwitchTimeout,
 	}
 	for _, n := range m.Networks { // config.Check has validated the addresses
 		network := agent.MetalNetwork{Interface: n.Name, DisableDHCP: n.DisableDHCP}

@@ -73,6 +73,14 @@ var machineFields = []specField{
 	textField("boot_method", "`method` of booting the ramdisk: pxe (default) or virtual-media", func(s *berthv1.MachineSpec) *string { return &s.BootMethod }),
 	textField("boot_address", "static IPv4 `address` for virtual media, such as 10.0.0.14/24 (default: DHCP)", func(s *berthv1.MachineSpec) *string { return &s.BootAddress }),
 	textField("boot_gateway", "`address` of the default gateway for -boot-address", func(s *berthv1.MachineSpec) *string { return &s.BootGateway }),
+	textField("physical_network", "`name` of the physical network of the boot interface, for jobs with an attach block", func(s *berthv1.MachineSpec) *string { return &s.PhysicalNetwork }),
+	{"provisioning_vlan", "`VLAN` on which the machine reaches its conductor (default: untagged)", func(s *berthv1.MachineSpec, value string) error {
+		n, err := strconv.ParseUint(value, 10, 16)
+		s.ProvisioningVlan = uint32(n)
+		return errors.Unwrap(err)
+	}},
+	textField("switch", "`name` of the boot interface's switch, for the conductor's switch hook", func(s *berthv1.MachineSpec) *string { return &s.Switch }),
+	textField("switch_port", "`name` of the boot interface's port on that switch", func(s *berthv1.MachineSpec) *string { return &s.SwitchPort }),
 }
 
 // register defines the field's flag, which passes each value to use and validates it.

@@ -81,6 +81,8 @@ func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 		{"Certificate", spec.GetTlsFingerprint()},
 		{"Boot", strings.Join([]string{spec.GetBootMethod(), spec.GetBootAddress()}, " ")},
 		{"Conductor", cmp.Or(m.GetConductor().GetNodeName(), "none") + " (zone " + spec.GetZone() + ")"},
+		{"Cabling", machineCabling(spec)},
+		{"Network", m.GetInstallation().GetAttachment().GetNetwork()},
 		{"Rack", spec.GetRack()},
 		{"System", strings.Join([]string{inventory.GetVendor(), inventory.GetProduct(), inventory.GetSerial(), inventory.GetFirmware()}, " ")},
 		{"Hardware", machineHardware(inventory)},
@@ -104,6 +106,17 @@ func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 		fields = append(fields, [2]string{"Restored", "from a snapshot; confirm the record with berth machine retry " + m.GetName()})
 	}
 	return fields
+}
+
+func machineCabling(spec *berthv1.MachineSpec) string {
+	if spec.GetPhysicalNetwork() == "" {
+		return ""
+	}
+	text := fmt.Sprintf("physical network %s, provisioning VLAN %d", spec.GetPhysicalNetwork(), spec.GetProvisioningVlan())
+	if spec.GetSwitch() != "" {
+		text += fmt.Sprintf(", port %s of %s", spec.GetSwitchPort(), spec.GetSwitch())
+	}
+	return text
 }
 
 func machineHardware(inventory *berthv1.MachineInventory) string {

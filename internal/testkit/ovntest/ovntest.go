@@ -144,10 +144,18 @@ func (o *OVN) needFabric() {
 // VLAN 0 is untagged.
 func (o *OVN) Outside(vlan int, address string) wiring.Namespace {
 	o.t.Helper()
+	n, _, _ := o.Machine(vlan, address)
+	return n
+}
+
+// Machine is like Outside, and also returns the address of the physical switch's database and the
+// host's port on that switch.
+func (o *OVN) Machine(vlan int, address string) (n wiring.Namespace, database, device string) {
+	o.t.Helper()
 	o.needFabric()
-	n, device := o.namespace(), o.device()
+	n, device = o.namespace(), o.device()
 	o.check(wiring.Connect(o.fabric, device, n, "eth0"))
 	o.check(n.IP("address add " + address + " dev eth0"))
 	o.ctl(o.tor, "add-port tor %s tag=%d", device, vlan)
-	return n
+	return n, "unix:" + filepath.Join(o.tor.Dir, "db.sock"), device
 }

@@ -20,6 +20,9 @@ const (
 	MachineOwnerAttribute = "machine.owner"
 	// MachineUnavailableAttribute holds the reason why the machine accepts no placements.
 	MachineUnavailableAttribute = "machine.unavailable"
+	// MachineNetworkAttribute is the physical network of a machine whose switch port can be moved,
+	// and otherwise the PhysicalSegment that it is on.
+	MachineNetworkAttribute = "machine.network"
 )
 
 // BootVirtualMedia is the MachineSpec.boot_method of a machine that boots from a virtual CD.
@@ -48,8 +51,8 @@ func (x *Machine) Busy() bool {
 	return x.GetOperation() != nil && x.GetQuarantine() == nil && x.GetMaintenance() == ""
 }
 
-// Collision returns an error if another machine has the same name, BMC, boot MAC address or
-// static boot address.
+// Collision returns an error if another machine has the same name, BMC, boot MAC address,
+// static boot address or switch port.
 func (x *Machine) Collision(other *Machine) error {
 	a, b := x.GetSpec(), other.GetSpec()
 	switch {
@@ -62,6 +65,8 @@ func (x *Machine) Collision(other *Machine) error {
 		return fmt.Errorf("MAC address %s already belongs to machine %s", a.GetBootMac(), other.GetName())
 	case a.bootIP() != "" && a.bootIP() == b.bootIP() && a.GetZone() == b.GetZone():
 		return fmt.Errorf("boot address %s already belongs to machine %s", a.bootIP(), other.GetName())
+	case a.GetSwitch() != "" && a.GetSwitch() == b.GetSwitch() && a.GetSwitchPort() == b.GetSwitchPort() && a.GetZone() == b.GetZone():
+		return fmt.Errorf("port %s of switch %s already belongs to machine %s", a.GetSwitchPort(), a.GetSwitch(), other.GetName())
 	}
 	return nil
 }
@@ -69,6 +74,26 @@ func (x *Machine) Collision(other *Machine) error {
 func (x *MachineSpec) bootIP() string {
 	ip, _, _ := strings.Cut(x.GetBootAddress(), "/")
 	return ip
+}
+
+// PhysicalSegment returns the name of one VLAN of a physical network, such as "dc/200".
+func PhysicalSegment(physical string, vlan uint32) string {
+	return fmt.Sprintf("%s/%d", physical, vlan)
+}
+
+// MachineNetworkRefuses returns why a machine with a MachineNetworkAttribute cannot join a
+// PhysicalSegment, or "".
+func MachineNetworkRefuses(attribute, segment string) string {
+	physical, vlan, _ := strings.Cut(segment, "/")
+	switch own, _, fixed := strings.Cut(attribute, "/"); {
+	case physical == "":
+		return "a machine can join only a flat or VLAN network"
+	case own != physical:
+		return "machine is not connected to the physical network " + physical
+	case fixed && attribute != segment:
+		return "machine has no switch port to move to VLAN " + vlan
+	}
+	return ""
 }
 
 // ParseFingerprint returns a certificate's SHA-256 fingerprint in the format of

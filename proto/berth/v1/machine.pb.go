@@ -606,7 +606,17 @@ type MachineSpec struct {
 	// For virtual media: the IPv4 address of the boot interface, such as "10.0.0.14/24". Empty: DHCP.
 	BootAddress string `protobuf:"bytes,19,opt,name=boot_address,json=bootAddress,proto3" json:"boot_address,omitempty"`
 	// Default gateway for boot_address.
-	BootGateway   string `protobuf:"bytes,20,opt,name=boot_gateway,json=bootGateway,proto3" json:"boot_gateway,omitempty"`
+	BootGateway string `protobuf:"bytes,20,opt,name=boot_gateway,json=bootGateway,proto3" json:"boot_gateway,omitempty"`
+	// Physical network that the boot interface is connected to, as in a network's physical block.
+	// Without one, the machine runs no job with an attach block.
+	PhysicalNetwork string `protobuf:"bytes,21,opt,name=physical_network,json=physicalNetwork,proto3" json:"physical_network,omitempty"`
+	// VLAN on which the machine reaches its conductor. 0: untagged.
+	ProvisioningVlan uint32 `protobuf:"varint,22,opt,name=provisioning_vlan,json=provisioningVlan,proto3" json:"provisioning_vlan,omitempty"`
+	// Switch of the boot interface, for the conductor's switch hook. Without one, the machine stays
+	// on provisioning_vlan.
+	Switch string `protobuf:"bytes,23,opt,name=switch,proto3" json:"switch,omitempty"`
+	// Port of the boot interface on that switch.
+	SwitchPort    string `protobuf:"bytes,24,opt,name=switch_port,json=switchPort,proto3" json:"switch_port,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -781,6 +791,34 @@ func (x *MachineSpec) GetBootGateway() string {
 	return ""
 }
 
+func (x *MachineSpec) GetPhysicalNetwork() string {
+	if x != nil {
+		return x.PhysicalNetwork
+	}
+	return ""
+}
+
+func (x *MachineSpec) GetProvisioningVlan() uint32 {
+	if x != nil {
+		return x.ProvisioningVlan
+	}
+	return 0
+}
+
+func (x *MachineSpec) GetSwitch() string {
+	if x != nil {
+		return x.Switch
+	}
+	return ""
+}
+
+func (x *MachineSpec) GetSwitchPort() string {
+	if x != nil {
+		return x.SwitchPort
+	}
+	return ""
+}
+
 // MachineLease names a conductor process.
 type MachineLease struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -926,7 +964,9 @@ type MachineInstallation struct {
 	// Addresses that the system was seen with.
 	Addresses []string `protobuf:"bytes,6,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Berth did not install the system.
-	Adopted       bool `protobuf:"varint,7,opt,name=adopted,proto3" json:"adopted,omitempty"`
+	Adopted bool `protobuf:"varint,7,opt,name=adopted,proto3" json:"adopted,omitempty"`
+	// The tenant network that the system is configured for.
+	Attachment    *AttachmentGrant `protobuf:"bytes,8,opt,name=attachment,proto3" json:"attachment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1010,6 +1050,13 @@ func (x *MachineInstallation) GetAdopted() bool {
 	return false
 }
 
+func (x *MachineInstallation) GetAttachment() *AttachmentGrant {
+	if x != nil {
+		return x.Attachment
+	}
+	return nil
+}
+
 // MachineOperation is a sequence of steps that a conductor executes. Everything except progress
 // is set by the servers and never changes; a retry is a new operation.
 type MachineOperation struct {
@@ -1027,8 +1074,10 @@ type MachineOperation struct {
 	// For boot: power off first.
 	Restart bool `protobuf:"varint,8,opt,name=restart,proto3" json:"restart,omitempty"`
 	// For power_off, deploy and inspect: how long the system may take to shut down.
-	Grace         *durationpb.Duration `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
-	Progress      *MachineProgress     `protobuf:"bytes,20,opt,name=progress,proto3" json:"progress,omitempty"`
+	Grace *durationpb.Duration `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
+	// For deploy and boot: the VLAN on which the installed system runs. 0: untagged.
+	Vlan          uint32           `protobuf:"varint,10,opt,name=vlan,proto3" json:"vlan,omitempty"`
+	Progress      *MachineProgress `protobuf:"bytes,20,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1124,6 +1173,13 @@ func (x *MachineOperation) GetGrace() *durationpb.Duration {
 		return x.Grace
 	}
 	return nil
+}
+
+func (x *MachineOperation) GetVlan() uint32 {
+	if x != nil {
+		return x.Vlan
+	}
+	return 0
 }
 
 func (x *MachineOperation) GetProgress() *MachineProgress {
@@ -2147,7 +2203,7 @@ var File_berth_v1_machine_proto protoreflect.FileDescriptor
 
 const file_berth_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\v\n" +
+	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\v\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -2204,7 +2260,7 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x05Power\x12\v\n" +
 	"\aunknown\x10\x00\x12\x06\n" +
 	"\x02on\x10\x01\x12\a\n" +
-	"\x03off\x10\x02\"\xc7\x05\n" +
+	"\x03off\x10\x02\"\xf0\x06\n" +
 	"\vMachineSpec\x12\x10\n" +
 	"\x03bmc\x18\x01 \x01(\tR\x03bmc\x12\x1a\n" +
 	"\busername\x18\x02 \x01(\tR\busername\x12!\n" +
@@ -2229,7 +2285,12 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\vboot_method\x18\x12 \x01(\tB\x04\xf0\xe0\x18\x03R\n" +
 	"bootMethod\x12'\n" +
 	"\fboot_address\x18\x13 \x01(\tB\x04\xf0\xe0\x18\x03R\vbootAddress\x12'\n" +
-	"\fboot_gateway\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x03R\vbootGateway\x1a7\n" +
+	"\fboot_gateway\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x03R\vbootGateway\x12/\n" +
+	"\x10physical_network\x18\x15 \x01(\tB\x04\xf0\xe0\x18\x03R\x0fphysicalNetwork\x121\n" +
+	"\x11provisioning_vlan\x18\x16 \x01(\rB\x04\xf0\xe0\x18\x03R\x10provisioningVlan\x12\x1c\n" +
+	"\x06switch\x18\x17 \x01(\tB\x04\xf0\xe0\x18\x03R\x06switch\x12%\n" +
+	"\vswitch_port\x18\x18 \x01(\tB\x04\xf0\xe0\x18\x03R\n" +
+	"switchPort\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"e\n" +
@@ -2242,7 +2303,7 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\tR\x05group\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\rR\x05index\"\x84\x02\n" +
+	"\x05index\x18\x04 \x01(\rR\x05index\"\xc5\x02\n" +
 	"\x13MachineInstallation\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1e\n" +
 	"\n" +
@@ -2252,7 +2313,10 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
 	"\tnode_name\x18\x05 \x01(\tR\bnodeName\x12\x1c\n" +
 	"\taddresses\x18\x06 \x03(\tR\taddresses\x12\x18\n" +
-	"\aadopted\x18\a \x01(\bR\aadopted\"\xb7\x04\n" +
+	"\aadopted\x18\a \x01(\bR\aadopted\x12?\n" +
+	"\n" +
+	"attachment\x18\b \x01(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\n" +
+	"attachment\"\xd1\x04\n" +
 	"\x10MachineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1f.berth.v1.MachineOperation.KindR\x04kind\x12;\n" +
@@ -2264,7 +2328,9 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"jobVersion\x12A\n" +
 	"\finstallation\x18\a \x01(\v2\x1d.berth.v1.MachineInstallationR\finstallation\x12\x18\n" +
 	"\arestart\x18\b \x01(\bR\arestart\x12/\n" +
-	"\x05grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05grace\x125\n" +
+	"\x05grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12\x18\n" +
+	"\x04vlan\x18\n" +
+	" \x01(\rB\x04\xf0\xe0\x18\x03R\x04vlan\x125\n" +
 	"\bprogress\x18\x14 \x01(\v2\x19.berth.v1.MachineProgressR\bprogress\"p\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04none\x10\x00\x12\n" +
@@ -2428,11 +2494,12 @@ var file_berth_v1_machine_proto_goTypes = []any{
 	nil,                           // 22: berth.v1.MachineInventory.AttributesEntry
 	(*Ciphertext)(nil),            // 23: berth.v1.Ciphertext
 	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
-	(*Problem)(nil),               // 26: berth.v1.Problem
-	(*Hardware)(nil),              // 27: berth.v1.Hardware
-	(*Node)(nil),                  // 28: berth.v1.Node
-	(*AllocStatusUpdate)(nil),     // 29: berth.v1.AllocStatusUpdate
+	(*AttachmentGrant)(nil),       // 25: berth.v1.AttachmentGrant
+	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
+	(*Problem)(nil),               // 27: berth.v1.Problem
+	(*Hardware)(nil),              // 28: berth.v1.Hardware
+	(*Node)(nil),                  // 29: berth.v1.Node
+	(*AllocStatusUpdate)(nil),     // 30: berth.v1.AllocStatusUpdate
 }
 var file_berth_v1_machine_proto_depIdxs = []int32{
 	5,  // 0: berth.v1.Machine.spec:type_name -> berth.v1.MachineSpec
@@ -2453,39 +2520,40 @@ var file_berth_v1_machine_proto_depIdxs = []int32{
 	21, // 15: berth.v1.MachineSpec.meta:type_name -> berth.v1.MachineSpec.MetaEntry
 	16, // 16: berth.v1.MachineInstallation.root_disk:type_name -> berth.v1.MachineDisk
 	24, // 17: berth.v1.MachineInstallation.time:type_name -> google.protobuf.Timestamp
-	2,  // 18: berth.v1.MachineOperation.kind:type_name -> berth.v1.MachineOperation.Kind
-	24, // 19: berth.v1.MachineOperation.create_time:type_name -> google.protobuf.Timestamp
-	10, // 20: berth.v1.MachineOperation.disks:type_name -> berth.v1.MachineDiskAction
-	8,  // 21: berth.v1.MachineOperation.installation:type_name -> berth.v1.MachineInstallation
-	25, // 22: berth.v1.MachineOperation.grace:type_name -> google.protobuf.Duration
-	11, // 23: berth.v1.MachineOperation.progress:type_name -> berth.v1.MachineProgress
-	16, // 24: berth.v1.MachineDiskAction.disk:type_name -> berth.v1.MachineDisk
-	3,  // 25: berth.v1.MachineDiskAction.action:type_name -> berth.v1.MachineDiskAction.Action
-	24, // 26: berth.v1.MachineProgress.deadline:type_name -> google.protobuf.Timestamp
-	26, // 27: berth.v1.MachineProgress.last_error:type_name -> berth.v1.Problem
-	12, // 28: berth.v1.MachineProgress.stages:type_name -> berth.v1.MachineStage
-	24, // 29: berth.v1.MachineStage.start_time:type_name -> google.protobuf.Timestamp
-	24, // 30: berth.v1.MachineStage.finish_time:type_name -> google.protobuf.Timestamp
-	26, // 31: berth.v1.MachineFailure.problem:type_name -> berth.v1.Problem
-	24, // 32: berth.v1.MachineFailure.time:type_name -> google.protobuf.Timestamp
-	27, // 33: berth.v1.MachineInventory.hardware:type_name -> berth.v1.Hardware
-	22, // 34: berth.v1.MachineInventory.attributes:type_name -> berth.v1.MachineInventory.AttributesEntry
-	16, // 35: berth.v1.MachineInventory.disks:type_name -> berth.v1.MachineDisk
-	17, // 36: berth.v1.MachineInventory.nics:type_name -> berth.v1.MachineNic
-	24, // 37: berth.v1.MachineInventory.time:type_name -> google.protobuf.Timestamp
-	18, // 38: berth.v1.MachineNic.neighbor:type_name -> berth.v1.LldpNeighbor
-	25, // 39: berth.v1.FencingPolicy.delay:type_name -> google.protobuf.Duration
-	25, // 40: berth.v1.FencingPolicy.window:type_name -> google.protobuf.Duration
-	24, // 41: berth.v1.FencingPolicy.recent:type_name -> google.protobuf.Timestamp
-	4,  // 42: berth.v1.MachineChanged.machine:type_name -> berth.v1.Machine
-	28, // 43: berth.v1.MachineChanged.node:type_name -> berth.v1.Node
-	29, // 44: berth.v1.MachineChanged.allocs:type_name -> berth.v1.AllocStatusUpdate
-	19, // 45: berth.v1.MachineChanged.fencing:type_name -> berth.v1.FencingPolicy
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	25, // 18: berth.v1.MachineInstallation.attachment:type_name -> berth.v1.AttachmentGrant
+	2,  // 19: berth.v1.MachineOperation.kind:type_name -> berth.v1.MachineOperation.Kind
+	24, // 20: berth.v1.MachineOperation.create_time:type_name -> google.protobuf.Timestamp
+	10, // 21: berth.v1.MachineOperation.disks:type_name -> berth.v1.MachineDiskAction
+	8,  // 22: berth.v1.MachineOperation.installation:type_name -> berth.v1.MachineInstallation
+	26, // 23: berth.v1.MachineOperation.grace:type_name -> google.protobuf.Duration
+	11, // 24: berth.v1.MachineOperation.progress:type_name -> berth.v1.MachineProgress
+	16, // 25: berth.v1.MachineDiskAction.disk:type_name -> berth.v1.MachineDisk
+	3,  // 26: berth.v1.MachineDiskAction.action:type_name -> berth.v1.MachineDiskAction.Action
+	24, // 27: berth.v1.MachineProgress.deadline:type_name -> google.protobuf.Timestamp
+	27, // 28: berth.v1.MachineProgress.last_error:type_name -> berth.v1.Problem
+	12, // 29: berth.v1.MachineProgress.stages:type_name -> berth.v1.MachineStage
+	24, // 30: berth.v1.MachineStage.start_time:type_name -> google.protobuf.Timestamp
+	24, // 31: berth.v1.MachineStage.finish_time:type_name -> google.protobuf.Timestamp
+	27, // 32: berth.v1.MachineFailure.problem:type_name -> berth.v1.Problem
+	24, // 33: berth.v1.MachineFailure.time:type_name -> google.protobuf.Timestamp
+	28, // 34: berth.v1.MachineInventory.hardware:type_name -> berth.v1.Hardware
+	22, // 35: berth.v1.MachineInventory.attributes:type_name -> berth.v1.MachineInventory.AttributesEntry
+	16, // 36: berth.v1.MachineInventory.disks:type_name -> berth.v1.MachineDisk
+	17, // 37: berth.v1.MachineInventory.nics:type_name -> berth.v1.MachineNic
+	24, // 38: berth.v1.MachineInventory.time:type_name -> google.protobuf.Timestamp
+	18, // 39: berth.v1.MachineNic.neighbor:type_name -> berth.v1.LldpNeighbor
+	26, // 40: berth.v1.FencingPolicy.delay:type_name -> google.protobuf.Duration
+	26, // 41: berth.v1.FencingPolicy.window:type_name -> google.protobuf.Duration
+	24, // 42: berth.v1.FencingPolicy.recent:type_name -> google.protobuf.Timestamp
+	4,  // 43: berth.v1.MachineChanged.machine:type_name -> berth.v1.Machine
+	29, // 44: berth.v1.MachineChanged.node:type_name -> berth.v1.Node
+	30, // 45: berth.v1.MachineChanged.allocs:type_name -> berth.v1.AllocStatusUpdate
+	19, // 46: berth.v1.MachineChanged.fencing:type_name -> berth.v1.FencingPolicy
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_machine_proto_init() }
@@ -2496,6 +2564,7 @@ func file_berth_v1_machine_proto_init() {
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
+	file_berth_v1_resources_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_variable_proto_init()
 	type x struct{}

@@ -103,7 +103,7 @@ func (c *change) release(a *berthv1.Alloc) {
 	m := c.m
 	kind := m.GetOperation().GetKind()
 	stopping := kind == berthv1.MachineOperation_power_off || kind == berthv1.MachineOperation_fence
-	if m.GetQuarantine().GetStage() == stagePlan || m.GetQuarantine() == nil && !stopping {
+	if stage := m.GetQuarantine().GetStage(); stage == stagePlan || stage == stageNetwork || m.GetQuarantine() == nil && !stopping {
 		c.powerOff("its allocation was stopped")
 	}
 	// An operator may never intervene, so the allocation is terminated without the power-off. The

@@ -18,6 +18,7 @@ import (
 const (
 	stagePlan      = "plan"
 	stageRestore   = "snapshot restore"
+	stageNetwork   = "network"
 	stageInventory = "inventory"
 )
 
@@ -45,7 +46,7 @@ func (c *change) setPhase(phase berthv1.Machine_Phase) {
 	}
 }
 
-// start replaces the machine's operation, and lifts a quarantine.
+// start replaces the machine's operation, and lifts a quarantine unless the operation cannot run.
 func (c *change) start(phase berthv1.Machine_Phase, kind berthv1.MachineOperation_Kind, reason string) *berthv1.MachineOperation {
 	running := c.m.GetInstallation() != nil && c.m.GetPower() != berthv1.Machine_off && c.m.GetPhase() != berthv1.Machine_rescue
 	c.setPhase(phase)
@@ -54,6 +55,9 @@ func (c *change) start(phase berthv1.Machine_Phase, kind berthv1.MachineOperatio
 	// Rescue is for a broken OS, so it does not wait for a shutdown.
 	if running && (kind == berthv1.MachineOperation_deploy || kind == berthv1.MachineOperation_inspect) {
 		c.m.Operation.Grace = cmp.Or(c.task().GetKillTimeout(), durationpb.New(berthv1.DefaultVMShutdownTimeout))
+	}
+	if kind == berthv1.MachineOperation_boot {
+		c.planBoot(c.m.Operation)
 	}
 	return c.m.Operation
 }

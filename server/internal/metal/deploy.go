@@ -21,12 +21,16 @@ func (c *change) deploy(reason string) {
 	if err == nil {
 		op.Disks, err = planDisks(c.m, order.GetConfig(), order.GetImage())
 	}
+	var attachment *berthv1.AttachmentGrant
+	if err == nil {
+		attachment, err = c.planNetwork(op, order.GetConfig())
+	}
 	if err != nil {
 		c.quarantine(stagePlan, err)
 		return
 	}
 	config := order.GetConfig()
-	op.Installation = &berthv1.MachineInstallation{Image: config.Payload(), Generation: config.GetGeneration()}
+	op.Installation = &berthv1.MachineInstallation{Image: config.Payload(), Generation: config.GetGeneration(), Attachment: attachment}
 	if config.GetJoin() != nil {
 		op.Installation.NodeName = config.GetCloudInit().GetHostname()
 	}
@@ -107,9 +111,12 @@ func Warnings(view *state.View, job *berthv1.Job) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("machine %s is powered off; its disks are kept until you run berth machine clean", m.GetName()))
 		} else if w := installWarning(view, m, g.MetalTask()); w != "" {
 			warnings = append(warnings, fmt.Sprintf("machine %s (%s) %s", m.GetName(), owner.Instance(), w))
+		} else if installed := m.GetInstallation(); installed != nil && g.MetalTask() != nil && !keepsAttachment(installed, g, owner.GetIndex()) {
+			warnings = append(warnings, fmt.Sprintf("machine %s (%s) is configured for %s, so it stays off until you run berth machine reinstall",
+				m.GetName(), owner.Instance(), formatAttachment(installed.GetAttachment())))
 		}
 	}
-	return warnings
+	return append(warnings, nameserverWarnings(view, job)...)
 }
 
 // installWarning names the disks that are wiped if the task runs on a machine of its group.

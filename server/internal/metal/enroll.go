@@ -67,7 +67,7 @@ func checkUpdate(m *berthv1.Machine, spec *berthv1.MachineSpec, q *berthv1.Enrol
 	case (moved || spec.GetBootMac() != m.GetSpec().GetBootMac()) && m.Busy() && m.GetOperation().Destructive():
 		return errBusy(m)
 	}
-	return nil
+	return checkRecabling(m, spec)
 }
 
 // checkEnrollment returns the request's spec in canonical form.
@@ -113,6 +113,7 @@ func checkEnrollment(q *berthv1.EnrollMachineRequest) (*berthv1.MachineSpec, err
 	}
 	checkTrust(spec, addProblem)
 	checkBootMethod(spec, addProblem)
+	checkCabling(spec, addProblem)
 	return spec, problem.Join(problem.Invalid, "the machine has several problems", problems)
 }
 

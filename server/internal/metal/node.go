@@ -32,7 +32,7 @@ func nodeOf(m *berthv1.Machine) *berthv1.Node {
 		// With "update", the planner applies changes that need no installation in place.
 		Drivers: []*berthv1.DriverInfo{{Name: berthv1.MetalDriver, Healthy: true, Capabilities: []string{"update"}}},
 	}
-	if addresses := m.GetInstallation().GetAddresses(); len(addresses) > 0 {
+	if addresses := m.GetInstallation().GetAddresses(); len(addresses) > 0 && m.GetInstallation().GetAttachment() == nil {
 		n.Address = addresses[0]
 	}
 	return n
@@ -87,7 +87,8 @@ func attributesOf(m *berthv1.Machine) map[string]string {
 	slices.Sort(switches)
 	maps.Copy(attributes, map[string]string{
 		berthv1.MachineAttribute: m.GetId(), berthv1.MachineOwnerAttribute: m.GetOwner().Key(),
-		"machine.class": m.GetClass(), "machine.zone": m.GetSpec().GetZone(), "node.rack": m.GetSpec().GetRack(),
+		berthv1.MachineNetworkAttribute: networkAttribute(m.GetSpec()),
+		"machine.class":                 m.GetClass(), "machine.zone": m.GetSpec().GetZone(), "node.rack": m.GetSpec().GetRack(),
 		"machine.vendor": inventory.GetVendor(), "machine.product": inventory.GetProduct(), "machine.serial": inventory.GetSerial(),
 		"machine.firmware": cmp.Or(m.GetSpec().GetFirmware(), inventory.GetFirmware()),
 		"machine.disks":    strconv.Itoa(len(inventory.GetDisks())), "machine.switches": strings.Join(slices.Compact(switches), ","),

@@ -93,7 +93,7 @@ func (c *change) completeOperation(op *berthv1.MachineOperation, q *berthv1.Repo
 		c.recordCleaning(op)
 	case berthv1.MachineOperation_deploy:
 		m.Installation = proto.CloneOf(op.GetInstallation())
-		m.Installation.Time, m.Installation.Addresses = c.timestamp(), q.GetAddresses()
+		m.Installation.Time, m.Installation.Addresses = c.timestamp(), addressesOf(m.GetInstallation(), q.GetAddresses())
 		fallthrough
 	case berthv1.MachineOperation_boot:
 		m.Power = berthv1.Machine_on

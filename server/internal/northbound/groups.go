@@ -25,8 +25,12 @@ func (p *projection) portSet(s *space) {
 			continue
 		}
 		pg, name := p.addGroup(n.name)
+		machines := p.usage.machinesOf(p.owner, n)
 		if len(group.GetEgress()) > 0 {
 			p.acl(pg, egress, priorityRestrict, drop, egress.ofGroup(name), "ip")
+			for _, f := range families {
+				p.machineACL(n, egress, priorityRestrict, drop, f, machines, f.opening())
+			}
 		}
 		reachable := p.reachable(n)
 		for _, d := range []direction{ingress, egress} {
@@ -34,6 +38,7 @@ func (p *projection) portSet(s *space) {
 				for _, subnet := range n.subnets {
 					if match, ok := p.ruleMatch(r, d, familyOf(subnet.Gateway), reachable); ok {
 						p.acl(pg, d, priorityAllow, allow, d.ofGroup(name), match)
+						p.machineACL(n, d, priorityAllow, "allow", familyOf(subnet.Gateway), machines, match)
 					}
 				}
 			}

@@ -161,7 +161,7 @@ func (p *projection) routerInterface(n *network, sw ref) {
 		}
 	}
 	added := p.add("interface", port, p.ref(n.router.owner, tableRouter, ""))
-	p.addRouterLink(n.switchName()+".router", port.Name, sw)
+	p.addRouterLink(n.routerLinkName(), port.Name, sw)
 	// Only one node may answer for the router on a physical network.
 	if physical := n.spec.GetPhysical(); physical != nil && n.router.gateway != nil {
 		port.Options = map[string]string{"reside-on-redirect-chassis": "true"}

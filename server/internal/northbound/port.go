@@ -21,6 +21,8 @@ type port struct {
 	attach *berthv1.NetworkAttach
 	// primary is set for an instance's first attachment.
 	primary bool
+	// machine is set for a bare-metal machine; see machine.go.
+	machine bool
 	// chassis may bind the port. During a live migration, the second is the target.
 	chassis []string
 	// sets are its security groups and services.
@@ -49,6 +51,7 @@ func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 	p := &port{NetworkPort: stored, attach: view.AttachOf(stored), addresses: stored.GetGrant().IPs()}
 	for _, id := range stored.BoundNodes() {
 		p.chassis = append(p.chassis, cmp.Or(tenantnet.Chassis(view.Node(id)), id))
+		p.machine = view.Node(id).IsMachine()
 	}
 	newest := stored.GetHolders()[len(stored.GetHolders())-1]
 	group := view.JobVersion(namespace, stored.GetJob(), newest.GetJobVersion()).GroupNamed(stored.GetGroup())
@@ -73,9 +76,12 @@ func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 	return p
 }
 
-// virtualIPs returns the single addresses among the allowed ones. They count as members of the
-// port's sets.
+// virtualIPs returns the single addresses among the allowed ones, or those of a machine. They count
+// as members of the port's sets, although OVN does not derive them from a logical port.
 func (p *port) virtualIPs() (addresses []netip.Addr) {
+	if p.machine {
+		return slices.Clip(p.addresses)
+	}
 	for _, prefix := range p.allowed {
 		if prefix.IsSingleIP() {
 			addresses = append(addresses, prefix.Addr())
@@ -91,6 +97,10 @@ func (p *projection) port(s *space, port *port) {
 		return
 	}
 	n, grant := s.networks[port.network()], port.GetGrant()
+	if port.machine {
+		p.machine(n, port)
+		return
+	}
 	m := &switchPort{
 		Name: grant.GetPort(), Addresses: []string{strings.Join(append([]string{grant.GetMac()}, texts(port.addresses)...), " ")},
 		PortSecurity: []string{port.security()}, Options: map[string]string{"requested-chassis": strings.Join(port.chassis, ",")},

@@ -114,6 +114,8 @@ func (t *tracer) deliver(n *network, a netip.Addr) bool {
 	s, _ := subnetOf(n.subnets, a)
 	ports := t.portsAt(n, a)
 	switch {
+	case len(ports) > 0 && a != t.dst && ports[0].machine:
+		return t.step(n.owner, a, true, "sent to the next hop %s, a machine", instanceOf(ports[0].NetworkPort))
 	case len(ports) > 0 && a != t.dst && !contains(ports[0].allowed, t.dst):
 		return t.step(n.owner, a, false, "the next hop %s lacks %s in its allowed_addresses", instanceOf(ports[0].NetworkPort), t.dst)
 	case len(ports) > 0:

@@ -17,6 +17,9 @@ func (t *tracer) filter(n *network, p *port, d direction) (allowed bool, reason 
 	if d == egress {
 		remote = t.dst
 	}
+	if why := t.unfiltered(n, remote); p.machine && why != "" {
+		return true, d.name + " allowed (" + why + ")"
+	}
 	if s, ok := subnetOf(n.subnets, remote); ok && s.DNS == remote {
 		return true, d.name + " allowed (DNS server)"
 	}

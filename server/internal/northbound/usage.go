@@ -9,6 +9,8 @@ type usage struct {
 	nodes map[owner]map[string]int
 	// sets counts a set's members on a network under the zero address, and their virtual IPs.
 	sets map[membersOf]map[netip.Addr]int
+	// machines counts the addresses of a set's bare-metal machines.
+	machines map[membersOf]map[netip.Addr]int
 }
 
 // membersOf names the members that a security group or a service has on a network.
@@ -18,7 +20,10 @@ type membersOf struct {
 }
 
 func newUsage() *usage {
-	return &usage{ports: map[owner]*port{}, nodes: map[owner]map[string]int{}, sets: map[membersOf]map[netip.Addr]int{}}
+	return &usage{
+		ports: map[owner]*port{}, nodes: map[owner]map[string]int{},
+		sets: map[membersOf]map[netip.Addr]int{}, machines: map[membersOf]map[netip.Addr]int{},
+	}
 }
 
 func (u *usage) has(set owner, n *network) bool { return u.sets[membersOf{set, n.name}] != nil }
@@ -39,13 +44,16 @@ func (u *usage) count(p *port, delta int, changed func(owner)) {
 	}
 	network := owner{kindNetwork, p.GetNamespace(), p.network()}
 	for _, holder := range p.GetHolders() {
-		if count(u.nodes, network, holder.GetNodeId(), delta) {
+		if !p.machine && count(u.nodes, network, holder.GetNodeId(), delta) {
 			changed(network)
 		}
 	}
 	for _, set := range p.sets {
 		for _, a := range append(p.virtualIPs(), netip.Addr{}) {
 			if count(u.sets, membersOf{set, p.network()}, a, delta) {
+				changed(set)
+			}
+			if p.machine && a.IsValid() && count(u.machines, membersOf{set, p.network()}, a, delta) {
 				changed(set)
 			}
 		}

@@ -78,6 +78,9 @@ type Config struct {
 	BootTimeout, StallTimeout time.Duration
 	// LLDPWait is how long inspection listens for switches, counted from when the links come up.
 	LLDPWait time.Duration
+	// MovePort moves a machine's switch port to a VLAN, within SwitchTimeout. It may be nil.
+	MovePort      func(ctx context.Context, m *berthv1.Machine, vlan uint32) error
+	SwitchTimeout time.Duration
 
 	// Servers returns a client on the agent's current server connection.
 	Servers func() (berthv1.ConductorServiceClient, error)
@@ -93,7 +96,7 @@ func (c Config) withDefaults() Config {
 	c.Networks = slices.Clone(c.Networks) // Run sets their addresses
 	c.Attempts = cmp.Or(c.Attempts, 3)
 	c.BootTimeout, c.StallTimeout = cmp.Or(c.BootTimeout, 10*time.Minute), cmp.Or(c.StallTimeout, 2*time.Minute)
-	c.LLDPWait = cmp.Or(c.LLDPWait, 35*time.Second)
+	c.LLDPWait, c.SwitchTimeout = cmp.Or(c.LLDPWait, 35*time.Second), cmp.Or(c.SwitchTimeout, time.Minute)
 	return c
 }
 

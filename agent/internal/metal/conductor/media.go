@@ -33,8 +33,7 @@ func (o *operation) usesMedia() bool {
 
 // mediaSteps returns the steps that boot the ramdisk from a virtual CD.
 func (o *operation) mediaSteps() []step {
-	return append(o.shutDownSteps(), []step{
-		{name: "power off", timeout: bmcTimeout, run: o.powerOff},
+	return append(o.resetSteps(), []step{
 		{name: "insert media", timeout: insertTimeout, run: o.insertMedia, armed: true, bound: true},
 		{name: "boot device cd", timeout: bmcTimeout, run: o.setBoot(bmc.CD), armed: true, bound: true},
 		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, bound: true},
@@ -146,7 +145,7 @@ func (m *medium) errNoHello(elapsed time.Duration, port uint16) error {
 // gets the machine's static address.
 func (o *operation) staticNetwork(config *berthv1.MetalConfig) *berthv1.MetalConfig {
 	spec := o.machine.GetSpec()
-	if config.GetNetwork() != nil || spec.GetBootAddress() == "" {
+	if config.GetNetwork() != nil || o.attachment() != nil || spec.GetBootAddress() == "" {
 		return config
 	}
 	config = proto.CloneOf(config)

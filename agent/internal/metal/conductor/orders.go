@@ -117,7 +117,7 @@ func (o *operation) checkConfigDrive() error {
 	config := o.order.GetConfig()
 	_, err := configdrive.Build(configdrive.Input{
 		InstanceID: o.machine.GetOperation().GetId(), Hostname: cmp.Or(config.GetCloudInit().GetHostname(), o.machine.GetName()),
-		Config: config, BootMAC: o.mac(), Servers: []string{"server.invalid:7461"},
+		Config: config, BootMAC: o.mac(), Attachment: o.attachment(), Servers: []string{"server.invalid:7461"},
 	})
 	if err != nil {
 		return problem.New(problem.Invalid, "", "invalid cloud_init or network block: %v", err).WithRemedy("correct the job, then run berth machine retry")
@@ -133,7 +133,7 @@ func (o *operation) configDrive(ctx context.Context) ([]byte, error) {
 	config := o.staticNetwork(o.order.GetConfig())
 	input := configdrive.Input{
 		InstanceID: o.machine.GetOperation().GetId(), Hostname: cmp.Or(config.GetCloudInit().GetHostname(), o.machine.GetName()),
-		Config: config, BootMAC: o.mac(),
+		Config: config, BootMAC: o.mac(), Attachment: o.attachment(),
 	}
 	if o.phonesHome() {
 		input.PhoneHomeURL = o.c.phoneHomeURL(o.boot.id, s.server)

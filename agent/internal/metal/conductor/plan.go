@@ -23,6 +23,9 @@ const (
 
 // plan returns the steps of the operation.
 func (o *operation) plan() []step {
+	if err := o.checkSwitch(); err != nil {
+		return []step{failingStep(err)}
+	}
 	powerOff := step{name: "power off", timeout: bmcTimeout, run: o.powerOff}
 	stopRamdisk := step{name: "stop ramdisk", timeout: bmcTimeout, run: o.stopRamdisk, checkpoint: true}
 	switch o.kind() {
@@ -35,9 +38,9 @@ func (o *operation) plan() []step {
 		return []step{{name: "power off", timeout: bmcTimeout, run: o.fence}}
 	case berthv1.MachineOperation_boot:
 		if o.machine.GetOperation().GetRestart() {
-			return append([]step{powerOff}, o.diskBootSteps()...)
+			return slices.Concat([]step{powerOff}, o.toSystem(), o.diskBootSteps())
 		}
-		return o.diskBootSteps()
+		return append(o.toSystem(), o.diskBootSteps()...)
 	case berthv1.MachineOperation_inspect:
 		return append(o.ramdiskSteps(), o.orderStep("inspect", o.inspect, false), stopRamdisk)
 	case berthv1.MachineOperation_clean:
@@ -57,6 +60,11 @@ func (o *operation) shutDownSteps() []step {
 		return nil
 	}
 	return []step{{name: "shut down", timeout: grace, run: o.shutDown}}
+}
+
+// resetSteps returns the steps that leave a machine off and on the provisioning network.
+func (o *operation) resetSteps() []step {
+	return slices.Concat(o.shutDownSteps(), []step{{name: "power off", timeout: bmcTimeout, run: o.powerOff}}, o.toProvisioning())
 }
 
 func failingStep(cause error) step {
@@ -87,8 +95,7 @@ func (o *operation) netbootSteps() []step {
 	}
 	// An installer may write to any disk as soon as it can boot.
 	timeout, installer := o.c.cfg.BootTimeout, o.installer() != nil
-	return append(o.shutDownSteps(), []step{
-		{name: "power off", timeout: bmcTimeout, run: o.powerOff},
+	return append(o.resetSteps(), []step{
 		{name: "boot device pxe", timeout: bmcTimeout, run: o.setBoot(bmc.Network)},
 		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, bound: true, writes: installer},
 		{name: "DHCP", timeout: timeout, run: o.awaitNetboot(netboot.Offered), armed: true, bound: true},
@@ -124,7 +131,7 @@ func (o *operation) deploySteps(stopRamdisk step) []step {
 		// OS.
 		steps = slices.Concat(steps, o.netbootSteps(), o.diskBootSteps()[:1])
 	} else {
-		steps = slices.Concat(steps, o.ramdiskSteps(), []step{o.orderStep("write image", o.writeImage, true), stopRamdisk}, o.diskBootSteps())
+		steps = slices.Concat(steps, o.ramdiskSteps(), []step{o.orderStep("write image", o.writeImage, true), stopRamdisk}, o.toSystem(), o.diskBootSteps())
 	}
 	if !o.phonesHome() {
 		return steps

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/berthd/berth/agent/internal/metal/order"
 	"github.com/berthd/berth/drivers/cloudinit"
@@ -22,8 +23,9 @@ type Input struct {
 	Hostname string
 	// Config has its defaults applied and the MAC address of every interface resolved.
 	Config *berthv1.MetalConfig
-	// BootMAC is configured by DHCP if Config has no network.
-	BootMAC string
+	// BootMAC is configured with Attachment, or by DHCP if there is neither that nor another interface.
+	BootMAC    string
+	Attachment *berthv1.AttachmentGrant
 	// PhoneHomeURL, if set, gets a POST when cloud-init has run all scripts.
 	PhoneHomeURL string
 	// JoinToken and Servers are used if Config has a join block. The token is empty in a cluster
@@ -45,7 +47,7 @@ func Build(in Input) ([]byte, error) {
 		})
 	}
 	var err error
-	if seed.NetworkConfig, err = networkConfig(in.Config.GetNetwork(), in.BootMAC); err != nil {
+	if seed.NetworkConfig, err = networkConfig(in.Config.GetNetwork(), in.BootMAC, in.Attachment); err != nil {
 		return nil, err
 	}
 	if seed.VendorData, err = in.vendorData(seed.Hostname); err != nil {
@@ -58,30 +60,34 @@ func Build(in Input) ([]byte, error) {
 	return image, err
 }
 
+// attachmentLink is longer than the name of any link in a job.
+const attachmentLink = "berth-attachment"
+
 type object = map[string]any
 
 // networkConfig returns a network-config of version 2, as JSON.
-func networkConfig(n *berthv1.MetalNetwork, bootMAC string) (string, error) {
+func networkConfig(n *berthv1.MetalNetwork, bootMAC string, attachment *berthv1.AttachmentGrant) (string, error) {
 	interfaces := n.GetInterfaces()
-	if len(interfaces) == 0 {
+	if len(interfaces) == 0 && attachment == nil {
 		if bootMAC == "" {
 			return "", nil
 		}
 		interfaces = []*berthv1.MetalInterface{{Name: "boot", Mac: bootMAC, Ip: &berthv1.MetalAddressing{Dhcp: true}}}
 	}
-	nameservers := n.GetNameservers()
+	nameservers := slices.Concat(n.GetNameservers(), attachment.GetDnsServers())
 	link := func(fields object, mtu uint32, ip *berthv1.MetalAddressing) object {
 		fields["mtu"], fields["dhcp4"], fields["addresses"] = mtu, ip.GetDhcp(), ip.GetAddresses()
-		if gateway, _ := netip.ParseAddr(ip.GetGateway()); gateway.Is6() {
-			fields["gateway6"] = ip.GetGateway()
-		} else {
-			fields["gateway4"] = ip.GetGateway()
-		}
+		setGateways(fields, ip.GetGateway())
 		// A config drive has one global list of name servers, so set it on the first link only.
 		fields["nameservers"], nameservers = object{"addresses": nameservers}, nil
 		return fields
 	}
 	ethernets, bonds, vlans := object{}, object{}, object{}
+	if attachment != nil {
+		fields := link(object{"match": object{"macaddress": bootMAC}}, attachment.GetMtu(), &berthv1.MetalAddressing{Addresses: attachment.GetAddresses()})
+		setGateways(fields, attachment.GetRouters()...)
+		ethernets[attachmentLink] = fields
+	}
 	for _, i := range interfaces {
 		ethernets[i.GetName()] = link(object{"match": object{"macaddress": i.GetMac()}}, i.GetMtu(), i.GetIp())
 	}
@@ -94,6 +100,16 @@ func networkConfig(n *berthv1.MetalNetwork, bootMAC string) (string, error) {
 	}
 	text, err := json.Marshal(object{"version": 2, "ethernets": ethernets, "bonds": bonds, "vlans": vlans})
 	return string(text), err
+}
+
+func setGateways(link object, addresses ...string) {
+	for _, text := range addresses {
+		if gateway, _ := netip.ParseAddr(text); gateway.Is6() {
+			link["gateway6"] = text
+		} else {
+			link["gateway4"] = text
+		}
+	}
 }
 
 // vendorData returns a cloud-config archive with the join script and the phone-home settings.

@@ -1,0 +1,61 @@
+package northbound
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+)
+
+// A bare-metal machine has no logical port: it is a host on the physical network, which the router
+// resolves with ARP. Only its routed traffic passes OVN, between a localnet port and a router
+// port. OVN tracks connections on neither, so the rules apply to the packets that visibly open one.
+
+func (n *network) routerLinkName() string { return n.switchName() + ".router" }
+
+// opening returns the match for a TCP SYN or an echo request.
+func (f family) opening() string {
+	if f == ipv4 {
+		return "(tcp.flags == 0x002/0x012 || icmp4.type == 8)"
+	}
+	return "(tcp.flags == 0x002/0x012 || icmp6.type == 128)"
+}
+
+// machineACL adds an ACL for the routed traffic of some machines. What a machine receives enters
+// the switch from the router, so the pipelines are the opposite of a workload's.
+func (p *projection) machineACL(n *network, d direction, priority int, action string, f family, addresses []netip.Addr, match string) {
+	own := texts(slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !f.has(a) }))
+	link := egress
+	if d == egress {
+		link = ingress
+	}
+	if len(own) > 0 && n.router != nil {
+		p.acl(p.ref(n.owner, tableSwitch, ""), link, priority, action, link.ofPort(n.routerLinkName()), f.in(link.remote, own), match)
+	}
+}
+
+// machine denies routed connections to a machine by default.
+func (p *projection) machine(n *network, port *port) {
+	for _, f := range families {
+		p.machineACL(n, ingress, priorityDefault, drop, f, port.addresses, f.opening())
+	}
+}
+
+// machinesOf returns the addresses of a set's machines on a network.
+func (u *usage) machinesOf(set owner, n *network) []netip.Addr {
+	return slices.SortedFunc(maps.Keys(u.machines[membersOf{set, n.name}]), netip.Addr.Compare)
+}
+
+// unfiltered returns why a machine's security groups do not apply to the packet, or "".
+func (t *tracer) unfiltered(n *network, remote netip.Addr) string {
+	s, _ := subnetOf(n.subnets, t.src)
+	if !contains(prefixesOf(n.subnets), t.src) {
+		s, _ = subnetOf(n.subnets, t.dst)
+	}
+	switch {
+	case n.router == nil || n.existingRouter(s) || contains(prefixesOf(n.subnets), remote):
+		return "a machine's security groups apply only at Berth's router"
+	case !slices.Contains([]uint8{1, 6, 58}, t.protocol(t.ports)):
+		return "a machine's security groups apply only to TCP and ping"
+	}
+	return ""
+}
