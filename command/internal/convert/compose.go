@@ -76,6 +76,9 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		mounts: map[string][]composeMount{}, writers: map[string]map[*composeGroup]bool{}, gpuUsers: map[*node]bool{},
 	}
 	if len(c.services.items()) == 0 {
+		if len(c.unread) > 0 {
+			return errors.New("the file has no active services; " + c.unreadStep())
+		}
 		return errors.New("the file has no active services")
 	}
 	job := c.file.add("job", c.name)
@@ -112,6 +115,9 @@ func (c *compose) inputs(job *block) {
 	}
 	for _, name := range sortedKeys(c.project.DisabledServices) {
 		c.omit(Info, job, &node{name: name, path: "services." + name}, "the service's profile is not active; select it with -var COMPOSE_PROFILES=...")
+	}
+	if len(c.unread) > 0 {
+		c.remark(Step, job, &node{name: "COMPOSE_FILE", path: "COMPOSE_FILE"}, "%s", c.unreadStep())
 	}
 	for _, name := range c.merged {
 		c.remark(Info, job, &node{name: filepath.Base(name), path: filepath.Base(name)}, "the file is merged into the project")

@@ -177,7 +177,7 @@ func (c *compose) names(g *composeGroup) {
 	b.setList("tags", tags)
 	for _, tag := range tags {
 		if strings.Contains(tag, ".") && len(c.services.children) > 1 {
-			c.remark(Step, b, n, "the name %s does not resolve, because it contains a dot; where other services use it, write %s instead", tag, undotted)
+			c.note(b, n, "the name %s does not resolve, because it contains a dot; other services can use %s, unless a certificate or a Host header needs the old name", tag, undotted)
 		}
 	}
 	if g.bridged {

@@ -38,6 +38,9 @@ type composeSource struct {
 	document *yaml.Node
 	// merged holds the names of the override files.
 	merged []string
+	// listed is set if COMPOSE_FILE selected the files. unread holds its files if it starts with another one.
+	listed bool
+	unread []string
 	// unset holds the variables that are used but not set.
 	unset map[string]bool
 	// omitted holds the variables that a service lists without a value, and that are not set.
@@ -69,7 +72,7 @@ func loadCompose(ctx context.Context, src []byte, opts Options) (source *compose
 	details := types.ConfigDetails{WorkingDir: dir, Environment: env, ConfigFiles: []types.ConfigFile{
 		{Filename: filepath.Join(dir, filepath.Base(opts.Filename)), Content: versionKey.ReplaceAll(src, nil)},
 	}}
-	overrides, err := overrideFiles(opts)
+	overrides, err := source.overrideFiles(opts, env)
 	if err != nil {
 		return nil, err
 	}

@@ -93,7 +93,7 @@ func (c *compose) recordWrites(g *composeGroup, n *node) {
 func (c *compose) storage(g *composeGroup, task *block, n *node) {
 	mounts := c.mountsOf(n)
 	for _, m := range mounts {
-		if n == c.proxy && dockerSocket.MatchString(m.source) {
+		if n == c.proxy && runtimeSocket.MatchString(m.source) {
 			m.node.ignore() // the routes template replaces it
 			continue
 		}
@@ -123,7 +123,7 @@ func (c *compose) mount(g *composeGroup, task *block, m composeMount) {
 		options.get("create_host_path")
 		options.get("selinux") // containers have no SELinux labels
 		c.propagation(config, c.hostMount(config, n, m.source, m.target, m.readOnly), n, options.get("propagation").text())
-		g.sharesData = g.sharesData || !m.readOnly && !dockerSocket.MatchString(m.source)
+		g.sharesData = g.sharesData || !m.readOnly && !runtimeSocket.MatchString(m.source)
 	case m.kind == "tmpfs":
 		options := n.block("tmpfs")
 		addTmpfs(config, m.target, amount(options.get("size")), amount(options.get("mode")))
@@ -167,7 +167,34 @@ func (c *compose) onlyReads(g *composeGroup, volume string) bool {
 	return len(c.writers[volume]) > 0 && !c.writers[volume][g]
 }
 
-var mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
+var (
+	mountPassword = regexp.MustCompile(`(pass(?:word)?=)[^,]*`)
+	plainWord     = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+)
+
+// shellWord quotes text if a shell would not read it as one literal word.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// mountCommand returns the command that mounts a volume of Docker's local driver. Docker passes an
+// NFS server to the kernel in the option addr, whereas mount.nfs reads it from the device.
+func mountCommand(kind, list, device string) string {
+	options := strings.Split(list, ",")
+	i := slices.IndexFunc(options, func(option string) bool { return strings.HasPrefix(option, "addr=") })
+	if export := strings.TrimPrefix(device, ":"); i >= 0 && strings.HasPrefix(kind, "nfs") && path.IsAbs(export) {
+		host := strings.Trim(strings.TrimPrefix(options[i], "addr="), "[]")
+		if strings.Contains(host, ":") {
+			host = "[" + host + "]"
+		}
+		device, options = host+":"+export, slices.Delete(options, i, i+1)
+	}
+	list = mountPassword.ReplaceAllString(cmp.Or(strings.Join(options, ","), "defaults"), "${1}PASSWORD")
+	return fmt.Sprintf("mount -t %s -o %s %s DIRECTORY", shellWord(kind), shellWord(list), shellWord(device))
+}
 
 // claim returns the group's volume block for a mount.
 func (c *compose) claim(g *composeGroup, m composeMount) *block {
@@ -191,8 +218,8 @@ func (c *compose) claim(g *composeGroup, m composeMount) *block {
 	n.get("external")
 	if options := c.project.Volumes[m.source].DriverOpts; options["type"] != "" && options["device"] != "" {
 		b.setText("type", "host")
-		c.once(Step, b, n, "mount the filesystem on the node, and declare its directory as %q in host_volumes of the agent's configuration: mount -t %s -o %s %s DIRECTORY",
-			source, options["type"], mountPassword.ReplaceAllString(cmp.Or(options["o"], "defaults"), "${1}PASSWORD"), options["device"])
+		c.once(Step, b, n, "mount the filesystem on the node, and declare its directory as %q in host_volumes of the agent's configuration: %s",
+			source, mountCommand(options["type"], options["o"], options["device"]))
 		n.ignore()
 		return b
 	}

@@ -67,7 +67,14 @@ func (c *compose) image(g *composeGroup, b *block, n *node) {
 	image := cmp.Or(n.get("image").text(), strings.ToLower(c.project.Name+"-"+n.name)) // the name that Compose builds
 	b.setText("image", image)
 	c.omit(Step, b, n.block("build"), "Berth does not build images; run docker compose %sbuild %s, push %s to a registry and set image", c.fileFlags(), n.name, image)
-	switch policy := n.peek("pull_policy"); policy.text() {
+	policy := n.peek("pull_policy")
+	builtByOther := slices.ContainsFunc(c.services.children, func(other *node) bool {
+		return other.peek("build") != nil && cmp.Or(other.peek("image").text(), strings.ToLower(c.project.Name+"-"+other.name)) == image
+	})
+	if n.peek("build") == nil && policy.text() != "always" && (policy.text() == "never" || policy.text() == "build" || builtByOther || isLocalImage(image)) {
+		c.localImage(b, cmp.Or(n.peek("image"), n), image)
+	}
+	switch policy.text() {
 	case "always", "never", "missing":
 		b.copy(n, "pull_policy")
 	case "build":
@@ -85,7 +92,7 @@ func (c *compose) image(g *composeGroup, b *block, n *node) {
 // fileFlags returns the flags with which docker compose reads the same files.
 func (c *compose) fileFlags() (flags string) {
 	name := filepath.Base(c.opts.Filename)
-	if len(c.opts.Overrides) == 0 && (c.opts.Dir == "" || c.opts.Filename == "" || slices.Contains(composeFileNames, name)) {
+	if len(c.opts.Overrides) == 0 && (c.listed || c.opts.Dir == "" || c.opts.Filename == "" || slices.Contains(composeFileNames, name)) {
 		return ""
 	}
 	flags = "-f " + c.opts.Filename + " "

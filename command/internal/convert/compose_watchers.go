@@ -18,18 +18,35 @@ var (
 const updateStep = `set pull_policy = "always", and run this from cron on Watchtower's schedule: ` +
 	`d=$(skopeo inspect -f '{{.Digest}}' docker://IMAGE) && ! grep -qs "$d" GROUP.digest && berth job restart -group GROUP JOB && echo "$d" > GROUP.digest`
 
+// healStep replaces autoheal.
+const healStep = `Berth restarts a task whose check has on = "both"; set that in the other jobs that autoheal watched`
+
+// keptWatcher gives the replacement for autoheal or Watchtower if its container stays in the job.
+func (c *converter) keptWatcher(b *block, n *node, image string) {
+	switch {
+	case autohealImage.MatchString(image):
+		c.remark(Step, b, n, healStep)
+	case watchtowerImage.MatchString(image):
+		c.remark(Step, b, n, "for each task that Watchtower updated, %s", updateStep)
+	default:
+		return
+	}
+	c.note(b, n, "this task acts only on the containers that remain in Docker; if there are none, do not run it")
+}
+
 // removeWatchers leaves out the project's autoheal and Watchtower, unless it has nothing else.
 func (c *compose) removeWatchers(job *block) {
 	c.healLabel = "autoheal"
 	for _, n := range slices.Clone(c.services.children) {
 		switch image := n.peek("image").text(); {
 		case len(c.services.children) == 1:
+			c.keptWatcher(job, n, image)
 			return
 		case autohealImage.MatchString(image):
 			if label := n.peek("environment").peek("AUTOHEAL_CONTAINER_LABEL").text(); label != "" {
 				c.healLabel = label
 			}
-			c.omit(Step, job, n, `Berth restarts a task whose check has on = "both"; set that in the other jobs that autoheal watched`)
+			c.omit(Step, job, n, healStep)
 		case watchtowerImage.MatchString(image):
 			c.omit(Step, job, n, "for each task that Watchtower updated, %s", updateStep)
 		default:

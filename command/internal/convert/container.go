@@ -37,12 +37,14 @@ func addMount(config *block, source, target string, readOnly bool) *block {
 	return b
 }
 
-// dockerSocket matches the paths through which a program inspects Docker's containers.
-var dockerSocket = regexp.MustCompile(`/(docker|podman)\.sock$|^/var/lib/docker(/containers)?/?$`)
+// runtimeSocket matches the paths through which a program inspects a runtime's containers: the
+// runtime's socket, the socket's directory, or the runtime's state.
+var runtimeSocket = regexp.MustCompile(`/(docker|dockershim|cri-dockerd|podman|containerd|crio|balena(-engine)?)\.sock(\.ttrpc)?$|` +
+	`^(/var)?/run/(user/[^/]+/|k3s/)?(docker|podman|containerd|crio)/?$|^/var/lib/(docker(/containers)?|containerd|containers(/storage)?)/?$`)
 
 func (c *converter) hostMount(config *block, n *node, source, target string, readOnly bool) *block {
 	b := addMount(config, source, target, readOnly)
-	if dockerSocket.MatchString(source) {
+	if runtimeSocket.MatchString(source) {
 		c.socketMount(config, b, n, source)
 	} else {
 		c.once(Step, b, n, "create or copy %s on the node, and list it in the agent's container.host_paths", source)

@@ -58,10 +58,14 @@ func (c *converter) namespaces(config *block, n *node, pidKey, ipcKey string) {
 // rather than to inspect their neighbours.
 var containerRunner = regexp.MustCompile(`jenkins|gitlab-runner|act[_-]runner|forgejo/runner|drone-runner|woodpecker-agent|actions-runner|github-runner|localstack|buildkite|teamcity-agent`)
 
-// socketMount reports a mount of Docker's socket.
+// socketMount reports a mount of a container runtime's socket.
 func (c *converter) socketMount(config, mount *block, n *node, source string) {
 	if containerRunner.MatchString(config.expr("image")) {
-		c.remark(Step, mount, n, "keep Docker running on the node for the containers that this task starts, and list %s in the agent's container.host_paths", source)
+		c.remark(Step, mount, n, "keep the container runtime running on the node for the containers that this task starts, and list %s in the agent's container.host_paths", source)
+		return
+	}
+	if strings.Contains(source, "containerd") {
+		c.note(mount, n, "%s shows Berth's containers only if the agent uses this containerd, and then in the namespace berth, with other names and labels; the mount also needs the agent's container.host_paths", source)
 		return
 	}
 	c.note(mount, n, "Berth's containers are not visible through %s; the mount also needs the agent's container.host_paths", source)
@@ -87,7 +91,7 @@ func (c *converter) logDriver(task *block, n *node, driver string) {
 	case driver == "none":
 		c.omit(Info, task, n, "output is kept for berth logs")
 	case command == "":
-		c.omit(Step, task, n, "output is kept for berth logs; to send it to %s, have a log shipper read berth logs -f JOB, or the files in each allocation's logs directory", driver)
+		c.drop(task, n, "output is kept for berth logs, and is not sent to %s; a log shipper can read the files in each allocation's logs directory, without Docker's tags and fields", driver)
 	default:
 		for _, option := range n.entries("options") {
 			if address := option.text(); option.name == "syslog-address" && strings.Contains(address, "://") {

@@ -141,7 +141,10 @@ func (s *nomadScope) image(b *block, n *node) {
 	untagged := !tagged && known != "" && !strings.ContainsAny(known, "$\ufdd0") && !strings.Contains(known, "-archive:")
 	if s.flag(n.get("force_pull")) || s.str(s.task.peek("driver")) == "docker" && (tag == "latest" || untagged) { // Nomad always pulls latest
 		b.setText("pull_policy", "always")
+	} else if source != nil && n.peek("load") == nil && isLocalImage(known) {
+		s.localImage(b, source, known)
 	}
+	s.keptWatcher(b, source, known)
 	if auth := n.block("auth"); auth != nil {
 		variable := validName(s.job.label, maxName) + "/" + s.group.taskNames[s.task] + "-registry"
 		b.setText("auth_variable", variable)

@@ -126,8 +126,7 @@ func (s *nomadScope) volumes() {
 		mode, access := s.str(n.get("access_mode")), "shared"
 		skipDefault(n, "attachment_mode", "file-system")
 		if s.str(n.get("type")) == "csi" {
-			s.remark(Step, b, n, "create a volume in place of the CSI volume, and copy the data to it: berth volume create %s", validName(source, maxName))
-			n.block("mount_options").ignore()
+			s.csiVolume(b, n, validName(source, maxName), mode)
 		} else {
 			b.setText("type", "host")
 			s.remark(Step, b, n, "declare %q in host_volumes of the agent's configuration", validName(source, maxName))
@@ -141,5 +140,19 @@ func (s *nomadScope) volumes() {
 		if b.setText("access", access); access == "shared" {
 			s.sharedData(b, n)
 		}
+	}
+}
+
+// csiVolume replaces a CSI volume with one in a shared pool, which also follows its group between nodes.
+func (s *nomadScope) csiVolume(b *block, n *node, name, mode string) {
+	const pool = "so that the data follows the job between nodes, POOL must be a shared storage pool (docs/operate/storage-pools.md)"
+	n.block("mount_options").ignore()
+	if s.flag(n.peek("per_alloc")) {
+		s.omit(Step, b, n.get("per_alloc"), `add a per_instance block with a size and pool = "POOL", and copy each CSI volume's data to %s-INDEX; %s`, name, pool)
+		return
+	}
+	s.remark(Step, b, n, "create a volume in place of the CSI volume, and copy the data to it: berth volume create -size SIZE -pool POOL %s; %s", name, pool)
+	if strings.HasPrefix(mode, "multi-node-") && strings.HasSuffix(mode, "-writer") {
+		s.note(b, n, `while a volume has a writer, all of its users run on one node; to use several, mount the filesystem on each node, declare it in host_volumes and set type = "host"`)
 	}
 }

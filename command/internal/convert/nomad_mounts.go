@@ -112,12 +112,16 @@ func (s *nomadScope) hasOneInstance() bool {
 func (s *nomadScope) bind(task *block, n *node, source, target string, readOnly bool) *block {
 	b := task.section("config")
 	dir, name := taskPath(source)
-	inTask := strings.HasPrefix(source+"/", "/"+dir+"/")
+	// An absolute source is on the host, even below /local, which is also the value of NOMAD_TASK_DIR.
+	// Only a file that the job writes and names by such a variable is taken from the task's directory.
+	written := cmp.Or(n.peek("source"), n).text()
+	inTask := strings.HasPrefix(written, "${") && strings.HasPrefix(source+"/", "/"+dir+"/") &&
+		(s.createsPath(s.task, dir, name) || s.groupCreatesPath(dir, name))
 	switch {
 	case source == "" || target == "":
 		s.drop(b, n, "a mount needs a source and a target")
 	case !inTask && (path.IsAbs(source) || absolute(source) == source):
-		if !readOnly && !dockerSocket.MatchString(source) {
+		if !readOnly && !runtimeSocket.MatchString(source) {
 			s.sharedData(b, n)
 		}
 		return s.hostMount(b, n, source, absolute(target), readOnly)

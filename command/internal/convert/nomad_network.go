@@ -207,8 +207,10 @@ func (s *nomadScope) taskNetwork(b *block, task *node) {
 	scope := &nomadScope{nomad: s.nomad, group: s.group, task: task}
 	for _, entry := range config.entries("port_map") {
 		switch name := scope.port(entry.name); {
+		case name == "" && scope.usesPortLabel(entry.name):
+			s.drop(b, entry, "the group maps no such port; write %s where the task uses the label", entry.text())
 		case name == "":
-			s.drop(b, entry, "the group maps no such port")
+			s.omit(Info, b, entry, "no port has this label, so Nomad does not publish it either")
 		case s.group.bridged:
 			s.group.ports[envName(name)].set("to", entry)
 		default:
@@ -228,6 +230,15 @@ func (s *nomadScope) taskNetwork(b *block, task *node) {
 		}
 		b.setEntry("extra_hosts", name, address)
 	}
+}
+
+// usesPortLabel reports whether a variable, a service or a check of the task refers to a port label.
+func (s *nomadScope) usesPortLabel(label string) bool {
+	var refers func(n *node) bool
+	refers = func(n *node) bool {
+		return n.name == "port" && n.text() == label || slices.ContainsFunc(n.children, refers)
+	}
+	return s.mentions("NOMAD_PORT_"+label) || slices.ContainsFunc(s.task.children, func(n *node) bool { return n.name == "service" && refers(n) })
 }
 
 // resolver converts the hostname in n, and the name servers, search domains and options in dns.

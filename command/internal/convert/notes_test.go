@@ -1,0 +1,121 @@
+package convert
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func dockerJob(group, task, image, config string) string {
+	return fmt.Sprintf("job \"j\" {\ngroup \"g\" {\n%s\ntask \"t\" {\ndriver = \"docker\"\n%s\nconfig {\nimage = %q\n%s\n}\n}\n}\n}", group, task, image, config)
+}
+
+func TestAbsoluteSourcesAreOnTheHost(t *testing.T) {
+	const template = "template {\ndata = \"x\"\ndestination = \"local/a\"\n}"
+	for _, c := range []struct{ source, task, want string }{
+		{"/local/a", "", "/local/a"},
+		{"/local/a", template, "/local/a"},
+		{"/local", "", "/local"},
+		{"/alloc/data", "", "/alloc/data"},
+		{"/secrets/a", "", "/secrets/a"},
+		{"${NOMAD_TASK_DIR}/data", template, "/local/data"},
+		{"${NOMAD_TASK_DIR}/a", template, "a"},
+		{"local/a", template, "a"},
+	} {
+		for _, form := range []string{`volumes = ["%s:/t"]`, `mounts = [{type = "bind", source = "%s", target = "/t"}]`} {
+			config := fmt.Sprintf(form, c.source)
+			behaviourCase{input: config, has: fmt.Sprintf("host_path = %q", c.want), lacks: "create"}.check(t, dockerJob("", c.task, "redis:7", config))
+		}
+	}
+}
+
+func TestNoteKinds(t *testing.T) {
+	service := func(settings string) string { return "name: p\nservices:\n  a: {" + settings + "}\n" }
+	mount := func(source string) string { return service(`image: redis, volumes: ["` + source + `:/s"]`) }
+	remote := func(options string) string { return mount("vol") + "volumes: {vol: {driver_opts: {" + options + "}}}" }
+	csi := func(settings string) string {
+		return dockerJob("volume \"data\" {\ntype = \"csi\"\nsource = \"data\"\n"+settings+"\n}", "", "redis:7", "")
+	}
+	const none Kind = ""
+	for _, c := range []struct {
+		src, text string
+		kind      Kind
+	}{
+		{csi(`access_mode = "single-node-writer"`), "-size SIZE -pool POOL data", Step},
+		{csi(`access_mode = "single-node-writer"`), "run on one node", none},
+		{csi(`access_mode = "multi-node-reader-only"`), "run on one node", none},
+		{csi(`access_mode = "multi-node-multi-writer"`), "run on one node", Differs},
+		{csi("per_alloc = true"), "per_instance", Step},
+		{mount("/run/containerd/containerd.sock"), "namespace berth", Differs},
+		{mount("/run/k3s/containerd"), "namespace berth", Differs},
+		{mount("/var/run/crio/crio.sock"), "not visible", Differs},
+		{mount("/run/user/1000/podman"), "not visible", Differs},
+		{mount("/run/mysqld/mysqld.sock"), "not visible", none},
+		{service("image: team/app, pull_policy: never"), "docker save team/app", Step},
+		{service("image: nodenv:1.0.0"), "docker save nodenv:1.0.0", Step},
+		{service("image: localhost/app"), "docker save", Step},
+		{service("image: team/app") + "  b: {image: team/app, build: .}", "docker save", Step},
+		{service("image: app, build: ."), "docker save", none},
+		{service("image: postgres:17"), "docker save", none},
+		{service("image: localhost:5000/app"), "docker save", none},
+		{dockerJob("", "", "team/app:local", ""), "docker save", Step},
+		{remote(`type: nfs, o: "addr=nas,soft", device: ":/x"`), "mount -t nfs -o soft nas:/x DIRECTORY", Step},
+		{remote(`type: nfs4, o: "addr=fd00::1", device: ":/a b"`), "-o defaults '[fd00::1]:/a b' DIRECTORY", Step},
+		{remote(`type: nfs, o: ro, device: "nas:/x"`), "-o ro nas:/x DIRECTORY", Step},
+		{remote(`type: cifs, o: "addr=nas,password=x", device: //nas/x`), "-o addr=nas,password=PASSWORD //nas/x DIRECTORY", Step},
+		{service("image: redis, logging: {driver: fluentd}"), "fluentd", Differs},
+		{service("image: redis, networks: {default: {aliases: [a.local]}}") + "  b: {image: redis}", "a.local does not resolve", Differs},
+		{service("image: containrrr/watchtower"), "skopeo inspect", Step},
+		{service("image: containrrr/watchtower"), "remain in Docker", Differs},
+		{service("image: willfarrell/autoheal"), `on = "both"`, Step},
+		{dockerJob("", "", "containrrr/watchtower", ""), "skopeo inspect", Step},
+		{dockerJob("", "", "redis:7", "port_map { p = 80 }"), "no port has this label", Info},
+		{dockerJob("", `env { A = "${NOMAD_PORT_p}" }`, "redis:7", "port_map { p = 80 }"), "no such port", Differs},
+		{dockerJob("", `service { port = "p" }`, "redis:7", "port_map { p = 80 }"), "write 80 where", Differs},
+	} {
+		r, err := Convert(t.Context(), []byte(c.src), Options{Dir: t.TempDir()})
+		if err != nil {
+			t.Errorf("%s: %v", c.src, err)
+			continue
+		}
+		got := none
+		if i := slices.IndexFunc(r.Notes, func(n Note) bool { return strings.Contains(n.Text, c.text) }); i >= 0 {
+			got = r.Notes[i].Kind
+		}
+		if got != c.kind {
+			t.Errorf("%s\nthe note with %q has the kind %q, want %q:\n%s", c.src, c.text, got, c.kind, formatNotes(r))
+		}
+	}
+}
+
+func TestComposeFileVariable(t *testing.T) {
+	for env, want := range map[string]string{
+		"COMPOSE_FILE=compose.yaml:b.yaml":                               `"team/listed"`,
+		"COMPOSE_FILE=./compose.yaml,b.yaml\nCOMPOSE_PATH_SEPARATOR=','": `"team/listed"`,
+		"COMPOSE_FILE=compose.yaml":                                      `"team/base"`,
+		"COMPOSE_FILE=":                                                  `"team/adjacent"`,
+		"COMPOSE_FILE=b.yaml:compose.yaml":                               "starts with another file",
+		"COMPOSE_FILE=compose.yaml:missing.yaml":                         "missing.yaml: no such file",
+		"COMPOSE_FILE=compose.yaml" + strings.Repeat(":b.yaml", 64):      "more than 64 files",
+	} {
+		dir := t.TempDir()
+		for name, text := range map[string]string{
+			".env": env, "b.yaml": "services: {a: {image: team/listed}}", "compose.override.yaml": "services: {a: {image: team/adjacent}}",
+		} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r, err := Convert(t.Context(), []byte("services: {a: {image: team/base}}"), Options{Filename: "compose.yaml", Dir: dir})
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = string(r.Spec)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: want %s, got:\n%s", env, want, got)
+		}
+	}
+}
