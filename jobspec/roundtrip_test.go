@@ -281,6 +281,11 @@ func validExec(x *berthv1.ExecConfig) {
 }
 
 func validVolumes(group *berthv1.Group) {
+	if b := group.Backup; b != nil && group.HasPersistentDisks() {
+		b.Target, b.Schedule = "vault", "@daily"
+	} else {
+		group.Backup = nil
+	}
 	for i, v := range group.Volumes {
 		v.PerInstance = nil // full.hcl has a valid one
 		if v.Source != "" {
@@ -416,6 +421,7 @@ func (g generator) vm(x *berthv1.QemuConfig) {
 	for _, d := range x.Disks {
 		d.Image, d.SizeMib, d.Checksum, d.Format, d.ReadOnly = "", 1024, "", "", false
 		d.Clone, d.ClusterKib, d.Preallocation, d.Storage, d.ImageFormat = "", 0, "", "local", ""
+		d.Volume = "" // it adds a volume block; full.hcl has a valid one
 	}
 	for _, d := range x.Cdroms {
 		d.Checksum = ""

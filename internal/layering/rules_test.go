@@ -74,6 +74,7 @@ var rules = []rule{
 		why: "same input, same output: no I/O, clock, log or randomness"},
 	{from: []string{"server/state", "server/fsm", "server/internal/resourcerules", "internal/resource"},
 		forbid: []string{"std:os", "std:net", "std:syscall", "std:math/rand", "std:crypto/rand", "std:hash/maphash"},
+		except: []string{"std:net/netip"}, // value types without I/O
 		why:    "every server applies the same log to the same state: no I/O and no randomness"},
 
 	// One place for each library, so that it can be replaced there.

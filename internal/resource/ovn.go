@@ -48,10 +48,7 @@ func validateOVN(o *berthv1.OVN) error {
 		return nil
 	}
 	const remedy = `use "ssl:HOST:PORT" with credentials, "tcp:HOST:PORT" or "unix:/PATH"`
-	return cmp.Or(
-		checkList("external.northbound", external.GetNorthbound(), 9, remedy, check),
-		checkList("external.southbound", external.GetSouthbound(), 9, remedy, check),
-	)
+	return checkList("external.northbound", external.GetNorthbound(), 9, remedy, check)
 }
 
 func admitOVN(a Admission, o *berthv1.OVN) error {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/share"
+	"github.com/berthd/berth/server/internal/volumerules"
 )
 
 func TestDefaultQuota(t *testing.T) {
@@ -77,6 +78,14 @@ func TestDefaultQuota(t *testing.T) {
 	c.rest(operator, "PUT", "/v1/resources/limits/ops", `{"spec": {"max_share_percent": 25, "node_pools": ["big"]}}`).contains(t, 200, "")
 	await("ops", quota(1000, 512, 50, 500, 1))
 	await("lab", quota(3000, 1536, 150, 1500, 2))
+
+	c.write(func(e *berthv1.LogEntry) {
+		spec := &berthv1.VolumeSpec{Pool: volumerules.LocalPool, SizeMib: 40}
+		e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{
+			Volume: volumerules.New("lab", "data", "id", spec, c.leader.store.View().Node("n1")),
+		}}
+	})
+	await("lab", quota(3000, 1536, 110, 1500, 2))
 
 	c.rest(operator, "PUT", "/v1/namespaces/ops", `{"quota": {"allocs": "7"}}`).contains(t, 200, "")
 	await("ops", &berthv1.Quota{Allocs: 7})

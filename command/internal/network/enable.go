@@ -50,7 +50,6 @@ func (a *app) enableCommand() *cobra.Command {
 	f.StringVar(&r.spec.Datapath, "datapath", "auto", "`datapath` of Open vSwitch: auto, kernel or userspace")
 	f.Uint32Var(&r.spec.Port, "port", 6642, "first of the five TCP `port`s of the databases")
 	f.StringSliceVar(&r.external.Northbound, "northbound", nil, "use an existing OVN, whose northbound database has these `addresses`")
-	f.StringSliceVar(&r.external.Southbound, "southbound", nil, "`addresses` of the existing OVN's southbound database")
 	f.StringVar(&r.external.Credentials, "credentials", "", "`variable`, as NAMESPACE/NAME, with the existing OVN's TLS credentials in the items ca, cert and key")
 	f.BoolVar(&r.detach, "detach", false, "do not wait")
 	f.DurationVar(&r.wait, "wait", 2*time.Minute, "how long to wait for the databases")
@@ -104,8 +103,6 @@ func (r *enableRun) merge(stored *berthv1.OVN) *berthv1.OVN {
 			spec.Port = r.spec.GetPort()
 		case "northbound":
 			external().Northbound = r.external.GetNorthbound()
-		case "southbound":
-			external().Southbound = r.external.GetSouthbound()
 		case "credentials":
 			external().Credentials = r.external.GetCredentials()
 		}

@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -87,11 +86,10 @@ var ErrDisabled = problem.New(problem.Unavailable, "", "tenant networks are not 
 
 // Endpoints describes how a server reaches the databases.
 type Endpoints struct {
-	// Northbound and Southbound are addresses such as "ssl:192.0.2.1:6645".
-	Northbound, Southbound []string
-	// TLS is nil if no credentials are needed. Args has the same credentials as flags of OVN's programs.
-	TLS  *tls.Config
-	Args []string
+	// Northbound are addresses such as "ssl:192.0.2.1:6645".
+	Northbound []string
+	// TLS is nil if no credentials are needed.
+	TLS *tls.Config
 	// Key changes whenever a client must connect again, as after the databases were rebuilt.
 	Key string
 }
@@ -117,7 +115,7 @@ func (s *Service) Endpoints() (Endpoints, error) {
 		return Endpoints{}, problem.New(problem.Unavailable, "", "OVN's databases are not running yet").
 			WithRemedy("run berth describe ovn default for the reason")
 	}
-	e := Endpoints{Northbound: addresses(status, northbound.clientPort), Southbound: addresses(status, southbound.clientPort), Args: credentials.Args()}
+	e := Endpoints{Northbound: addresses(status, northbound.clientPort)}
 	e.Key = fmt.Sprint(status.GetEpoch(), status.GetAuthority(), e.Northbound)
 	e.TLS = &tls.Config{MinVersion: tls.VersionTLS12, ServerName: serverName, RootCAs: x509.NewCertPool()}
 	e.TLS.RootCAs.AppendCertsFromPEM(authorities)
@@ -129,8 +127,8 @@ func (s *Service) Endpoints() (Endpoints, error) {
 }
 
 func (s *Service) externalEndpoints(view *state.View, external *berthv1.OVNExternal) (Endpoints, error) {
-	e := Endpoints{Northbound: external.GetNorthbound(), Southbound: external.GetSouthbound()}
-	e.Key = fmt.Sprint(e.Northbound, e.Southbound)
+	e := Endpoints{Northbound: external.GetNorthbound()}
+	e.Key = fmt.Sprint(e.Northbound)
 	if external.GetCredentials() == "" {
 		return e, nil
 	}
@@ -156,12 +154,8 @@ func (s *Service) externalEndpoints(view *state.View, external *berthv1.OVNExter
 	if !roots.AppendCertsFromPEM(ca) {
 		return invalid("the item ca has no certificate")
 	}
-	credentials := ovn.Credentials(filepath.Join(s.cfg.Dir, "external"))
-	if err := s.createDir(); err != nil {
-		return Endpoints{}, err
-	}
-	e.TLS, e.Args, e.Key = anyNameTLS(pair, roots), credentials.Args(), fmt.Sprint(e.Key, v.GetModifyRevision())
-	return e, credentials.Write(cert, key, ca)
+	e.TLS, e.Key = anyNameTLS(pair, roots), fmt.Sprint(e.Key, v.GetModifyRevision())
+	return e, nil
 }
 
 // anyNameTLS returns a configuration that verifies the server's issuer but not its name, as OVN's

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/usage"
+	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -47,8 +48,9 @@ func capacitiesOf(view *state.View) capacities {
 	return pools
 }
 
-// quota returns the share of the node pools that the limits allow.
-func (c capacities) quota(l *berthv1.Limits) *berthv1.Quota {
+// quota returns the share of the node pools that the limits allow. Volumes on the nodes' own disks
+// use up part of it.
+func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits) *berthv1.Quota {
 	q := &berthv1.Quota{DevicesMilli: map[string]uint64{}}
 	for pool, capacity := range c {
 		if allowed := l.GetNodePools(); len(allowed) > 0 && !slices.Contains(allowed, "all") && !slices.Contains(allowed, pool) {
@@ -66,6 +68,11 @@ func (c capacities) quota(l *berthv1.Limits) *berthv1.Quota {
 	for _, amount := range []*uint64{&q.CpuMilli, &q.MemoryMib, &q.DiskMib, &q.Allocs} {
 		*amount = max(1, *amount*percent/100) // 0 would be unlimited
 	}
+	for v := range view.Volumes(namespace) {
+		if volumerules.PlaceOf(v).Pool == volumerules.LocalPool {
+			q.DiskMib -= min(q.GetDiskMib()-1, volumerules.Size(v))
+		}
+	}
 	for kind, n := range q.GetDevicesMilli() {
 		q.DevicesMilli[kind] = (n/1000*percent + 99) / 100 * 1000 // whole devices, rounded up
 	}
@@ -77,7 +84,7 @@ func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.Defau
 	if ns := view.Namespace(namespace); l.GetMaxSharePercent() == 0 || ns == nil || ns.EffectiveQuota() != nil {
 		return nil
 	}
-	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(l)}
+	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(view, namespace, l)}
 }
 
 // outdated returns the changes that bring all default quotas up to date.
@@ -93,7 +100,7 @@ func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 			if pools == nil {
 				pools = capacitiesOf(view)
 			}
-			want = pools.quota(l)
+			want = pools.quota(view, ns.GetName(), l)
 		}
 		if !proto.Equal(want, ns.GetDefaultQuota()) {
 			changes = append(changes, &berthv1.DefaultQuotaSet{Namespace: ns.GetName(), Quota: want})
@@ -109,7 +116,7 @@ func Controller(l controllers.Leader) *controller.Controller[struct{}] {
 		Name: "default-quotas", Log: l.Log,
 		Sources: []controller.Source[struct{}]{
 			controllers.OnChange(l.Store, state.TableNodes), controllers.OnChange(l.Store, state.TableNamespaces),
-			controllers.OnChange(l.Store, state.TableResources),
+			controllers.OnChange(l.Store, state.TableResources), controllers.OnChange(l.Store, state.TableVolumes),
 		},
 		Reconcile: func(ctx context.Context, _ struct{}) (time.Duration, error) {
 			if wait := time.Until(last.Add(interval)); wait > 0 {

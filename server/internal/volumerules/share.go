@@ -6,7 +6,8 @@ import (
 )
 
 // checkShare returns an error if a namespace with the default quota would hold more than
-// max_share_percent of a pool. The capacity of a local pool is the sum over all nodes.
+// max_share_percent of a pool. The capacity of a local pool is the sum over all nodes. The pool
+// LocalPool shares its disks with allocations, so those count too.
 func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if ns := s.Namespace(namespace); more == 0 || ns.GetQuota() != nil || ns.GetDefaultQuota() == nil {
 		return nil
@@ -15,6 +16,9 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if p.Local() {
 		for n := range s.Nodes("") {
 			capacity += p.Capacity(s, n.GetId())
+			if p.Name == LocalPool {
+				used += grantedDisk(s, namespace, n.GetId())
+			}
 		}
 	} else {
 		capacity = p.Capacity(s, "")
@@ -34,4 +38,14 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 			WithRemedy("delete volumes and remove them from the recycle bin, or ask an operator to raise max_share_percent or set a quota")
 	}
 	return nil
+}
+
+// grantedDisk returns the disk space of a namespace's allocations on a node.
+func grantedDisk(s State, namespace, nodeID string) (mib uint64) {
+	for row := range s.AllocRowsByNode(nodeID) {
+		if row.HoldsGrant() && row.Namespace() == namespace {
+			mib += row.Assignment().GetDiskMib()
+		}
+	}
+	return mib
 }

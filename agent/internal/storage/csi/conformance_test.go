@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 // The suite's snapshot case needs a revert, which CSI lacks. TestBackup covers snapshots.
 func TestConformance(t *testing.T) {
 	suite.Full(t)
-	storagetest.Run(t, storagetest.Pool{Access: csi.StartPool(t), OnlyThin: true})
+	storagetest.Run(t, storagetest.Pool{Access: csi.StartPool(t), OnlyThin: true}, suite.Full)
 }
 
 // A mounted filesystem is backed up from a snapshot, and restored in another pool.

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestLocal(t *testing.T) {
-	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true})
+	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true}, suite.Full)
 }
 
 func localPool(dir string) *berthv1.PoolAccess {
@@ -43,7 +43,7 @@ func markedDir(t *testing.T) string {
 
 func TestMounted(t *testing.T) {
 	suite.Full(t)
-	storagetest.Run(t, storagetest.Pool{Access: filesystemPool("mounted", markedDir(t)), Snapshots: true, Lists: true, Fences: true})
+	storagetest.Run(t, storagetest.Pool{Access: filesystemPool("mounted", markedDir(t)), Snapshots: true, Lists: true, Fences: true}, suite.Full)
 }
 
 func wantError(t *testing.T, err error, kind problem.Kind, text string) {
@@ -91,7 +91,7 @@ func TestRBD(t *testing.T) {
 	ceph := cephtest.Start(t)
 	access := ceph.Access("fast")
 	access.Spec.Rbd.Client = "userspace"
-	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true})
+	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true}, suite.Full)
 	if left, err := ceph.Run(t.Context(), "sh", "-c", "rbd ls; rbd trash ls --all"); left != "" || err != nil {
 		t.Errorf("images are left: %s %v", left, err)
 	}

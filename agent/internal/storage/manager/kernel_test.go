@@ -33,7 +33,7 @@ func TestGuestPool(t *testing.T) {
 	if protojson.Unmarshal([]byte(os.Getenv(guestPoolEnv)), access) != nil {
 		t.Skip("runs in the guests of the kernel tests")
 	}
-	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true})
+	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true}, suite.Full)
 }
 
 func TestKernelRBD(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/internal/atomicfile"
-	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -33,8 +32,9 @@ type fixture struct {
 	Pool
 }
 
-// Run runs the suite. The package's TestMain must call Main.
-func Run(t *testing.T, p Pool) {
+// Run runs the suite. The package's TestMain must call Main. slow is called first in each slow case,
+// and may skip it.
+func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 	for _, c := range []struct {
 		name        string
 		run         func(*testing.T, *fixture)
@@ -55,7 +55,7 @@ func Run(t *testing.T, p Pool) {
 		}
 		t.Run(c.name, func(t *testing.T) {
 			if !c.quick {
-				suite.Full(t)
+				slow(t)
 			}
 			c.run(t, &fixture{NewNode(t, &Servers{}, testImages{}), p})
 		})
