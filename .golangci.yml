@@ -107,6 +107,7 @@ linters:
         state:
           list-mode: lax
           files: ["**/server/state/**", "**/server/fsm/**", "!$test"]
+          allow: [net/netip] # value types without I/O
           deny:
             - {pkg: math/rand, desc: "every server applies the same log to the same state: no randomness"}
             - {pkg: crypto/rand, desc: "every server applies the same log to the same state: no randomness"}

@@ -281,11 +281,6 @@ func validExec(x *berthv1.ExecConfig) {
 }
 
 func validVolumes(group *berthv1.Group) {
-	if b := group.Backup; b != nil && group.HasPersistentDisks() {
-		b.Target, b.Schedule = "vault", "@daily"
-	} else {
-		group.Backup = nil
-	}
 	for i, v := range group.Volumes {
 		v.PerInstance = nil // full.hcl has a valid one
 		if v.Source != "" {

@@ -82,7 +82,7 @@ func checkAttachments(view *state.View, job *berthv1.Job) error {
 			}
 			for _, address := range attach.FixedAddresses() {
 				if reason := ipam.Unassignable(subnets, name, address); reason != "" {
-					return problem.New(problem.Invalid, field, "%s", reason).WithRemedy("see its subnets with %s %s", problem.Command("berth get network"), name)
+					return problem.New(problem.Invalid, field, "%s", reason).WithRemedy("see its subnets with %s network %s", problem.Command("berth get"), name)
 				}
 			}
 			for _, s := range subnets {

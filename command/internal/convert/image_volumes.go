@@ -16,7 +16,7 @@ var dataDirs = map[string]string{
 	"clickhouse/clickhouse-server": "/var/lib/clickhouse", "prom/prometheus": "/prometheus", "prom/alertmanager": "/alertmanager",
 	"confluentinc/cp-kafka": "/var/lib/kafka/data", "confluentinc/cp-zookeeper": "/var/lib/zookeeper",
 	"wordpress": "/var/www/html", "nextcloud": "/var/www/html", "ghost": "/var/lib/ghost/content", "registry": "/var/lib/registry",
-	"jenkins/jenkins": "/var/jenkins_home", "gitea/gitea": "/data", "dpage/pgadmin4": "/var/lib/pgadmin", "eclipse-mosquitto": "/mosquitto/data",
+	"jenkins/jenkins": "/var/jenkins_home", "gitea/gitea": "/data", "dpage/pgadmin4": "/var/lib/pgadmin", "eclipse-mosquitto": "/mosquitto/data", //nolint:misspell // Mosquitto is a product
 }
 
 var hubImage = regexp.MustCompile(`^(?:docker\.io/)?(?:library/)?([\w/-]+)(?:[:@]|$)`)

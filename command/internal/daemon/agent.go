@@ -37,16 +37,9 @@ func (d *daemon) newAgent() error {
 	if err != nil {
 		return err
 	}
-	all, err := d.drivers()
+	all, err := d.allDrivers()
 	if err != nil {
 		return err
-	}
-	external, err := d.loadPlugins()
-	if err != nil {
-		return err
-	}
-	for _, plugin := range external {
-		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
 	}
 	dns := agent.DNS{Address: cfg.Agent.DNS.Address, TTL: cfg.Agent.DNS.TTL}
 	if cfg.Agent.DNS.Disabled {
@@ -84,6 +77,22 @@ func (d *daemon) newAgent() error {
 		d.stopWorkloads = a.StopWorkloads
 	}
 	return nil
+}
+
+// allDrivers returns the built-in drivers and the plugins. A plugin replaces a driver of the same name.
+func (d *daemon) allDrivers() ([]drivers.Driver, error) {
+	all, err := d.drivers()
+	if err != nil {
+		return nil, err
+	}
+	external, err := d.loadPlugins()
+	if err != nil {
+		return nil, err
+	}
+	for _, plugin := range external {
+		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
+	}
+	return all, nil
 }
 
 // reserved returns the resources that the agent keeps for the host.

@@ -21,8 +21,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Pool is the cluster's RBD pool. User has the usual capabilities of an RBD client, and no others.
-const Pool, User = "rbd", "berth"
+const (
+	// Pool is the cluster's RBD pool.
+	Pool = "rbd"
+	// User has the usual capabilities of an RBD client, and no others.
+	User = "berth"
+)
 
 // Cluster is a running cluster.
 type Cluster struct {

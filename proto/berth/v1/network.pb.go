@@ -103,8 +103,6 @@ type OVNExternal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Addresses of the northbound database, such as "ssl:192.0.2.1:6641".
 	Northbound []string `protobuf:"bytes,1,rep,name=northbound,proto3" json:"northbound,omitempty"`
-	// Addresses of the southbound database, for berth network trace.
-	Southbound []string `protobuf:"bytes,2,rep,name=southbound,proto3" json:"southbound,omitempty"`
 	// Variable, as "NAMESPACE/NAME", whose items "ca", "cert" and "key" are the TLS credentials.
 	Credentials   string `protobuf:"bytes,3,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -144,13 +142,6 @@ func (*OVNExternal) Descriptor() ([]byte, []int) {
 func (x *OVNExternal) GetNorthbound() []string {
 	if x != nil {
 		return x.Northbound
-	}
-	return nil
-}
-
-func (x *OVNExternal) GetSouthbound() []string {
-	if x != nil {
-		return x.Southbound
 	}
 	return nil
 }
@@ -1368,14 +1359,11 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\funderlay_mtu\x18\x02 \x01(\rB\x11\xea\xe0\x18\r:\x041500@\xf8\n" +
 	"H\xe8\xfb\x03R\vunderlayMtu\x12A\n" +
 	"\bdatapath\x18\x03 \x01(\tB%\xea\xe0\x18!2\x04auto2\x06kernel2\tuserspace:\x06\"auto\"R\bdatapath\x12%\n" +
-	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfb\xff\x03R\x04port\"w\n" +
+	"\x04port\x18\x04 \x01(\rB\x11\xea\xe0\x18\r:\x046642@\x80\bH\xfb\xff\x03R\x04port\"W\n" +
 	"\vOVNExternal\x12&\n" +
 	"\n" +
 	"northbound\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +
-	"northbound\x12\x1e\n" +
-	"\n" +
-	"southbound\x18\x02 \x03(\tR\n" +
-	"southbound\x12 \n" +
+	"northbound\x12 \n" +
 	"\vcredentials\x18\x03 \x01(\tR\vcredentials\"\x81\x03\n" +
 	"\tOVNStatus\x12\x1e\n" +
 	"\n" +
