@@ -182,7 +182,7 @@ func TestAutoconfiguration(t *testing.T) {
 	discover := make([]byte, 236)
 	copy(discover, []byte{1, 1, 6, 0, 1, 2, 3, 4})
 	copy(discover[28:], mac)
-	discover = append(discover, 99, 130, 83, 99, 53, 1, 1, 255)
+	discover = slices.Concat(discover, []byte{99, 130, 83, 99, 53, 1, 1, 255})
 	v4 := f.listenUDP(w.netns, "udp4", ":68")
 	exchange := func(c net.PacketConn, request []byte, to net.Addr) string {
 		f.check(w.netns.Do(func() error { c.WriteTo(request, to); return nil }))
