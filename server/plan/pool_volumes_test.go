@@ -158,6 +158,10 @@ func TestSilentWriter(t *testing.T) {
 				if len(next) != 1 || s.count("fence") < 3 || s.open(next[0]) != nil || !problem.Is(s.open(old), problem.Conflict) || c.store.View().Alloc(old.GetId()).Wanted() {
 					t.Fatalf("want a successor and a renewed fence; got %d fence orders and:\n%s", s.count("fence"), c.describe("db"))
 				}
+				// A forced stop is no proof that the node has closed the volume.
+				forced := &berthv1.AllocChange{AllocId: old.GetId(), Status: berthv1.Alloc_failed.Enum()}
+				c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{forced}}}})
+				c.settle(time.Second)
 				c.setNode(old.GetNodeName(), berthv1.Node_ready)
 				if c.settle(10 * time.Second); s.count("unfence") > 0 {
 					t.Error("the fence was lifted before the node had closed the volume")
@@ -170,6 +174,27 @@ func TestSilentWriter(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A node that has rebooted has no record of the volume, so it only reports the allocation's exit.
+func TestReportedExitLiftsFence(t *testing.T) {
+	withStorage(t, true, func(c *cluster, s *storage) {
+		c.register(newJob("db", 1, 100, perInstance("fast", 400)))
+		c.settle(3 * time.Second)
+		old := c.allocs("db")[0]
+		if err := s.open(old); err != nil {
+			t.Fatal(err)
+		}
+		c.setNode(old.GetNodeName(), berthv1.Node_down)
+		if c.settle(time.Minute); s.count("fence") != 1 || s.count("unfence") > 0 {
+			t.Fatalf("got %d fence and %d unfence orders while the node is down", s.count("fence"), s.count("unfence"))
+		}
+		c.setNode(old.GetNodeName(), berthv1.Node_ready)
+		c.settle(10 * time.Second)
+		if w := volumerules.WriterOf(volumerules.Find(c.store.View(), "default", "data-0"), old.GetId()); w != nil || s.count("unfence") != 1 {
+			t.Errorf("after the exit: %d unfence orders, writer %v", s.count("unfence"), w)
+		}
+	})
 }
 
 func TestScheduledSnapshotsAndRecycleBin(t *testing.T) {

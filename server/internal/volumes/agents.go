@@ -103,7 +103,7 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 			if v.GetStatusReason() != "" {
 				reason += ": " + v.GetStatusReason()
 			}
-			return problem.New(problem.Unavailable, "name", "volume %s %s", volumerules.Name(v), reason)
+			return problem.New(problem.Unavailable, "", "volume %s %s", volumerules.Name(v), reason)
 		}
 		w = &berthv1.VolumeWriter{NodeId: q.GetNodeId(), AllocId: q.GetAllocId(), ReadOnly: c.Access == berthv1.AccessReadOnly}
 		x.Writers = append(x.Writers, w)

@@ -21,8 +21,8 @@ const (
 	fenceTimeout = 3 * time.Minute
 	// fenceRenewal is far shorter than the hour for which Ceph keeps a blocklist entry.
 	fenceRenewal = 5 * time.Minute
-	// closeGrace is how long a node that has returned may take to close a fenced volume. After that,
-	// the exit of the allocation is taken as proof.
+	// closeGrace is how long a node that has returned may take to close a fenced volume, if its
+	// allocation was force-stopped or garbage-collected meanwhile and so has no exit to report.
 	closeGrace = 5 * time.Minute
 	// writerPoll is how often the writers of a volume are compared with their allocations and nodes.
 	writerPoll = 5 * time.Second
@@ -137,10 +137,23 @@ func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
+// confirmedExit reports whether the node of a fenced writer has returned and stopped the allocation. A
+// node that has rebooted, or that closed the volume while it had no session, sends no CloseVolume.
+func confirmedExit(view *state.View, w *berthv1.VolumeWriter) bool {
+	if !exited(view, w) {
+		return false
+	}
+	a, returned := view.Alloc(w.GetAllocId()), view.Node(w.GetNodeId()).GetStatusTime().AsTime()
+	// A forced stop ends an allocation only while its node is down, and does not end its tasks.
+	reported := a != nil && !a.GetModifyTime().AsTime().Before(returned) &&
+		!slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetPhase() != berthv1.TaskState_dead })
+	return reported || time.Since(returned) > closeGrace
+}
+
 // maintainFence renews a fence until its node has closed the volume, and then lifts it.
 func (m *Manager) maintainFence(ctx context.Context, view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) error {
 	closed := proto.CloneOf(w)
-	closed.Closed = w.GetClosed() || exited(view, w) && time.Since(view.Node(w.GetNodeId()).GetStatusTime().AsTime()) > closeGrace
+	closed.Closed = w.GetClosed() || confirmedExit(view, w)
 	if last, ok := m.renewed.Load(v.GetState().GetId() + w.GetAllocId()); ok && !closed.GetClosed() && time.Since(last.(time.Time)) < fenceRenewal {
 		return nil
 	}
