@@ -105,7 +105,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	./e2e/demo/metal.sh
 
 .PHONY: demo-cloud
-demo-cloud: build ovn lab ## Run two tenants' networks, containers and a VM on three hosts in network namespaces
+demo-cloud: build ovn lab storage ## Run tenant networks, then a failover of volumes on Ceph, on three hosts in network namespaces
 	@hack/need qemu-system-x86_64 qemu-system-x86
 	@hack/need qemu-img qemu-utils
 	@hack/need busybox busybox-static
@@ -115,6 +115,9 @@ demo-cloud: build ovn lab ## Run two tenants' networks, containers and a VM on t
 	$(GO) run ./hack/image -o $(BUILD)/busybox.tar -busybox sh
 	$(GO) run ./hack/guest $(BUILD)/cloud.img 'hostname db' net
 	e2e/cloudlab/cloudlab run e2e/demo/cloud.sh $(BUILD)/busybox.tar $(BUILD)/cloud.img
+	$(GO) build -o $(BUILD)/storagelab ./e2e/storagelab
+	$(BUILD)/storagelab images $(BUILD)
+	e2e/cloudlab/cloudlab run e2e/demo/storage.sh $(BUILD)
 
 # Dependencies of e2e/cloudlab.
 .PHONY: lab
@@ -221,7 +224,8 @@ storage:
 	@hack/need fusermount3 fuse3
 	@hack/need qemu-storage-daemon qemu-system-common
 	@hack/need /usr/lib/$$(uname -m)-linux-gnu/qemu/block-rbd.so qemu-block-extra
-	@hack/need rbd ceph-common
+	@hack/need /usr/lib/python3/dist-packages/ceph_daemon.py python3-ceph-argparse python3-prettytable python3-rados
+	@hack/unpack $(UNPACKED) rbd ceph-common
 	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
@@ -296,7 +300,7 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 ##### Lint and generate
 
 SCRIPTS = hack/dist examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-first-packet e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/cloudlab/lib.sh $(wildcard e2e/testdata/cloud/*.sh) \
+	hack/bench-first-packet e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint

@@ -13,22 +13,16 @@ import (
 	"github.com/berthd/berth/internal/debs"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	"github.com/berthd/berth/internal/testkit/suite"
-)
-
-const (
-	baseLibraries    = "libc6 libgcc-s1 libstdc++6 libssl3 zlib1g libcrypt1 "
-	systemdLibraries = " libsystemd0 libcap2 libgcrypt20 libgpg-error0 liblzma5 libzstd1 liblz4-1"
+	"github.com/berthd/berth/internal/testkit/testimage"
 )
 
 // standIns lists the Debian 12 packages of each image, by the variable that holds their directory.
 var standIns = map[string]string{
-	"NGINX":     baseLibraries + "nginx libpcre2-8-0",
-	"REDIS":     baseLibraries + "redis-tools libatomic1 libjemalloc2 liblzf1" + systemdLibraries,
-	"MEMCACHED": baseLibraries + "memcached libevent-2.1-7 libsasl2-2",
-	"PYTHON":    baseLibraries + "python3.11-minimal libpython3.11-minimal libpython3.11-stdlib libexpat1",
-	"POSTGRES": baseLibraries + "postgresql-15 postgresql-client-15 libpq5 libxml2 libicu72 libpam0g libaudit1 libcap-ng0 libldap-2.5-0 libsasl2-2 " +
-		"libgssapi-krb5-2 libkrb5-3 libk5crypto3 libcom-err2 libkrb5support0 libkeyutils1 libgnutls30 libp11-kit0 libidn2-0 libunistring2 " +
-		"libtasn1-6 libnettle8 libhogweed6 libgmp10 libffi8 libreadline8 libtinfo6 tzdata" + systemdLibraries,
+	"NGINX":     testimage.BaseLibraries + "nginx libpcre2-8-0",
+	"REDIS":     testimage.BaseLibraries + "redis-tools libatomic1 libjemalloc2 liblzf1" + testimage.SystemdLibraries,
+	"MEMCACHED": testimage.BaseLibraries + "memcached libevent-2.1-7 libsasl2-2",
+	"PYTHON":    testimage.BaseLibraries + "python3.11-minimal libpython3.11-minimal libpython3.11-stdlib libexpat1",
+	"POSTGRES":  testimage.PostgresPackages,
 }
 
 // TestConvertedApplications converts and runs five applications with several services each. Their

@@ -37,9 +37,14 @@ func runInLab(t *testing.T, script string, args ...string) {
 	if err := testimage.Command([]string{"-o", image, "-busybox", "sh"}, io.Discard); err != nil {
 		t.Fatal(err)
 	}
+	runLabScript(t, script, append([]string{image}, args...)...)
+}
+
+// runLabScript runs a script on the three hosts of cloudlab.
+func runLabScript(t *testing.T, script string, args ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script, image}, args...)...)
+	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script}, args...)...)
 	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.Stdout = t.Output()
@@ -51,7 +56,7 @@ func runInLab(t *testing.T, script string, args ...string) {
 
 var labPrograms = []string{"ip", "ethtool", "pgrep", "curl", "containerd", "runc", "busybox", "tini-static"}
 
-// TestCloudDemo runs `make demo-cloud`, which checks its own results.
+// TestCloudDemo runs the first part of `make demo-cloud`, which checks its own results.
 func TestCloudDemo(t *testing.T) {
 	needCloud(t, append(labPrograms, "qemu-img")...)
 	t.Parallel()

@@ -1,0 +1,47 @@
+package e2e
+
+import (
+	"cmp"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/berthd/berth/internal/testkit/cephtest"
+	"github.com/berthd/berth/internal/testkit/suite"
+)
+
+// buildStorageLab builds e2e/storagelab and returns its path. It skips the test unless the lab can run Ceph.
+func buildStorageLab(t *testing.T) string {
+	t.Helper()
+	suite.Full(t)
+	needCloud(t, append(labPrograms, "qemu-img", "qemu-storage-daemon", "mkfs.xfs")...)
+	if err := cephtest.Available(); err != nil {
+		t.Skip(err)
+	}
+	program := filepath.Join(t.TempDir(), "storagelab")
+	if err := build("..", "./e2e/storagelab", program); err != nil {
+		t.Fatal(err)
+	}
+	return program
+}
+
+// TestStorageDemo runs the second part of `make demo-cloud`, which checks its own results.
+func TestStorageDemo(t *testing.T) {
+	if version, _ := os.ReadFile("/etc/debian_version"); !strings.HasPrefix(string(version), "12.") {
+		t.Skip("the PostgreSQL image is built from the packages of Debian 12")
+	}
+	program := buildStorageLab(t)
+	dir := filepath.Dir(program)
+	if out, err := exec.CommandContext(t.Context(), program, "images", dir).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	runLabScript(t, "demo/storage.sh", dir)
+}
+
+// TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED
+// selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number.
+func TestStorageFaults(t *testing.T) {
+	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), "6"))
+}
