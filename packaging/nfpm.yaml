@@ -30,8 +30,8 @@ scripts:
 overrides:
   deb:
     depends: [passwd | systemd]
-    recommends: [ca-certificates, containerd, containernetworking-plugins, iptables, openvswitch-switch, ovn-central, ovn-host]
-    suggests: [git, qemu-system, qemu-utils]
+    recommends: [ca-certificates, containerd, containernetworking-plugins, iptables]
+    suggests: [git, qemu-system, qemu-utils, openvswitch-switch, ovn-central, ovn-host, xfsprogs, restic, ceph-common, qemu-block-extra]
   rpm:
     depends: [(shadow-utils or systemd)]
     suggests: [git, qemu-kvm, qemu-img, openvswitch, ovn-central, ovn-host]
