@@ -142,6 +142,7 @@ var diskSettings = map[string]any{
 	"image": "/no/such/image", "image_format": "vmdk", "checksum": "sha256:" + strings.Repeat("0", 64), "signature": "none",
 	"name":    nil, // detaches the disk, like the disk "was.removed"
 	"storage": nil, // creates another disk; see the tests of shared storage
+	"volume":  nil, // selects another disk; see the tests of volumes
 }
 
 // Whatever its config says now, a VM keeps all its data through a restart, a live migration, and a
