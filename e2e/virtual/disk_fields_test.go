@@ -21,6 +21,8 @@ type fieldRule struct {
 	replaces string
 	// abandons names the disk that the VM stops using. The change is only planned, not run.
 	abandons string
+	// harmless explains why a field that this cluster cannot use does not affect disks.
+	harmless string
 }
 
 // settings maps paths such as "cpu.max" to values. A path into a list selects its only block.
@@ -65,6 +67,7 @@ var fieldRules = map[string]fieldRule{
 	"nics.name": {value: "lan"}, "nics.mode": {value: "bridge", with: bridged}, "nics.bridge": {value: "br1", with: bridged},
 	"nics.mac": {value: "52:54:00:00:00:01"}, "nics.model": {value: "e1000"}, "nics.queues": {value: 2, with: bridged},
 	"nics.rate_mbit": {value: 10, with: bridged}, "nics.boot_order": {value: 1}, "nics.link": {value: false},
+	"nics.network": {harmless: "needs OVN, and only selects a NIC's backend, as nics.bridge does"},
 
 	"cpu.model": {value: "max"}, "cpu.count": {value: 1}, "cpu.max": {value: 2}, "cpu.sockets": {value: 1}, "cpu.threads": {value: 1},
 	"memory.max_mib": {value: 512}, "memory.shared": {value: true}, "memory.numa": {value: false},
@@ -123,7 +126,9 @@ func fieldOperations(t *testing.T) (all []diskOperation) {
 		if !ok {
 			t.Errorf("fieldRules does not say what config.%s does to a VM's disks", path)
 		}
-		all = append(all, diskOperation{"config." + path, func(v *markedVM) { v.change(path, rule) }})
+		if rule.harmless == "" {
+			all = append(all, diskOperation{"config." + path, func(v *markedVM) { v.change(path, rule) }})
+		}
 	}
 	for path := range fieldRules {
 		if !slices.Contains(paths, path) {
