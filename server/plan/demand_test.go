@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/state"
 )
 
 // TestDemand tracks jobs as they are added, scaled and removed.
@@ -45,7 +46,7 @@ func TestDemand(t *testing.T) {
 		{"train", nil, 2, false},
 		{"infer", nil, 0, true},
 	} {
-		d.record(&job{key: jobKey{"", step.name}}, step.spec)
+		d.record(detachedJob(state.New().View(), &berthv1.Job{Name: step.name}), step.spec)
 		if d.total != step.total {
 			t.Fatalf("%s: %d instances are wanted, want %d", step.name, d.total, step.total)
 		}
