@@ -651,3 +651,36 @@ func TestResubmittedJobIsResent(t *testing.T) {
 		}
 	})
 }
+
+// An agent that only waits for input learns that the caller of a relayed stream is gone.
+func TestRelayClosesWithItsCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, servers := newWorld(t)
+		c := w.dial("s2", testNode("n1"))
+		c.assignments()
+		time.Sleep(2 * time.Second) // the leader learns where the session is
+		closed := make(chan struct{})
+		go func() {
+			m, err := c.stream.Recv()
+			for err == nil && m.GetOpen() == nil {
+				m, err = c.stream.Recv()
+			}
+			if s, err := berthv1.NewAgentServiceClient(w.conns["s2"]).Stream(t.Context()); err == nil {
+				_ = s.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_StreamId{StreamId: m.GetOpen().GetStreamId()}})
+				_, _ = s.Recv()
+				close(closed)
+			}
+		}()
+		s, err := servers["s1"].Open(t.Context(), "n1", &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Volume{Volume: &berthv1.VolumeOrder{}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		_ = s.Close()
+		select {
+		case <-closed:
+		case <-time.After(time.Second):
+			t.Error("the agent's stream is still open")
+		}
+	})
+}

@@ -176,6 +176,8 @@ func (d *Dispatcher) Relay(from grpc.BidiStreamingServer[berthv1.StreamFrame, be
 	if err != nil {
 		return problem.Wire(err)
 	}
+	// An agent that waits for input sends nothing, so no failed Send would reveal that the caller is gone.
+	defer context.AfterFunc(from.Context(), func() { _ = to.Close() })()
 	return relayFrames(from, to)
 }
 
