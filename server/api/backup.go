@@ -87,6 +87,10 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
+	access := order.GetBackupAccess()
+	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access.GetTarget(), access.GetCredentials()); err != nil {
+		return err
+	}
 	return s.allocs().follow(ctx, &q.AllocId, &q.Task, oneTask, order, onFrame)
 }
 

@@ -48,7 +48,14 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	if target != targetOf(v.GetSpec()) {
 		subject.Spec.Backup = nil // the policy's retention applies only to its own target
 	}
-	result, err := m.order(ctx, view, subject, "", order)
+	node, err := nodeFor(view, subject)
+	if err == nil {
+		err = m.CreateRepository(ctx, node, v.GetNamespace(), order.GetBackupTarget(), order.GetBackupCredentials())
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := m.order(ctx, view, subject, node, order)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func refused(err error) error {
 
 // open sends an order. The stream is closed when ctx is cancelled.
 func (m *Manager) open(ctx context.Context, nodeID string, order *berthv1.VolumeOrder) (Stream, error) {
-	if a := order.GetAction(); a != berthv1.VolumeOrder_probe && a != berthv1.VolumeOrder_stat {
+	if a := order.GetAction(); a != berthv1.VolumeOrder_probe && a != berthv1.VolumeOrder_stat && !createsRepository(order) {
 		if err := m.cfg.VerifyLeader(ctx); err != nil { // a deposed leader's order may be outdated
 			return nil, err
 		}

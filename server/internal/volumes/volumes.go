@@ -46,6 +46,8 @@ type Manager struct {
 	failures  sync.Map // failureKey to *failure
 	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
 	usage     usageCache
+
+	repositories sync.Map // *repository by location and namespace
 }
 
 // New returns a Manager.

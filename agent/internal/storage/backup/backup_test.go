@@ -75,6 +75,23 @@ func TestFilesystem(t *testing.T) {
 	}
 }
 
+// Several nodes that start their first backups together share one repository with one key.
+func TestConcurrentCreation(t *testing.T) {
+	t.Parallel()
+	location := t.TempDir()
+	must(t, os.Mkdir(location+"/default", 0o700))
+	results := make(chan error)
+	for range 2 {
+		r := open(t, location, "p")
+		go func() { results <- r.Create(t.Context()) }()
+	}
+	must(t, errors.Join(<-results, <-results))
+	keys, _ := os.ReadDir(location + "/default/keys")
+	if entries, _ := os.ReadDir(location); len(keys) != 1 || len(entries) != 1 {
+		t.Errorf("the target has the keys %v and the entries %v, want one of each", keys, entries)
+	}
+}
+
 func TestBadTargets(t *testing.T) {
 	t.Parallel()
 	for location, field := range map[string]string{"relative": "location", "sftp:host:/x": "location", "s3:http://127.0.0.1:1/b": "credentials"} {

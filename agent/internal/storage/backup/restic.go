@@ -180,6 +180,9 @@ func (r *Repository) explain(operation, stderr string, err error) error {
 	switch {
 	case code == 11 || strings.Contains(text, "repository is already locked"):
 		return errLocked
+	case operation == "restore" && strings.Contains(text, "no space left on device"):
+		return problem.New(problem.Exhausted, "size", "the backup's files do not fit into the new volume").
+			WithRemedy("restore with a larger size; sparse files need their full length")
 	case code == 12 || strings.Contains(text, "wrong password"):
 		return problem.New(problem.Denied, "credentials", "the password does not open the backup repository %s", r.location).
 			WithRemedy("set the item \"password\" to the one that the repository was created with")

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/berthd/berth/problem"
@@ -72,27 +71,6 @@ func (r *Repository) snapshots(ctx context.Context, labels Labels) ([]Snapshot, 
 		all = append(all, s)
 	}
 	slices.SortStableFunc(all, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
-	return all, nil
-}
-
-// initMu keeps two backups of this node from creating a repository with different keys.
-var initMu sync.Mutex
-
-// Prepare is like Snapshots, but creates the repository if it does not exist.
-func (r *Repository) Prepare(ctx context.Context, labels Labels) ([]Snapshot, error) {
-	all, err := r.snapshots(ctx, labels)
-	if !problem.Is(err, problem.NotFound) {
-		return all, err
-	}
-	initMu.Lock()
-	initErr := r.run(ctx, command{args: []string{"init"}}) // fails if another node was faster
-	initMu.Unlock()
-	if initErr == nil {
-		return nil, nil
-	}
-	if all, err = r.snapshots(ctx, labels); err != nil {
-		return nil, initErr
-	}
 	return all, nil
 }
 

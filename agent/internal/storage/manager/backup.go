@@ -19,6 +19,15 @@ func (m *Manager) repository(order *berthv1.VolumeOrder) (*backup.Repository, er
 	return backup.Open(order.GetBackupTarget(), order.GetBackupCredentials(), namespace, filepath.Join(m.cfg.DataDir, "backup-cache"))
 }
 
+// createRepository serves a backup order that names only a namespace.
+func (m *Manager) createRepository(ctx context.Context, order *berthv1.VolumeOrder) error {
+	r, err := m.repository(order)
+	if err != nil {
+		return err
+	}
+	return r.Create(ctx)
+}
+
 // readBackups serves the orders that need a repository but no volume.
 func (m *Manager) readBackups(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	r, err := m.repository(order)
@@ -40,6 +49,9 @@ func (m *Manager) readBackups(ctx context.Context, order *berthv1.VolumeOrder) (
 // backUp backs up a temporary snapshot.
 func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	r, err := m.repository(order)
+	if err == nil && v.isDisk() {
+		err = v.needRecordedSize(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

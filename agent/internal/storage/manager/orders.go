@@ -41,6 +41,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if action := order.GetAction(); action == berthv1.VolumeOrder_list_backups || action == berthv1.VolumeOrder_verify_backup {
 		return m.readBackups(ctx, order)
 	}
+	if order.GetAction() == berthv1.VolumeOrder_backup && order.GetAccess().GetPool() == nil {
+		return nil, m.createRepository(ctx, order)
+	}
 	v, err := m.resolve(order.GetAccess())
 	if err != nil {
 		return nil, err

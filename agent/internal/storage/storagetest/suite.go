@@ -234,6 +234,8 @@ func testTransfer(t *testing.T, f *fixture) {
 	if len(sent.chunks) > 64 {
 		t.Errorf("a sparse volume took %d chunks", len(sent.chunks))
 	}
+	v.Volume.Spec.SizeMib, v.Volume.State.SizeMib = 32, 32 // a record from before the volume grew
+	f.refused(problem.Conflict, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_send, Access: v}, &recording{})
 	target := f.declare(&berthv1.VolumeSpec{SizeMib: 64})
 	receive := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_receive, Access: target}
 	f.refused(problem.Unavailable, receive, &recording{sent.chunks[:2]})
