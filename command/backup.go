@@ -25,26 +25,31 @@ type volumeAction func(ctx context.Context, c *client.Client, ref *berthv1.Volum
 func (a *app) backupCommands() *cobra.Command {
 	q := &berthv1.CreateVolumeRequest{Spec: &berthv1.VolumeSpec{}}
 	var restore *cobra.Command
+	var size string
 	create := a.backupCommand(a.allocBackupCreate, "create SOURCE", "Back up a volume or a running VM",
 		"A VM's backup has its own disks, but not its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume)
 	list := a.backupCommand(a.allocBackupList, "list [SOURCE]", "List the backups of a volume or a VM", "The volume or VM does not have to exist.", a.listVolumeBackups)
 	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup completely and check it", "", a.verifyVolumeBackup)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
 		"A volume is restored as a new volume. A VM is restored as with `berth alloc backup restore`.",
-		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
+			if q.Spec.SizeMib, err = parseMiB("-size", size); err != nil {
+				return err
+			}
 			q.Name, q.Node = cmp.Or(q.GetName(), ref.GetName()), restore.Flag("node").Value.String()
-			return a.restoreVolume(ctx, c, ref, q, o)
+			return a.restoreVolume(ctx, c, ref, q, restore.Flags().Changed("encrypted"), o)
 		})
 	restore.Flags().StringVar(&q.Name, "to", "", "`name` of the new volume (default: the original name)")
 	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: local)")
-	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume")
+	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original, if it still exists)")
+	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
 	return a.Group("backup", "Manage backups of volumes and VMs",
 		"SOURCE is volume/NAME, or the allocation of a VM. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore)
 }
 
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
 var (
-	volumeBackupFlags = []string{"to", "pool", "encrypted"}
+	volumeBackupFlags = []string{"to", "pool", "encrypted", "size"}
 	sharedBackupFlags = []string{"target", "id", "node"}
 )
 
@@ -142,14 +147,16 @@ func (a *app) verifyVolumeBackup(ctx context.Context, c *client.Client, ref *ber
 	})
 }
 
-func (a *app) restoreVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, o *cli.Output) error {
+func (a *app) restoreVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool, o *cli.Output) error {
 	b, err := findVolumeBackup(ctx, c, ref)
 	if err != nil {
 		return err
 	}
-	q.Spec.Restore, q.Spec.SizeMib, q.Spec.Content = ref.GetName()+"@"+b.GetId(), b.GetSizeMib(), b.GetContent()
-	if v, _ := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()}); ref.GetTarget() == "" { // the volume may be gone
-		ref.Target = v.GetSpec().GetBackup().GetTarget()
+	q.Spec.Restore, q.Spec.SizeMib, q.Spec.Content = ref.GetName()+"@"+b.GetId(), cmp.Or(q.GetSpec().GetSizeMib(), b.GetSizeMib()), b.GetContent()
+	original, _ := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()}) // the volume may be gone
+	ref.Target = cmp.Or(ref.GetTarget(), original.GetSpec().GetBackup().GetTarget())
+	if !encryptionGiven {
+		q.Spec.Encrypted = original.GetSpec().GetEncrypted()
 	}
 	if ref.GetTarget() != "" {
 		q.Spec.Backup = &berthv1.BackupPolicy{Target: ref.GetTarget()}
