@@ -23,6 +23,10 @@ type storage struct {
 	c      *cluster
 	mu     sync.Mutex
 	orders []string
+	// unanswered is the kind of order that never reaches its node.
+	unanswered string
+	// empty is the ID of a node that finds no volume.
+	empty string
 }
 
 type acceptedOrder struct{}
@@ -31,6 +35,12 @@ func (acceptedOrder) Send(*berthv1.StreamFrame) error { return nil }
 func (acceptedOrder) Close() error                    { return nil }
 func (acceptedOrder) Recv() (*berthv1.StreamFrame, error) {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}}, nil
+}
+
+type notFoundOrder struct{ acceptedOrder }
+
+func (notFoundOrder) Recv() (*berthv1.StreamFrame, error) {
+	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: problem.New(problem.NotFound, "", "no such volume").Proto()}}, nil
 }
 
 // withStorage runs test with two nodes that have 1000 MiB in the shared pool "fast".
@@ -47,10 +57,16 @@ func withStorage(t *testing.T, fences bool, test func(*cluster, *storage)) {
 		s.Manager = volumes.New(volumes.Config{
 			Store: c.store, Propose: c.Propose, Keyring: keyring.New(keyring.Config{Store: c.store}), Log: slog.New(slog.DiscardHandler),
 			VerifyLeader: func(context.Context) error { return nil },
-			Open: func(_ context.Context, _ string, o *berthv1.StreamOrder) (volumes.Stream, error) {
+			Open: func(_ context.Context, node string, o *berthv1.StreamOrder) (volumes.Stream, error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.orders = append(s.orders, o.GetVolume().GetAction().String())
+				if s.orders[len(s.orders)-1] == s.unanswered {
+					return nil, problem.New(problem.Unavailable, "", "no session")
+				}
+				if node == s.empty {
+					return notFoundOrder{}, nil
+				}
 				return acceptedOrder{}, nil
 			},
 		})
@@ -193,6 +209,52 @@ func TestReportedExitLiftsFence(t *testing.T) {
 		c.settle(10 * time.Second)
 		if w := volumerules.WriterOf(volumerules.Find(c.store.View(), "default", "data-0"), old.GetId()); w != nil || s.count("unfence") != 1 {
 			t.Errorf("after the exit: %d unfence orders, writer %v", s.count("unfence"), w)
+		}
+	})
+}
+
+// If the destination of a move goes silent, the instance that waited there runs where its volume is.
+func TestMoveToSilentNode(t *testing.T) {
+	withStorage(t, true, func(c *cluster, s *storage) {
+		s.mu.Lock()
+		s.unanswered = "receive"
+		s.mu.Unlock()
+		node := func(name string) *berthv1.Node { return c.store.View().Node(nodeID(name)) }
+		v, err := s.Create(context.Background(), "default", "data", &berthv1.VolumeSpec{SizeMib: 100}, node("n1"), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		if _, err := s.Update(ctx, v, volumes.Change{Node: node("n2")}); !problem.Is(err, problem.Timeout) {
+			t.Fatalf("the move must not finish: %v", err)
+		}
+		c.register(newJob("db", 1, 100, claiming("named", "data", "")))
+		if c.settle(3 * time.Second); c.on("n2", "db") != 1 {
+			t.Fatalf("the instance does not wait at the destination:\n%s%s", c.describe("db"), explained(c, "db"))
+		}
+		c.setNode("n2", berthv1.Node_down)
+		if c.settle(10 * time.Minute); c.on("n1", "db") != 1 {
+			t.Errorf("the instance has not returned to its volume:\n%s%s", c.describe("db"), explained(c, "db"))
+		}
+	})
+}
+
+// After the restore of an older cluster snapshot, the destination of a move may have the only copy.
+func TestMoveOfMissingVolumeDestroysNothing(t *testing.T) {
+	withStorage(t, true, func(c *cluster, s *storage) {
+		ctx, view := context.Background(), c.store.View()
+		v, err := s.Create(ctx, "default", "data", &berthv1.VolumeSpec{SizeMib: 100}, view.Node(nodeID("n1")), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.mu.Lock()
+		s.empty = nodeID("n1")
+		s.mu.Unlock()
+		_, err = s.Update(ctx, v, volumes.Change{Node: view.Node(nodeID("n2"))})
+		c.settle(time.Minute)
+		if left := volumerules.Stored(c.store.View(), v).GetState().GetLeftovers(); err == nil || s.count("destroy") > 0 || len(left) > 0 {
+			t.Errorf("the move returned %v, sent %d destroy orders and left %v", err, s.count("destroy"), left)
 		}
 	})
 }

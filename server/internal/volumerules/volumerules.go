@@ -95,7 +95,9 @@ func Claims(s State, v *berthv1.Volume) (claims []Claim) {
 		for row := range s.AllocRowsByNode(node) {
 			grant := row.Assignment().Volume(v.GetNamespace(), v.GetName())
 			if grant.GetPool() != "" && row.HoldsGrant() && WriterOf(v, row.ID().String()).GetFenceTime() == nil {
-				claims = append(claims, Claim{row.Alloc(), grant.GetAccess()})
+				if a := row.Alloc(); !stranded(s, v, a) {
+					claims = append(claims, Claim{a, grant.GetAccess()})
+				}
 			}
 		}
 	}
@@ -103,6 +105,13 @@ func Claims(s State, v *berthv1.Volume) (claims []Claim) {
 		return cmp.Or(cmp.Compare(a.Alloc.Name(), b.Alloc.Name()), cmp.Compare(a.Alloc.GetId(), b.Alloc.GetId()))
 	})
 	return claims
+}
+
+// stranded reports whether an allocation was stopped while it waited, on a node that is now silent, for a
+// local volume that never arrived. It can no longer open the volume, so its exit is not awaited.
+func stranded(s State, v *berthv1.Volume, a *berthv1.Alloc) bool {
+	elsewhere := v.GetNodeId() != "" && v.GetNodeId() != a.GetNodeId() && v.GetState().GetMove() == nil
+	return elsewhere && !a.Wanted() && WriterOf(v, a.GetId()) == nil && Silent(s.Node(a.GetNodeId()))
 }
 
 // Excludes reports whether two claims cannot use a volume at the same time. Only readers may be on

@@ -162,6 +162,20 @@ func (m *Manager) mirror(ctx context.Context, view *state.View, v *berthv1.Volum
 	})
 }
 
+// missing reports whether a volume's data is not where its record says, as after the restore of a cluster
+// snapshot that predates a move. A leftover may then be the only copy. It is spared, and is reported as
+// unknown data.
+func (m *Manager) missing(ctx context.Context, view *state.View, v *berthv1.Volume) (bool, error) {
+	if v.GetStatus() == berthv1.Volume_deleting {
+		return false, nil
+	}
+	_, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_stat})
+	if hadNoEffect(err) && problem.Is(err, problem.NotFound) {
+		return true, nil
+	}
+	return false, err
+}
+
 // destroyLeftovers destroys the copies that moves have left behind, as far as their nodes are ready.
 func (m *Manager) destroyLeftovers(ctx context.Context, view *state.View, v *berthv1.Volume) (failure error) {
 	for _, c := range v.GetState().GetLeftovers() {
@@ -175,7 +189,11 @@ func (m *Manager) destroyLeftovers(ctx context.Context, view *state.View, v *ber
 		}) {
 			continue // closing the copy changes the record, which repeats this step
 		}
-		if err == nil {
+		spare := false
+		if err == nil && c.GetMethod() == berthv1.VolumeCopy_offline {
+			spare, err = m.missing(ctx, view, v)
+		}
+		if err == nil && !spare {
 			err = m.destroyAt(ctx, view, copyOf(v, c))
 		}
 		if err == nil {

@@ -138,6 +138,9 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 			return refused(err)
 		}
 		wanted.Spec.Image = image.GetName() + "@" + image.GetDigest()
+		if image.GetFormat() == "raw" { // the only format that a node cannot detect
+			order.Name = image.GetFormat()
+		}
 	}
 	if spec.GetRestore() != "" {
 		if order.BackupTarget, order.BackupCredentials, err = m.Target(view, v.GetNamespace(), targetOf(spec)); err != nil {

@@ -26,7 +26,7 @@ func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		case order.GetSource() != nil:
 			return m.clone(ctx, v, order.GetSource(), order.GetName())
 		case v.spec.GetImage() != "":
-			return m.createFromImage(ctx, v)
+			return m.createFromImage(ctx, v, cmp.Or(order.GetName(), "auto"))
 		case v.spec.GetRestore() != "":
 			return m.restore(ctx, v, order)
 		}
@@ -149,7 +149,7 @@ func (v *volume) convertInto(ctx context.Context, source, format string) func(st
 	}
 }
 
-func (m *Manager) createFromImage(ctx context.Context, v *volume) (*berthv1.VolumeResult, error) {
+func (m *Manager) createFromImage(ctx context.Context, v *volume, format string) (*berthv1.VolumeResult, error) {
 	name := v.spec.GetImage()
 	if strings.Contains(name, "/") {
 		return nil, problem.New(problem.Invalid, "image", "%.80q is not the name of a cluster image", name)
@@ -158,7 +158,7 @@ func (m *Manager) createFromImage(ctx context.Context, v *volume) (*berthv1.Volu
 	if err != nil {
 		return nil, err
 	}
-	base, release, err := store.Ensure(ctx, image.Source{Ref: name, Format: "auto"}, nil)
+	base, release, err := store.Ensure(ctx, image.Source{Ref: name, Format: format}, nil)
 	if err != nil {
 		return nil, err
 	}
