@@ -147,6 +147,7 @@ func TestFormerMemberNeverBootstraps(t *testing.T) {
 		record, _ := os.ReadFile(filepath.Join(s1.dataDir(), "membership.json"))
 		return bytes.Contains(record, []byte(s2.gossipAddress))
 	})
+	until(t, "s2 and s3, which joined through s1, know each other", func() bool { return s2.member(s3) != nil && s3.member(s2) != nil })
 	damaged := *s1
 	s1.want(s1.stop(), "")
 	s1.want(os.RemoveAll(filepath.Join(s1.dataDir(), "raft")), "")

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
@@ -75,8 +76,11 @@ func TestRepair(t *testing.T) {
 	f.ovn.NBCtl("ls-del", "foreign", "--", "lsp-del", "guest")
 	want = f.dump()
 	f.check(f.ovn.Database("nb").Stop())
-	f.set("a", "web", allowing([]string{"80/tcp"}, "group:web"))
-	f.wantStatus(kindGroup, "a", "web", "waiting for OVN's northbound database")
+	f.eventually(func() string { // the spec needs no new rows, so it is ready until the projector notices the loss
+		f.set("a", "web", allowing([]string{"80/tcp"}, "group:web"))
+		time.Sleep(100 * time.Millisecond)
+		return f.get(kindGroup, "a", "web").GetStatus().GetReason()
+	}, "waiting for OVN's northbound database")
 	f.wantStatus(kindNetwork, "a", "shop", "ready")
 	f.check(os.Remove(f.ovn.Dir + "/nb.db"))
 	f.check(f.ovn.Database("nb").Start(t.Context()))
