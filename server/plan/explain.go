@@ -156,9 +156,10 @@ func (l *Loop) completeExplanation(j *job, rest []*askSet, atomic bool) {
 	}
 	key := ""
 	if !atomic {
-		if key = explanationKey(w.spec, rest[0]); l.lookupExplanation(key, w.now) != nil {
+		if l.cachedExplanationFor(j, rest[0]) != nil {
 			return
 		}
+		key = explanationKey(w.spec, rest[0])
 	}
 	l.withAccess(l.access(j, asksOf(rest, true), false), func() {
 		completeExplanations(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
