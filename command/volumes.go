@@ -9,11 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"google.golang.org/protobuf/proto"
 )
 
 const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volume with this name"

@@ -108,7 +108,7 @@ func (s *Server) openImages() error {
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, SignChassis: s.ovn.SignChassis,
+		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages = s.images, s.images.Files()

@@ -8,12 +8,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
-	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 type volumeService struct {

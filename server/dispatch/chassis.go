@@ -12,9 +12,9 @@ func (d *Dispatcher) SignChassis(ctx context.Context, req *berthv1.SignChassisRe
 	if err := checkNode(ctx, req.GetNodeId()); err != nil {
 		return nil, problem.Wire(err)
 	}
-	if d.cfg.SignChassis == nil || d.session(req.GetNodeId()) == nil {
+	if d.cfg.ChassisSigner == nil || d.session(req.GetNodeId()) == nil {
 		return nil, problem.Wire(problem.New(problem.Unavailable, "node_id", "node %.40q has no session with this server", req.GetNodeId()))
 	}
-	resp, err := d.cfg.SignChassis(req)
+	resp, err := d.cfg.ChassisSigner.SignChassis(req)
 	return resp, problem.Wire(err)
 }

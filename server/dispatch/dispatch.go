@@ -104,8 +104,10 @@ type Config struct {
 	LocalImages LocalImages
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
 	Keyring *keyring.Keyring
-	// SignChassis issues a node's certificate for OVN. May be nil.
-	SignChassis func(*berthv1.SignChassisRequest) (*berthv1.SignChassisResponse, error)
+	// ChassisSigner issues a node's certificate for OVN. May be nil.
+	ChassisSigner interface {
+		SignChassis(*berthv1.SignChassisRequest) (*berthv1.SignChassisResponse, error)
+	}
 }
 
 // Dispatcher serves agents. It implements berthv1.AgentServiceServer and

@@ -117,17 +117,17 @@ func (c *compose) mount(g *composeGroup, task *block, m composeMount) {
 		n.block("volume")
 		m.kind, m.source = "bind", device
 	}
-	switch {
-	case m.kind == "bind":
+	switch m.kind {
+	case "bind":
 		options := n.block("bind")
 		options.get("create_host_path")
 		options.get("selinux") // containers have no SELinux labels
 		c.propagation(config, c.hostMount(config, n, m.source, m.target, m.readOnly), n, options.get("propagation").text())
 		g.sharesData = g.sharesData || !m.readOnly && !runtimeSocket.MatchString(m.source)
-	case m.kind == "tmpfs":
+	case "tmpfs":
 		options := n.block("tmpfs")
 		addTmpfs(config, m.target, amount(options.get("size")), amount(options.get("mode")))
-	case m.kind == "volume":
+	case "volume":
 		options, claim := n.block("volume"), c.claim(g, m)
 		n.block("bind").get("selinux") // the loader stores the option z here
 		b := task.add("volume_mount", "")

@@ -7,6 +7,8 @@ import (
 
 // officialImages lists common Docker Official Images. Docker Hub has no other images without a
 // slash in their name, so a name that is missing here was probably built on the host.
+//
+//nolint:misspell // Mosquitto is a product
 var officialImages = strings.Fields(`adminer aerospike almalinux alpine amazoncorretto amazonlinux arangodb archlinux backdrop bash
 	buildpack-deps busybox caddy cassandra centos chronograf clickhouse clojure composer consul convertigo couchbase couchdb crate dart
 	debian docker drupal eclipse-mosquitto eclipse-temurin eggdrop elasticsearch elixir emqx erlang fedora flink fluentd friendica gcc
