@@ -238,7 +238,7 @@ components:
 		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
 		'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
-	@for program in docker-registry prometheus; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
+	@for program in docker-registry prometheus haproxy pebble; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
 
 .PHONY: race
 race: testsum qemu components

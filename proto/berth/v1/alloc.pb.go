@@ -354,8 +354,10 @@ type Alloc struct {
 	AssignRevision uint64 `protobuf:"varint,52,opt,name=assign_revision,json=assignRevision,proto3" json:"assign_revision,omitempty"`
 	// Human-readable reason why a drain restarts the VM elsewhere instead of migrating it live.
 	NotMigratedReason string `protobuf:"bytes,46,opt,name=not_migrated_reason,json=notMigratedReason,proto3" json:"not_migrated_reason,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The allocation runs out of service, with a reduced grant.
+	Standby       bool `protobuf:"varint,47,opt,name=standby,proto3" json:"standby,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Alloc) Reset() {
@@ -624,6 +626,13 @@ func (x *Alloc) GetNotMigratedReason() string {
 		return x.NotMigratedReason
 	}
 	return ""
+}
+
+func (x *Alloc) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 // TaskState is the state of a task, as reported by its agent.
@@ -1328,7 +1337,7 @@ var File_berth_v1_alloc_proto protoreflect.FileDescriptor
 
 const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe9\f\n" +
+	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\r\n" +
 	"\x05Alloc\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1373,7 +1382,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12'\n" +
 	"\x0fassign_revision\x184 \x01(\x04R\x0eassignRevision\x124\n" +
-	"\x13not_migrated_reason\x18. \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\"'\n" +
+	"\x13not_migrated_reason\x18. \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12\x1e\n" +
+	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\"'\n" +
 	"\aDesired\x12\a\n" +
 	"\x03run\x10\x00\x12\b\n" +
 	"\x04stop\x10\x01\x12\t\n" +

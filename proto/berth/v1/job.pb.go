@@ -229,7 +229,9 @@ type Job struct {
 	// The purge also deletes the disks that stateful.recycle would keep.
 	Discarded bool `protobuf:"varint,68,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// Disks that one instance of this version starts with. Set by berth alloc backup restore.
-	Restore       *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
+	Restore *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
+	// Resource in the job's namespace that manages the job, as "KIND/NAME".
+	Owner         string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +586,13 @@ func (x *Job) GetRestore() *DiskRestore {
 		return x.Restore
 	}
 	return nil
+}
+
+func (x *Job) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // DiskRestore gives an instance disks from the recycle bin before its tasks first start.
@@ -1016,7 +1025,9 @@ type UpdateStrategy struct {
 	// With promote = "healthy": how long all canaries must have been healthy.
 	PromoteAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=promote_after,json=promoteAfter,proto3" json:"promote_after,omitempty"`
 	// Revert to the latest stable version if the deployment fails.
-	AutoRevert    bool `protobuf:"varint,10,opt,name=auto_revert,json=autoRevert,proto3" json:"auto_revert,omitempty"`
+	AutoRevert bool `protobuf:"varint,10,opt,name=auto_revert,json=autoRevert,proto3" json:"auto_revert,omitempty"`
+	// Give the canaries a share of the load balancers' requests before they are promoted.
+	Traffic       *CanaryTraffic `protobuf:"bytes,11,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1121,13 +1132,30 @@ func (x *UpdateStrategy) GetAutoRevert() bool {
 	return false
 }
 
-// Scaling bounds a group's count.
+func (x *UpdateStrategy) GetTraffic() *CanaryTraffic {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+// Scaling bounds a group's count, and adjusts it if there are targets or schedules.
 type Scaling struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Smallest count.
 	Min uint32 `protobuf:"varint,1,opt,name=min,proto3" json:"min,omitempty"`
 	// Largest count.
-	Max           uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
+	Max       uint32             `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
+	Targets   []*ScalingTarget   `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
+	Schedules []*ScalingSchedule `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	// The count drops only to the largest one that was needed within this time. Default: 5m.
+	Stabilization *durationpb.Duration `protobuf:"bytes,5,opt,name=stabilization,proto3" json:"stabilization,omitempty"`
+	// With min = 0: time without requests after which the last instances go to standby. Default: 5m.
+	IdleAfter *durationpb.Duration `protobuf:"bytes,6,opt,name=idle_after,json=idleAfter,proto3" json:"idle_after,omitempty"`
+	// With min = 0: further time without requests after which the standby instances stop. Default: 1h.
+	StopAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
+	// Number of started instances to keep out of service, in addition to the count.
+	Standby       uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1172,6 +1200,48 @@ func (x *Scaling) GetMin() uint32 {
 func (x *Scaling) GetMax() uint32 {
 	if x != nil {
 		return x.Max
+	}
+	return 0
+}
+
+func (x *Scaling) GetTargets() []*ScalingTarget {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *Scaling) GetSchedules() []*ScalingSchedule {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+func (x *Scaling) GetStabilization() *durationpb.Duration {
+	if x != nil {
+		return x.Stabilization
+	}
+	return nil
+}
+
+func (x *Scaling) GetIdleAfter() *durationpb.Duration {
+	if x != nil {
+		return x.IdleAfter
+	}
+	return nil
+}
+
+func (x *Scaling) GetStopAfter() *durationpb.Duration {
+	if x != nil {
+		return x.StopAfter
+	}
+	return nil
+}
+
+func (x *Scaling) GetStandby() uint32 {
+	if x != nil {
+		return x.Standby
 	}
 	return 0
 }
@@ -1540,6 +1610,8 @@ type Group struct {
 	Checkpoint *Checkpoint `protobuf:"bytes,72,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	// Backups of the disks of the group's VMs. A volume has its own backup block.
 	Backup *BackupPolicy `protobuf:"bytes,90,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Number of standby instances that the autoscaler has chosen. Absent: scaling.standby.
+	StandbyCount *uint32 `protobuf:"varint,91,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`
 	// Maximum number of instances of a batch group that run at a time. 0: no limit.
 	MaxParallel   uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1777,6 +1849,13 @@ func (x *Group) GetBackup() *BackupPolicy {
 		return x.Backup
 	}
 	return nil
+}
+
+func (x *Group) GetStandbyCount() uint32 {
+	if x != nil && x.StandbyCount != nil {
+		return *x.StandbyCount
+	}
+	return 0
 }
 
 func (x *Group) GetMaxParallel() uint32 {
@@ -3383,7 +3462,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x12\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x13\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3450,7 +3529,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\flast_skipped\x18C \x01(\v2\x14.berth.v1.SkippedRunB\x06\xea\xe0\x18\x02(\x01R\vlastSkipped\x12$\n" +
 	"\tdiscarded\x18D \x01(\bB\x06\xea\xe0\x18\x02(\x01R\tdiscarded\x12;\n" +
 	"\arestore\x18P \x01(\v2\x15.berth.v1.DiskRestoreB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\arestore\x1a7\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\arestore\x12 \n" +
+	"\x05owner\x18Q \x01(\tB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\x05owner\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"8\n" +
@@ -3501,7 +3582,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\brequired\x18\x02 \x03(\tR\brequired\x12\x1a\n" +
 	"\boptional\x18\x03 \x03(\tR\boptional\x12&\n" +
 	"\x04keep\x18\x04 \x01(\rB\r\xea\xe0\x18\t:\x03100H\xa0\x8d\x06H\x00R\x04keep\x88\x01\x01B\a\n" +
-	"\x05_keep\"\x82\x05\n" +
+	"\x05_keep\"\xbb\x05\n" +
 	"\x0eUpdateStrategy\x12,\n" +
 	"\fmax_parallel\x18\x01 \x01(\tB\t\xea\xe0\x18\x05:\x03\"1\"R\vmaxParallel\x12?\n" +
 	"\astagger\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
@@ -3517,11 +3598,23 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\xea\xe0\x18\x06:\x04\"0s\"R\fpromoteAfter\x12\x1f\n" +
 	"\vauto_revert\x18\n" +
 	" \x01(\bR\n" +
-	"autoRevert\"9\n" +
+	"autoRevert\x127\n" +
+	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\"\xb9\x03\n" +
 	"\aScaling\x12\x10\n" +
 	"\x03min\x18\x01 \x01(\rR\x03min\x12\x1c\n" +
 	"\x03max\x18\x02 \x01(\rB\n" +
-	"\xea\xe0\x18\x06 \x01H\xc0\x84=R\x03max\"\x98\x02\n" +
+	"\xea\xe0\x18\x06 \x01H\xc0\x84=R\x03max\x12C\n" +
+	"\atargets\x18\x03 \x03(\v2\x17.berth.v1.ScalingTargetB\x10\xea\xe0\x18\b\n" +
+	"\x06target\xf0\xe0\x18\x03R\atargets\x12K\n" +
+	"\tschedules\x18\x04 \x03(\v2\x19.berth.v1.ScalingScheduleB\x12\xea\xe0\x18\n" +
+	"\n" +
+	"\bschedule\xf0\xe0\x18\x03R\tschedules\x12E\n" +
+	"\rstabilization\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\rstabilization\x12>\n" +
+	"\n" +
+	"idle_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\tidleAfter\x12>\n" +
+	"\n" +
+	"stop_after\x18\a \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\tstopAfter\x12%\n" +
+	"\astandby\x18\b \x01(\rB\v\xea\xe0\x18\x03H\x90N\xf0\xe0\x18\x03R\astandby\"\x98\x02\n" +
 	"\fScalingEvent\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
@@ -3549,7 +3642,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\r\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd6\r\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3603,12 +3696,15 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"checkpoint\x18H \x01(\v2\x14.berth.v1.CheckpointB\x04\xf0\xe0\x18\x03R\n" +
 	"checkpoint\x124\n" +
-	"\x06backup\x18Z \x01(\v2\x16.berth.v1.BackupPolicyB\x04\xf0\xe0\x18\x03R\x06backup\x12/\n" +
+	"\x06backup\x18Z \x01(\v2\x16.berth.v1.BackupPolicyB\x04\xf0\xe0\x18\x03R\x06backup\x124\n" +
+	"\rstandby_count\x18[ \x01(\rB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03H\x01R\fstandbyCount\x88\x01\x01\x12/\n" +
 	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
-	"\x06_count\"g\n" +
+	"\x06_countB\x10\n" +
+	"\x0e_standby_count\"g\n" +
 	"\x0fGroupDependency\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x126\n" +
 	"\tcondition\x18\x02 \x01(\tB\x18\xea\xe0\x18\x142\astarted2\tcompletedR\tcondition\"\x85\x02\n" +
@@ -3852,12 +3948,15 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*Toleration)(nil),            // 44: berth.v1.Toleration
 	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
-	(*TopologyPolicy)(nil),        // 47: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 48: berth.v1.Service
-	(*BackupPolicy)(nil),          // 49: berth.v1.BackupPolicy
-	(*VolumeSpec)(nil),            // 50: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 51: google.protobuf.Struct
-	(*Resources)(nil),             // 52: berth.v1.Resources
+	(*CanaryTraffic)(nil),         // 47: berth.v1.CanaryTraffic
+	(*ScalingTarget)(nil),         // 48: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 49: berth.v1.ScalingSchedule
+	(*TopologyPolicy)(nil),        // 50: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 51: berth.v1.Service
+	(*BackupPolicy)(nil),          // 52: berth.v1.BackupPolicy
+	(*VolumeSpec)(nil),            // 53: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 54: google.protobuf.Struct
+	(*Resources)(nil),             // 55: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -3887,67 +3986,73 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	45, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
 	45, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
 	45, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	46, // 27: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	45, // 28: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	34, // 29: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	47, // 30: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	41, // 31: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	42, // 32: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	43, // 33: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	25, // 34: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	26, // 35: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	27, // 36: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	28, // 37: berth.v1.Group.network:type_name -> berth.v1.Network
-	20, // 38: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	35, // 39: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	44, // 40: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19, // 41: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,  // 42: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	48, // 43: berth.v1.Group.services:type_name -> berth.v1.Service
-	12, // 44: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10, // 45: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	45, // 46: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17, // 47: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16, // 48: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,  // 49: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	49, // 50: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	50, // 51: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	51, // 52: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	36, // 53: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	52, // 54: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	41, // 55: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	45, // 56: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	25, // 57: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	32, // 58: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	37, // 59: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	22, // 60: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	45, // 61: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	23, // 62: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	24, // 63: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 64: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	21, // 65: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	45, // 66: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	38, // 67: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	39, // 68: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	45, // 69: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	45, // 70: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	45, // 71: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	45, // 72: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	45, // 73: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 74: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	45, // 75: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	45, // 76: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 77: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	45, // 78: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	31, // 79: berth.v1.Network.ports:type_name -> berth.v1.Port
-	30, // 80: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	40, // 81: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	29, // 82: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	83, // [83:83] is the sub-list for method output_type
-	83, // [83:83] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	47, // 27: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	48, // 28: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	49, // 29: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	45, // 30: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	45, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	45, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	46, // 33: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	45, // 34: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	34, // 35: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	50, // 36: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	41, // 37: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	42, // 38: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	43, // 39: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	25, // 40: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	26, // 41: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	27, // 42: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	28, // 43: berth.v1.Group.network:type_name -> berth.v1.Network
+	20, // 44: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	35, // 45: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	44, // 46: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19, // 47: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,  // 48: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	51, // 49: berth.v1.Group.services:type_name -> berth.v1.Service
+	12, // 50: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10, // 51: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	45, // 52: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17, // 53: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16, // 54: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,  // 55: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	52, // 56: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	53, // 57: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	54, // 58: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	36, // 59: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	55, // 60: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	41, // 61: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	45, // 62: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	25, // 63: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	32, // 64: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	37, // 65: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	22, // 66: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	45, // 67: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	23, // 68: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	24, // 69: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 70: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	21, // 71: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	45, // 72: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	38, // 73: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	39, // 74: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	45, // 75: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	45, // 76: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	45, // 77: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	45, // 78: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	45, // 79: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 80: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	45, // 81: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	45, // 82: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 83: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	45, // 84: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	31, // 85: berth.v1.Network.ports:type_name -> berth.v1.Port
+	30, // 86: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	40, // 87: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	29, // 88: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -3957,6 +4062,7 @@ func file_berth_v1_job_proto_init() {
 	}
 	file_berth_v1_constraint_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()

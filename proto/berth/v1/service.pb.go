@@ -511,7 +511,15 @@ type ServiceInstance struct {
 	// Tenant network on which address is valid. Empty: the nodes' network.
 	Network string `protobuf:"bytes,40,opt,name=network,proto3" json:"network,omitempty"`
 	// All addresses on tenant networks, in the order of the group's attach blocks.
-	Addresses     []*TenantAddress `protobuf:"bytes,41,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Addresses []*TenantAddress `protobuf:"bytes,41,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// The instance would be ready if it were not a canary or on standby. Set only for those.
+	Passing bool `protobuf:"varint,42,opt,name=passing,proto3" json:"passing,omitempty"`
+	// The instance is on standby.
+	Standby bool `protobuf:"varint,43,opt,name=standby,proto3" json:"standby,omitempty"`
+	// For a canary: the percentage of the load balancers' requests that all canaries share.
+	CanaryPercent uint32 `protobuf:"varint,44,opt,name=canary_percent,json=canaryPercent,proto3" json:"canary_percent,omitempty"`
+	// CPU architecture of the node. Set only in answers to agents.
+	Arch          string `protobuf:"bytes,45,opt,name=arch,proto3" json:"arch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -707,6 +715,34 @@ func (x *ServiceInstance) GetAddresses() []*TenantAddress {
 	return nil
 }
 
+func (x *ServiceInstance) GetPassing() bool {
+	if x != nil {
+		return x.Passing
+	}
+	return false
+}
+
+func (x *ServiceInstance) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *ServiceInstance) GetCanaryPercent() uint32 {
+	if x != nil {
+		return x.CanaryPercent
+	}
+	return 0
+}
+
+func (x *ServiceInstance) GetArch() string {
+	if x != nil {
+		return x.Arch
+	}
+	return ""
+}
+
 // TenantAddress is an IP address on a tenant network.
 type TenantAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -818,7 +854,7 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apending\x10\x00\x12\v\n" +
 	"\apassing\x10\x01\x12\v\n" +
 	"\afailing\x10\x02\x12\v\n" +
-	"\aunknown\x10\x03\"\xa0\x06\n" +
+	"\aunknown\x10\x03\"\xa7\a\n" +
 	"\x0fServiceInstance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x19\n" +
@@ -844,7 +880,11 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12\x1e\n" +
 	"\anetwork\x18( \x01(\tB\x04\xf0\xe0\x18\x03R\anetwork\x12;\n" +
-	"\taddresses\x18) \x03(\v2\x17.berth.v1.TenantAddressB\x04\xf0\xe0\x18\x03R\taddresses\x1a7\n" +
+	"\taddresses\x18) \x03(\v2\x17.berth.v1.TenantAddressB\x04\xf0\xe0\x18\x03R\taddresses\x12\x1e\n" +
+	"\apassing\x18* \x01(\bB\x04\xf0\xe0\x18\x03R\apassing\x12\x1e\n" +
+	"\astandby\x18+ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
+	"\x0ecanary_percent\x18, \x01(\rB\x04\xf0\xe0\x18\x03R\rcanaryPercent\x12\x18\n" +
+	"\x04arch\x18- \x01(\tB\x04\xf0\xe0\x18\x03R\x04arch\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"C\n" +

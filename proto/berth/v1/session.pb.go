@@ -220,6 +220,7 @@ type AgentMessage struct {
 	//	*AgentMessage_Report
 	//	*AgentMessage_Node
 	//	*AgentMessage_Watch
+	//	*AgentMessage_Usage
 	Body          isAgentMessage_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -307,6 +308,15 @@ func (x *AgentMessage) GetWatch() *Watch {
 	return nil
 }
 
+func (x *AgentMessage) GetUsage() *UsageReport {
+	if x != nil {
+		if x, ok := x.Body.(*AgentMessage_Usage); ok {
+			return x.Usage
+		}
+	}
+	return nil
+}
+
 type isAgentMessage_Body interface {
 	isAgentMessage_Body()
 }
@@ -334,6 +344,10 @@ type AgentMessage_Watch struct {
 	Watch *Watch `protobuf:"bytes,5,opt,name=watch,proto3,oneof"`
 }
 
+type AgentMessage_Usage struct {
+	Usage *UsageReport `protobuf:"bytes,6,opt,name=usage,proto3,oneof"`
+}
+
 func (*AgentMessage_Hello) isAgentMessage_Body() {}
 
 func (*AgentMessage_Heartbeat) isAgentMessage_Body() {}
@@ -343,6 +357,8 @@ func (*AgentMessage_Report) isAgentMessage_Body() {}
 func (*AgentMessage_Node) isAgentMessage_Body() {}
 
 func (*AgentMessage_Watch) isAgentMessage_Body() {}
+
+func (*AgentMessage_Usage) isAgentMessage_Body() {}
 
 type Hello struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3305,7 +3321,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
 	"\x16AnnounceRestartRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x19\n" +
 	"\x17AnnounceRestartResponse\"L\n" +
@@ -3315,13 +3331,14 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"public_key\x18\x02 \x01(\fR\tpublicKey\"Y\n" +
 	"\x13SignChassisResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12 \n" +
-	"\vauthorities\x18\x02 \x01(\fR\vauthorities\"\xf5\x01\n" +
+	"\vauthorities\x18\x02 \x01(\fR\vauthorities\"\xa4\x02\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
 	"\x06report\x18\x03 \x01(\v2\x16.berth.v1.StatusReportH\x00R\x06report\x12$\n" +
 	"\x04node\x18\x04 \x01(\v2\x0e.berth.v1.NodeH\x00R\x04node\x12'\n" +
-	"\x05watch\x18\x05 \x01(\v2\x0f.berth.v1.WatchH\x00R\x05watchB\x06\n" +
+	"\x05watch\x18\x05 \x01(\v2\x0f.berth.v1.WatchH\x00R\x05watch\x12-\n" +
+	"\x05usage\x18\x06 \x01(\v2\x15.berth.v1.UsageReportH\x00R\x05usageB\x06\n" +
 	"\x04body\"\xef\x01\n" +
 	"\x05Hello\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1a\n" +
@@ -3590,75 +3607,76 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*StreamFrame)(nil),                // 31: berth.v1.StreamFrame
 	(*RelayOrder)(nil),                 // 32: berth.v1.RelayOrder
 	(*Node)(nil),                       // 33: berth.v1.Node
-	(*AllocStatusUpdate)(nil),          // 34: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 35: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 36: berth.v1.Variable
-	(*Resource)(nil),                   // 37: berth.v1.Resource
-	(*ResourceRef)(nil),                // 38: berth.v1.ResourceRef
-	(*durationpb.Duration)(nil),        // 39: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 40: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 41: berth.v1.Problem
-	(*Job)(nil),                        // 42: berth.v1.Job
-	(*Alloc)(nil),                      // 43: berth.v1.Alloc
-	(*BackupAccess)(nil),               // 44: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                // 45: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 46: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 47: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 48: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 49: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 50: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 51: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 52: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 53: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 54: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 55: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 56: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 57: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 58: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 59: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 60: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 61: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 62: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 63: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 64: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 65: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 66: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 67: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 68: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 69: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 70: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 71: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),      // 72: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                // 73: berth.v1.VolumeOrder
-	(*Migration)(nil),                  // 74: berth.v1.Migration
-	(*LogFrame)(nil),                   // 75: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 76: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 77: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 78: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 79: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 80: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 81: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 82: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 83: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 84: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 85: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 86: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 87: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 88: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 89: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 90: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 91: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 92: berth.v1.BmcReport
-	(*VolumeResult)(nil),               // 93: berth.v1.VolumeResult
-	(*ResolveImageRequest)(nil),        // 94: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 95: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),            // 96: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),          // 97: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                      // 98: berth.v1.Image
-	(*ImageChunk)(nil),                 // 99: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                 // 100: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),               // 101: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),        // 102: berth.v1.CloseVolumeResponse
+	(*UsageReport)(nil),                // 34: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),          // 35: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 36: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 37: berth.v1.Variable
+	(*Resource)(nil),                   // 38: berth.v1.Resource
+	(*ResourceRef)(nil),                // 39: berth.v1.ResourceRef
+	(*durationpb.Duration)(nil),        // 40: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 41: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 42: berth.v1.Problem
+	(*Job)(nil),                        // 43: berth.v1.Job
+	(*Alloc)(nil),                      // 44: berth.v1.Alloc
+	(*BackupAccess)(nil),               // 45: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                // 46: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 47: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 48: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 49: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 50: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 51: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 52: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 53: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 54: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 55: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 56: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 57: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 58: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 59: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 60: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 61: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 62: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 63: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 64: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 65: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 66: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 67: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 68: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 69: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 70: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 71: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 72: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),      // 73: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                // 74: berth.v1.VolumeOrder
+	(*Migration)(nil),                  // 75: berth.v1.Migration
+	(*LogFrame)(nil),                   // 76: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 77: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 78: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 79: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 80: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 81: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 82: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 83: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 84: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 85: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 86: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 87: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 88: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 89: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 90: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 91: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 92: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                  // 93: berth.v1.BmcReport
+	(*VolumeResult)(nil),               // 94: berth.v1.VolumeResult
+	(*ResolveImageRequest)(nil),        // 95: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 96: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),            // 97: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),          // 98: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                      // 99: berth.v1.Image
+	(*ImageChunk)(nil),                 // 100: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                 // 101: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 102: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),        // 103: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	5,   // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -3666,122 +3684,123 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	7,   // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
 	33,  // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	8,   // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	33,  // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
-	34,  // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
-	9,   // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	11,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	13,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	10,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	12,  // 11: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	9,   // 12: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	35,  // 13: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	36,  // 14: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	14,  // 15: berth.v1.Known.zone:type_name -> berth.v1.Known
-	15,  // 16: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	16,  // 17: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	19,  // 18: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	23,  // 19: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	21,  // 20: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	20,  // 21: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	24,  // 22: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	22,  // 23: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	14,  // 24: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	18,  // 25: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	37,  // 26: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	38,  // 27: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	39,  // 28: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	40,  // 29: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	41,  // 30: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	42,  // 31: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	43,  // 32: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	44,  // 33: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	45,  // 34: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	46,  // 35: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	47,  // 36: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	48,  // 37: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	49,  // 38: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	50,  // 39: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	51,  // 40: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	25,  // 41: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	52,  // 42: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	53,  // 43: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	54,  // 44: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	55,  // 45: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	56,  // 46: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	57,  // 47: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	58,  // 48: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	28,  // 49: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	59,  // 50: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	60,  // 51: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	61,  // 52: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	62,  // 53: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	62,  // 54: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	63,  // 55: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	62,  // 56: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	64,  // 57: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	65,  // 58: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	66,  // 59: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	67,  // 60: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	68,  // 61: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	69,  // 62: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	70,  // 63: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	71,  // 64: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	72,  // 65: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	73,  // 66: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	74,  // 67: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	30,  // 68: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	39,  // 69: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	75,  // 70: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	76,  // 71: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	77,  // 72: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	78,  // 73: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	79,  // 74: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	41,  // 75: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	32,  // 76: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	80,  // 77: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	81,  // 78: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	82,  // 79: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	83,  // 80: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	27,  // 81: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	29,  // 82: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	84,  // 83: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	85,  // 84: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	86,  // 85: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	87,  // 86: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	88,  // 87: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	89,  // 88: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	90,  // 89: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	91,  // 90: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	92,  // 91: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	93,  // 92: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	24,  // 93: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	4,   // 94: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	31,  // 95: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	26,  // 96: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	31,  // 97: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	94,  // 98: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	95,  // 99: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,   // 100: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	2,   // 101: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	96,  // 102: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	97,  // 103: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	97,  // 104: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	17,  // 105: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	31,  // 106: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	79,  // 107: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	31,  // 108: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	98,  // 109: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	99,  // 110: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,   // 111: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	3,   // 112: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	100, // 113: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	101, // 114: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	102, // 115: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	105, // [105:116] is the sub-list for method output_type
-	94,  // [94:105] is the sub-list for method input_type
-	94,  // [94:94] is the sub-list for extension type_name
-	94,  // [94:94] is the sub-list for extension extendee
-	0,   // [0:94] is the sub-list for field type_name
+	34,  // 5: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	33,  // 6: berth.v1.Hello.node:type_name -> berth.v1.Node
+	35,  // 7: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	9,   // 8: berth.v1.Watch.topics:type_name -> berth.v1.Topic
+	11,  // 9: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	13,  // 10: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	10,  // 11: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	12,  // 12: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
+	9,   // 13: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	36,  // 14: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	37,  // 15: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	14,  // 16: berth.v1.Known.zone:type_name -> berth.v1.Known
+	15,  // 17: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	16,  // 18: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	19,  // 19: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	23,  // 20: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	21,  // 21: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	20,  // 22: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	24,  // 23: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	22,  // 24: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	14,  // 25: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	18,  // 26: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	38,  // 27: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	39,  // 28: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	40,  // 29: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	41,  // 30: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	42,  // 31: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	43,  // 32: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	44,  // 33: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	45,  // 34: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	46,  // 35: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	47,  // 36: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	48,  // 37: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	49,  // 38: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	50,  // 39: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	51,  // 40: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	52,  // 41: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	25,  // 42: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	53,  // 43: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	54,  // 44: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	55,  // 45: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	56,  // 46: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	57,  // 47: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	58,  // 48: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	59,  // 49: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	28,  // 50: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	60,  // 51: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	61,  // 52: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	62,  // 53: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	63,  // 54: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	63,  // 55: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	64,  // 56: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	63,  // 57: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	65,  // 58: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	66,  // 59: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	67,  // 60: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	68,  // 61: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	69,  // 62: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	70,  // 63: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	71,  // 64: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	72,  // 65: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	73,  // 66: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	74,  // 67: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	75,  // 68: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	30,  // 69: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	40,  // 70: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	76,  // 71: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	77,  // 72: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	78,  // 73: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	79,  // 74: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	80,  // 75: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	42,  // 76: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	32,  // 77: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	81,  // 78: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	82,  // 79: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	83,  // 80: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	84,  // 81: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	27,  // 82: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	29,  // 83: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	85,  // 84: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	86,  // 85: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	87,  // 86: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	88,  // 87: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	89,  // 88: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	90,  // 89: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	91,  // 90: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	92,  // 91: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	93,  // 92: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	94,  // 93: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	24,  // 94: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	4,   // 95: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	31,  // 96: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	26,  // 97: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	31,  // 98: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	95,  // 99: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	96,  // 100: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,   // 101: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	2,   // 102: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	97,  // 103: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	98,  // 104: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	98,  // 105: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	17,  // 106: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	31,  // 107: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	80,  // 108: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	31,  // 109: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	99,  // 110: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	100, // 111: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,   // 112: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	3,   // 113: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	101, // 114: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	102, // 115: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	103, // 116: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	106, // [106:117] is the sub-list for method output_type
+	95,  // [95:106] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3803,6 +3822,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
+	file_berth_v1_telemetry_proto_init()
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
@@ -3813,6 +3833,7 @@ func file_berth_v1_session_proto_init() {
 		(*AgentMessage_Report)(nil),
 		(*AgentMessage_Node)(nil),
 		(*AgentMessage_Watch)(nil),
+		(*AgentMessage_Usage)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[9].OneofWrappers = []any{
 		(*Topic_Service)(nil),
