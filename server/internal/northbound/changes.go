@@ -163,7 +163,7 @@ func (p *projector) applyResources(changed map[owner]bool) {
 	w, reached, withPorts := p.world, map[string]bool{}, map[string]bool{}
 	for o, spec := range changed {
 		p.dirty[o], reached[o.namespace] = true, true
-		if spec && (o.kind == kindNetwork || o.kind == kindMirror) {
+		if spec && (o.kind == kindNetwork || o.kind == kindMirror || o.kind == kindRouter) { // a machine's ACLs name its router's port
 			withPorts[o.namespace] = true
 		}
 	}

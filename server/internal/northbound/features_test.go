@@ -2,6 +2,7 @@ package northbound
 
 import (
 	"bytes"
+	"fmt"
 	"net"
 	"os/exec"
 	"slices"
@@ -97,6 +98,31 @@ func TestOutsideAccess(t *testing.T) {
 			f.check(f.chassis[id].Namespace.IP("link set physical " + links[i]))
 		}
 		f.expect(probe{from: out, to: "203.0.113.51", port: "80/tcp", want: "db 203.0.113.1."})
+	}
+}
+
+// Both routers outlive each move, so nothing else makes ovn-controller recompute its flows.
+func TestNetworkMovesBetweenRouters(t *testing.T) {
+	f := newLab(t)
+	var hosts []*workload
+	f.set("a", "open", allowing(nil))
+	for i, name := range []string{"moving", "left", "right"} {
+		f.set("a", name, overlay("", fmt.Sprintf("10.%d.0.0/24", i)))
+		hosts = append(hosts, f.run("a", name, "n1", on(name, "open"), fmt.Sprintf("10.%d.0.3/24", i)))
+	}
+	for _, side := range []string{"left", "right", "left"} {
+		f.resign() // the next leader writes both routers in one transaction
+		var probes []probe
+		for i, name := range []string{"left", "right"} {
+			router, p := &berthv1.Router{Networks: []string{name}}, probe{from: hosts[0].netns, to: fmt.Sprintf("10.%d.0.3", i+1), port: "80/tcp"}
+			if name == side {
+				router.Networks, p.want = append(router.Networks, "moving"), name+" 10.0.0.3."
+			}
+			f.set("a", name, router)
+			probes = append(probes, p)
+		}
+		f.lead()
+		f.expect(probes...)
 	}
 }
 

@@ -10,8 +10,6 @@ import (
 // resolves with ARP. Only its routed traffic passes OVN, between a localnet port and a router
 // port. OVN tracks connections on neither, so the rules apply to the packets that visibly open one.
 
-func (n *network) routerLinkName() string { return n.switchName() + ".router" }
-
 // opening returns the match for a TCP SYN or an echo request.
 func (f family) opening() string {
 	if f == ipv4 {

@@ -95,6 +95,11 @@ func TestMachine(t *testing.T) {
 	f.set("a", "r", &berthv1.Router{Networks: []string{"rack", "shop"}})
 	f.set("a", "web", allowing([]string{"80/tcp"}, "network:rack"))
 	f.expect(probe{from: web.netns, to: "10.1.0.3", port: "81/tcp"}, probe{from: machine, to: "10.2.0.3", port: "80/tcp", want: "web"})
+
+	t.Log("a router that is newer than the machine filters too")
+	f.delete(kindRouter, "a", "r")
+	f.set("a", "next", &berthv1.Router{Networks: []string{"rack", "shop"}})
+	f.expect(probe{from: web.netns, to: "10.1.0.3", port: "81/tcp"}, probe{from: machine, to: "10.2.0.3", port: "80/tcp", want: "web"})
 	move("10")
 	f.expect(provisioning...)
 }

@@ -22,8 +22,16 @@ const leaseSeconds = "3600"
 
 var linkLocal = netip.MustParsePrefix("fe80::/10")
 
-func (n *network) switchName() string     { return tenantnet.Switch(n.namespace, n.name) }
-func (n *network) routerPortName() string { return n.switchName() + ".gw" }
+func (n *network) switchName() string { return tenantnet.Switch(n.namespace, n.name) }
+
+// routerPortName returns the name of the router's port on the network, and routerLinkName that of its
+// peer on the switch. Both include the router, so a move to another router replaces both ports.
+// If only one port moved, ovn-controller 23.03 would keep sending its peer's packets to the old router.
+func (n *network) routerPortName() string {
+	return n.switchName() + ".gw." + n.router.kind + "." + n.router.name
+}
+
+func (n *network) routerLinkName() string { return n.routerPortName() + ".link" }
 
 // groupName returns the name of a port group, which may have only letters, digits and underscores.
 func (w *world) groupName(o owner, key string) string {
@@ -147,7 +155,8 @@ func (p *projection) dhcp(n *network, s tenantnet.Subnet) {
 
 // routerInterface connects a network to its router.
 func (p *projection) routerInterface(n *network, sw ref) {
-	port := &routerPort{Name: n.routerPortName(), MAC: p.mac(n.routerPortName()).String()}
+	// The MAC does not depend on the router, so the workloads' neighbor caches stay valid after a move.
+	port := &routerPort{Name: n.routerPortName(), MAC: p.mac(n.switchName() + ".gw").String()}
 	for _, s := range n.subnets {
 		port.Networks = append(port.Networks, netip.PrefixFrom(s.Gateway, s.Prefix.Bits()).String())
 		if s.Gateway.Is6() && !n.existingRouter(s) {
@@ -160,7 +169,7 @@ func (p *projection) routerInterface(n *network, sw ref) {
 			}
 		}
 	}
-	added := p.add("interface", port, p.ref(n.router.owner, tableRouter, ""))
+	added := p.add(port.Name, port, p.ref(n.router.owner, tableRouter, ""))
 	p.addRouterLink(n.routerLinkName(), port.Name, sw)
 	// Only one node may answer for the router on a physical network.
 	if physical := n.spec.GetPhysical(); physical != nil && n.router.gateway != nil {

@@ -19,8 +19,10 @@ var neighborSeconds = "300"
 
 func (r *router) routerName() string { return "berth-" + r.kind + "." + r.namespace + "." + r.name }
 
-// uplinkName returns the name of the router's port on the external network's switch.
-func (r *router) uplinkName() string { return r.routerName() + ".uplink" }
+// externalPortName returns the name of the router's port on its external network, and uplinkName that of
+// its peer on the switch. Both include the external network; see routerPortName.
+func (r *router) externalPortName() string { return r.routerName() + ".ext." + r.gateway.name() }
+func (r *router) uplinkName() string       { return r.externalPortName() + ".link" }
 
 func (p *projection) explicitRouter(r *router) {
 	if r != nil {
@@ -59,7 +61,7 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	}
 	lr, sw := p.ref(r.owner, tableRouter, ""), p.ref(ownerOf(r.gateway.resource), tableSwitch, "")
 	// The MAC follows the address, so ARP caches stay valid when another router gets the address.
-	port := &routerPort{Name: r.routerName() + ".ext", MAC: p.mac(addresses[0].String()).String(), Options: map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}}
+	port := &routerPort{Name: r.externalPortName(), MAC: p.mac(addresses[0].String()).String(), Options: map[string]string{"gateway_mtu": strconv.Itoa(int(mtu))}}
 	var public []netip.Prefix
 	for _, a := range addresses {
 		s, _ := subnetOf(r.gateway.subnets, a)
@@ -74,7 +76,7 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 			}
 		}
 	}
-	p.gatewayChassis(r, p.add("uplink", port, lr), r.physicalNetworks()...)
+	p.gatewayChassis(r, p.add(port.Name, port, lr), r.physicalNetworks()...)
 	p.addRouterLink(r.uplinkName(), port.Name, sw).Options["nat-addresses"] = "router"
 
 	// The external switch passes only a router's public addresses. So no tenant can send with
