@@ -25,6 +25,7 @@ import (
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/agent/internal/storage/manager"
+	"github.com/berthd/berth/agent/internal/telemetry"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/agent/session"
@@ -45,6 +46,7 @@ type Agent struct {
 	client    *session.Client
 	catalog   *discovery.Catalog
 	resources *resources.Cache
+	telemetry *telemetry.Reporter
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
 	pools     *manager.Manager
@@ -88,7 +90,7 @@ func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, store: st, volumes: volumes, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
-		catalog: discovery.New(), storages: storageProber{dirs: cfg.Storage, inFlight: map[string]chan error{}},
+		telemetry: telemetry.NewReporter(), catalog: discovery.New(), storages: storageProber{dirs: cfg.Storage, inFlight: map[string]chan error{}},
 	}
 	if a.resources, err = resources.Load(st); err != nil {
 		st.Close()
@@ -186,6 +188,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		wg.Go(func() { a.serveMetrics(runCtx) })
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
+	wg.Go(func() { a.sampleUsage(runCtx) })
 	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.pools.Run(runCtx) })
 	wg.Go(func() { a.pools.Controller(a.resources).Run(runCtx) })
@@ -245,7 +248,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	client := session.New(session.Config{
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
-		Discovery: a.catalog, Resources: a.resources, Streams: streams,
+		Discovery: a.catalog, Resources: a.resources, Streams: streams, Usage: a.telemetry,
 		Contact: a.noteContact, Clock: a.checkClock,
 	})
 	a.mu.Lock()

@@ -8,9 +8,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"github.com/shirou/gopsutil/v3/cpu"
-	"github.com/shirou/gopsutil/v3/mem"
 
+	"github.com/berthd/berth/agent/internal/telemetry"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/ovn"
@@ -30,6 +29,15 @@ var (
 	hostMemoryMetric    = prometheus.NewDesc("berth_host_memory_bytes", "Total memory of the host.", nil, nil)
 	hostAvailableMetric = prometheus.NewDesc("berth_host_memory_available_bytes", "Memory that is free or reclaimable.", nil, nil)
 )
+
+// sampleUsage reports the usage of the node and its allocations until ctx is cancelled.
+func (a *Agent) sampleUsage(ctx context.Context) {
+	sampler := &telemetry.Sampler{Allocs: a.runner, Devices: a.devices.Stats}
+	if a.cfg.Root == "/" { // any other root describes simulated hardware
+		sampler.Host = telemetry.ReadHost
+	}
+	controller.Supervise(ctx, a.log, "telemetry", func(ctx context.Context) error { a.telemetry.Run(ctx, sampler); return nil })
+}
 
 // serveMetrics serves /metrics until ctx is cancelled.
 func (a *Agent) serveMetrics(ctx context.Context) {
@@ -61,13 +69,10 @@ func (usageCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c usageCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	if times, err := cpu.TimesWithContext(ctx, false); err == nil && len(times) == 1 {
-		t := times[0]
-		ch <- prometheus.MustNewConstMetric(hostCPUMetric, prometheus.CounterValue, t.User+t.Nice+t.System+t.Irq+t.Softirq)
-	}
-	if m, err := mem.VirtualMemoryWithContext(ctx); err == nil {
-		ch <- prometheus.MustNewConstMetric(hostMemoryMetric, prometheus.GaugeValue, float64(m.Total))
-		ch <- prometheus.MustNewConstMetric(hostAvailableMetric, prometheus.GaugeValue, float64(m.Available))
+	if host, err := telemetry.ReadHost(ctx); err == nil {
+		ch <- prometheus.MustNewConstMetric(hostCPUMetric, prometheus.CounterValue, host.CPUTime.Seconds())
+		ch <- prometheus.MustNewConstMetric(hostMemoryMetric, prometheus.GaugeValue, float64(host.MemoryBytes))
+		ch <- prometheus.MustNewConstMetric(hostAvailableMetric, prometheus.GaugeValue, float64(host.AvailableBytes))
 	}
 	for _, alloc := range c.runner.Allocs() {
 		stats, _ := c.runner.Stats(ctx, alloc.GetId()) // fails only if the allocation was just deleted

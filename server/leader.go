@@ -62,6 +62,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"machines":            untilCancelled(s.api.RunMachines),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
+		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"vm-backups":          untilCancelled(s.api.RunBackups),
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {

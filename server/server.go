@@ -28,6 +28,7 @@ import (
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/ovndb"
+	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/state"
 )
@@ -40,6 +41,7 @@ type Server struct {
 	consensus *consensus.Consensus
 	cluster   *cluster
 	dispatch  *dispatch.Dispatcher
+	telemetry *telemetry.Store
 	keyring   *keyring.Keyring
 	ovn       *ovndb.Service
 	leader    *leader
@@ -82,6 +84,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.keyring = s.newKeyring()
 	s.ovn = s.newOVN()
+	s.telemetry = telemetry.New()
 	s.dispatch = s.newDispatcher()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.runTerm)
@@ -108,7 +111,7 @@ func (s *Server) openImages() error {
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn,
+		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages = s.images, s.images.Files()

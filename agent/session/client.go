@@ -81,6 +81,13 @@ type Discovery interface {
 	Know(*berthv1.Known)
 }
 
+// Usage provides the node's measurements.
+type Usage interface {
+	// SetPeriod sets the interval that the server asks for. 0 means that no server accepts reports.
+	SetPeriod(time.Duration)
+	Reports() <-chan *berthv1.UsageReport
+}
+
 // Config configures a Client.
 type Config struct {
 	// Servers are the initial gRPC addresses. Addresses learned from servers are added.
@@ -97,6 +104,7 @@ type Config struct {
 	Streams     Streams
 	Discovery   Discovery // may be nil
 	Resources   Resources // may be nil
+	Usage       Usage     // may be nil
 	// Contact is called with the time of the last server contact, or the zero time while
 	// connected.
 	Contact func(lost time.Time)

@@ -92,6 +92,9 @@ func (c *Client) runSession(ctx context.Context, addr string) error {
 	s.loop(ctx)
 	cancel(nil)
 	s.wg.Wait()
+	if c.cfg.Usage != nil {
+		c.cfg.Usage.SetPeriod(0)
+	}
 	return context.Cause(ctx)
 }
 
@@ -171,6 +174,9 @@ func (s *session) handleWelcome(w *berthv1.Welcome) error {
 		}
 	}
 	s.c.updateServers(w.GetServers())
+	if u := s.c.cfg.Usage; u != nil {
+		u.SetPeriod(w.GetUsagePeriod().AsDuration())
+	}
 	period := w.GetHeartbeatPeriod().AsDuration()
 	if period <= 0 {
 		period = minSilenceTimeout
@@ -255,6 +261,10 @@ func (s *session) loop(ctx context.Context) {
 	s.c.cfg.Reports.retry(time.Now()) // resend what an earlier session left unacknowledged
 	topics := newTopicSender(s.c.cfg.Discovery)
 	defer topics.timer.Stop()
+	var usage <-chan *berthv1.UsageReport
+	if s.c.cfg.Usage != nil {
+		usage = s.c.cfg.Usage.Reports()
+	}
 	for {
 		s.schedule(report)
 		var m *berthv1.AgentMessage
@@ -276,6 +286,8 @@ func (s *session) loop(ctx context.Context) {
 			if m = s.report(); m != nil { // a report also counts as a heartbeat
 				heartbeat.Reset(min(period, time.Until(lastHeartbeat.Add(maxHeartbeatGap*period))))
 			}
+		case r := <-usage:
+			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Usage{Usage: r}}
 		case <-topics.changed:
 			topics.timer.Reset(topicsBatchDelay)
 		case <-topics.timer.C:

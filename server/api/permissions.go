@@ -229,6 +229,7 @@ var permissions = map[string]rule{
 	"InternalService/RemoveVolumeWriter": peerOnly(identity.Server),
 	"InternalService/ClaimNode":          peerOnly(identity.Server),
 	"InternalService/ReportAllocs":       peerOnly(identity.Server),
+	"InternalService/RecordUsage":        peerOnly(identity.Server),
 	"InternalService/TouchNodes":         peerOnly(identity.Server),
 	"InternalService/MarkRestarting":     peerOnly(identity.Server),
 	"InternalService/LocateNode":         peerOnly(identity.Server),

@@ -25,6 +25,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
 )
@@ -104,6 +105,8 @@ type Config struct {
 	LocalImages LocalImages
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
 	Keyring *keyring.Keyring
+	// Telemetry receives the agents' measurements on the leader. Without it, agents send none.
+	Telemetry *telemetry.Store
 	// ChassisSigner issues a node's certificate for OVN. May be nil.
 	ChassisSigner interface {
 		SignChassis(*berthv1.SignChassisRequest) (*berthv1.SignChassisResponse, error)
@@ -119,6 +122,7 @@ type Dispatcher struct {
 	cfg           Config
 	log           *slog.Logger
 	reports       *reports
+	usage         *usageQueue
 	liveness      *liveness
 	streams       *streams
 	volumes       *volumes.Manager
@@ -146,7 +150,7 @@ func New(cfg Config) *Dispatcher {
 	cfg.Timing = cfg.Timing.withDefaults()
 	d := &Dispatcher{
 		cfg: cfg, log: cfg.Logger.With("part", "dispatch"),
-		liveness: newLiveness(), streams: newStreams(), startRevision: cfg.Store.Revision(),
+		usage: newUsageQueue(), liveness: newLiveness(), streams: newStreams(), startRevision: cfg.Store.Revision(),
 		encodeSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
 		sessions: map[string]*session{}, closed: map[string]struct{}{},
 	}
@@ -169,6 +173,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	group.Go(func() error { return d.feed(ctx) })
 	group.Go(func() error { return d.forwardHeartbeats(ctx) })
 	group.Go(func() error { return d.reports.run(ctx) })
+	group.Go(func() error { return d.forwardUsage(ctx) })
 	return group.Wait()
 }
 

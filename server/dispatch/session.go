@@ -152,6 +152,7 @@ func (s *session) welcome() *berthv1.ServerMessage {
 		ClusterId:       s.clusterID,
 		Protocol:        s.protocol,
 		HeartbeatPeriod: durationpb.New(s.period),
+		UsagePeriod:     s.server.usagePeriod(s.period),
 		Servers:         s.server.cfg.Cluster.Servers(),
 	}}}
 }
@@ -212,6 +213,9 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 			}
 		case *berthv1.AgentMessage_Watch:
 			s.follow(ctx, body.Watch.GetTopics())
+		case *berthv1.AgentMessage_Usage:
+			body.Usage.NodeId = s.nodeID
+			s.server.usage.add(body.Usage)
 		default:
 			s.end("unsupported message")
 		}

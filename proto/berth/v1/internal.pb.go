@@ -494,6 +494,86 @@ func (x *TouchNodesResponse) GetUnknown() []string {
 	return nil
 }
 
+type RecordUsageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reports       []*UsageReport         `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordUsageRequest) Reset() {
+	*x = RecordUsageRequest{}
+	mi := &file_berth_v1_internal_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordUsageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordUsageRequest) ProtoMessage() {}
+
+func (x *RecordUsageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_internal_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordUsageRequest.ProtoReflect.Descriptor instead.
+func (*RecordUsageRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RecordUsageRequest) GetReports() []*UsageReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type RecordUsageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordUsageResponse) Reset() {
+	*x = RecordUsageResponse{}
+	mi := &file_berth_v1_internal_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordUsageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordUsageResponse) ProtoMessage() {}
+
+func (x *RecordUsageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_internal_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordUsageResponse.ProtoReflect.Descriptor instead.
+func (*RecordUsageResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{10}
+}
+
 type LocateNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -503,7 +583,7 @@ type LocateNodeRequest struct {
 
 func (x *LocateNodeRequest) Reset() {
 	*x = LocateNodeRequest{}
-	mi := &file_berth_v1_internal_proto_msgTypes[9]
+	mi := &file_berth_v1_internal_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +595,7 @@ func (x *LocateNodeRequest) String() string {
 func (*LocateNodeRequest) ProtoMessage() {}
 
 func (x *LocateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[9]
+	mi := &file_berth_v1_internal_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +608,7 @@ func (x *LocateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateNodeRequest.ProtoReflect.Descriptor instead.
 func (*LocateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LocateNodeRequest) GetNodeId() string {
@@ -548,7 +628,7 @@ type LocateNodeResponse struct {
 
 func (x *LocateNodeResponse) Reset() {
 	*x = LocateNodeResponse{}
-	mi := &file_berth_v1_internal_proto_msgTypes[10]
+	mi := &file_berth_v1_internal_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -560,7 +640,7 @@ func (x *LocateNodeResponse) String() string {
 func (*LocateNodeResponse) ProtoMessage() {}
 
 func (x *LocateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[10]
+	mi := &file_berth_v1_internal_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -573,7 +653,7 @@ func (x *LocateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateNodeResponse.ProtoReflect.Descriptor instead.
 func (*LocateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LocateNodeResponse) GetServerId() string {
@@ -587,7 +667,7 @@ var File_berth_v1_internal_proto protoreflect.FileDescriptor
 
 const file_berth_v1_internal_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
+	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
 	"\x13RegisterNodeRequest\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
@@ -615,17 +695,21 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\bnode_ids\x18\x02 \x03(\tR\anodeIds\x12\x12\n" +
 	"\x04gone\x18\x03 \x03(\tR\x04gone\".\n" +
 	"\x12TouchNodesResponse\x12\x18\n" +
-	"\aunknown\x18\x01 \x03(\tR\aunknown\",\n" +
+	"\aunknown\x18\x01 \x03(\tR\aunknown\"E\n" +
+	"\x12RecordUsageRequest\x12/\n" +
+	"\areports\x18\x01 \x03(\v2\x15.berth.v1.UsageReportR\areports\"\x15\n" +
+	"\x13RecordUsageResponse\",\n" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xf5\x05\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xc1\x06\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
 	"\fReportAllocs\x12\x1d.berth.v1.ReportAllocsRequest\x1a\x1e.berth.v1.ReportAllocsResponse\x12G\n" +
 	"\n" +
-	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12U\n" +
+	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12J\n" +
+	"\vRecordUsage\x12\x1c.berth.v1.RecordUsageRequest\x1a\x1d.berth.v1.RecordUsageResponse\x12U\n" +
 	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12F\n" +
 	"\x0fAddVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12P\n" +
 	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12G\n" +
@@ -646,7 +730,7 @@ func file_berth_v1_internal_proto_rawDescGZIP() []byte {
 	return file_berth_v1_internal_proto_rawDescData
 }
 
-var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_internal_proto_goTypes = []any{
 	(*RegisterNodeRequest)(nil),     // 0: berth.v1.RegisterNodeRequest
 	(*RegisterNodeResponse)(nil),    // 1: berth.v1.RegisterNodeResponse
@@ -657,48 +741,54 @@ var file_berth_v1_internal_proto_goTypes = []any{
 	(*ReportAllocsResponse)(nil),    // 6: berth.v1.ReportAllocsResponse
 	(*TouchNodesRequest)(nil),       // 7: berth.v1.TouchNodesRequest
 	(*TouchNodesResponse)(nil),      // 8: berth.v1.TouchNodesResponse
-	(*LocateNodeRequest)(nil),       // 9: berth.v1.LocateNodeRequest
-	(*LocateNodeResponse)(nil),      // 10: berth.v1.LocateNodeResponse
-	(*Node)(nil),                    // 11: berth.v1.Node
-	(*AnnounceRestartRequest)(nil),  // 12: berth.v1.AnnounceRestartRequest
-	(*OpenVolumeRequest)(nil),       // 13: berth.v1.OpenVolumeRequest
-	(*StreamFrame)(nil),             // 14: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),       // 15: berth.v1.FetchImageRequest
-	(*AnnounceRestartResponse)(nil), // 16: berth.v1.AnnounceRestartResponse
-	(*VolumeAccess)(nil),            // 17: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),     // 18: berth.v1.CloseVolumeResponse
-	(*ImageChunk)(nil),              // 19: berth.v1.ImageChunk
+	(*RecordUsageRequest)(nil),      // 9: berth.v1.RecordUsageRequest
+	(*RecordUsageResponse)(nil),     // 10: berth.v1.RecordUsageResponse
+	(*LocateNodeRequest)(nil),       // 11: berth.v1.LocateNodeRequest
+	(*LocateNodeResponse)(nil),      // 12: berth.v1.LocateNodeResponse
+	(*Node)(nil),                    // 13: berth.v1.Node
+	(*UsageReport)(nil),             // 14: berth.v1.UsageReport
+	(*AnnounceRestartRequest)(nil),  // 15: berth.v1.AnnounceRestartRequest
+	(*OpenVolumeRequest)(nil),       // 16: berth.v1.OpenVolumeRequest
+	(*StreamFrame)(nil),             // 17: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),       // 18: berth.v1.FetchImageRequest
+	(*AnnounceRestartResponse)(nil), // 19: berth.v1.AnnounceRestartResponse
+	(*VolumeAccess)(nil),            // 20: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),     // 21: berth.v1.CloseVolumeResponse
+	(*ImageChunk)(nil),              // 22: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
-	11, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
+	13, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
 	4,  // 1: berth.v1.ClaimNodeRequest.claimant:type_name -> berth.v1.NodeHolder
 	4,  // 2: berth.v1.ClaimNodeRequest.replaces:type_name -> berth.v1.NodeHolder
 	4,  // 3: berth.v1.ClaimNodeResponse.holder:type_name -> berth.v1.NodeHolder
-	0,  // 4: berth.v1.InternalService.RegisterNode:input_type -> berth.v1.RegisterNodeRequest
-	2,  // 5: berth.v1.InternalService.ClaimNode:input_type -> berth.v1.ClaimNodeRequest
-	5,  // 6: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
-	7,  // 7: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
-	12, // 8: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
-	13, // 9: berth.v1.InternalService.AddVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
-	13, // 10: berth.v1.InternalService.RemoveVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
-	9,  // 11: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	14, // 12: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	15, // 13: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 14: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 15: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 16: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 17: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	16, // 18: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	17, // 19: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
-	18, // 20: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
-	10, // 21: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	14, // 22: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	19, // 23: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	14, // [14:24] is the sub-list for method output_type
-	4,  // [4:14] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	14, // 4: berth.v1.RecordUsageRequest.reports:type_name -> berth.v1.UsageReport
+	0,  // 5: berth.v1.InternalService.RegisterNode:input_type -> berth.v1.RegisterNodeRequest
+	2,  // 6: berth.v1.InternalService.ClaimNode:input_type -> berth.v1.ClaimNodeRequest
+	5,  // 7: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
+	7,  // 8: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
+	9,  // 9: berth.v1.InternalService.RecordUsage:input_type -> berth.v1.RecordUsageRequest
+	15, // 10: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
+	16, // 11: berth.v1.InternalService.AddVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
+	16, // 12: berth.v1.InternalService.RemoveVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
+	11, // 13: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	17, // 14: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	18, // 15: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 16: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 17: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 18: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 19: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 20: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
+	19, // 21: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	20, // 22: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	21, // 23: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	12, // 24: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	17, // 25: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	22, // 26: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	16, // [16:27] is the sub-list for method output_type
+	5,  // [5:16] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_internal_proto_init() }
@@ -709,6 +799,7 @@ func file_berth_v1_internal_proto_init() {
 	file_berth_v1_image_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_session_proto_init()
+	file_berth_v1_telemetry_proto_init()
 	file_berth_v1_volume_order_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -716,7 +807,7 @@ func file_berth_v1_internal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_internal_proto_rawDesc), len(file_berth_v1_internal_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

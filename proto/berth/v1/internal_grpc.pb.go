@@ -25,6 +25,7 @@ const (
 	InternalService_ClaimNode_FullMethodName          = "/berth.v1.InternalService/ClaimNode"
 	InternalService_ReportAllocs_FullMethodName       = "/berth.v1.InternalService/ReportAllocs"
 	InternalService_TouchNodes_FullMethodName         = "/berth.v1.InternalService/TouchNodes"
+	InternalService_RecordUsage_FullMethodName        = "/berth.v1.InternalService/RecordUsage"
 	InternalService_MarkRestarting_FullMethodName     = "/berth.v1.InternalService/MarkRestarting"
 	InternalService_AddVolumeWriter_FullMethodName    = "/berth.v1.InternalService/AddVolumeWriter"
 	InternalService_RemoveVolumeWriter_FullMethodName = "/berth.v1.InternalService/RemoveVolumeWriter"
@@ -47,6 +48,8 @@ type InternalServiceClient interface {
 	ReportAllocs(ctx context.Context, in *ReportAllocsRequest, opts ...grpc.CallOption) (*ReportAllocsResponse, error)
 	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(ctx context.Context, in *TouchNodesRequest, opts ...grpc.CallOption) (*TouchNodesResponse, error)
+	// RecordUsage forwards agents' measurements to the leader; leader only.
+	RecordUsage(ctx context.Context, in *RecordUsageRequest, opts ...grpc.CallOption) (*RecordUsageResponse, error)
 	// MarkRestarting commits an agent's AnnounceRestart; leader only.
 	MarkRestarting(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
 	// AddVolumeWriter commits an agent's OpenVolume; leader only.
@@ -103,6 +106,16 @@ func (c *internalServiceClient) TouchNodes(ctx context.Context, in *TouchNodesRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TouchNodesResponse)
 	err := c.cc.Invoke(ctx, InternalService_TouchNodes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) RecordUsage(ctx context.Context, in *RecordUsageRequest, opts ...grpc.CallOption) (*RecordUsageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordUsageResponse)
+	err := c.cc.Invoke(ctx, InternalService_RecordUsage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -195,6 +208,8 @@ type InternalServiceServer interface {
 	ReportAllocs(context.Context, *ReportAllocsRequest) (*ReportAllocsResponse, error)
 	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error)
+	// RecordUsage forwards agents' measurements to the leader; leader only.
+	RecordUsage(context.Context, *RecordUsageRequest) (*RecordUsageResponse, error)
 	// MarkRestarting commits an agent's AnnounceRestart; leader only.
 	MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
 	// AddVolumeWriter commits an agent's OpenVolume; leader only.
@@ -228,6 +243,9 @@ func (UnimplementedInternalServiceServer) ReportAllocs(context.Context, *ReportA
 }
 func (UnimplementedInternalServiceServer) TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TouchNodes not implemented")
+}
+func (UnimplementedInternalServiceServer) RecordUsage(context.Context, *RecordUsageRequest) (*RecordUsageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordUsage not implemented")
 }
 func (UnimplementedInternalServiceServer) MarkRestarting(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MarkRestarting not implemented")
@@ -336,6 +354,24 @@ func _InternalService_TouchNodes_Handler(srv interface{}, ctx context.Context, d
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(InternalServiceServer).TouchNodes(ctx, req.(*TouchNodesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InternalService_RecordUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordUsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).RecordUsage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_RecordUsage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).RecordUsage(ctx, req.(*RecordUsageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -452,6 +488,10 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TouchNodes",
 			Handler:    _InternalService_TouchNodes_Handler,
+		},
+		{
+			MethodName: "RecordUsage",
+			Handler:    _InternalService_RecordUsage_Handler,
 		},
 		{
 			MethodName: "MarkRestarting",

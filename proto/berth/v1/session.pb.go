@@ -1514,7 +1514,9 @@ type Welcome struct {
 	// gRPC addresses of all servers.
 	Servers []string `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
 	// Negotiated protocol version; 0 means 1.
-	Protocol      uint32 `protobuf:"varint,4,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Protocol uint32 `protobuf:"varint,4,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	// Interval at which the agent samples usage. Absent: the server does not accept UsageReport.
+	UsagePeriod   *durationpb.Duration `protobuf:"bytes,5,opt,name=usage_period,json=usagePeriod,proto3" json:"usage_period,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1575,6 +1577,13 @@ func (x *Welcome) GetProtocol() uint32 {
 		return x.Protocol
 	}
 	return 0
+}
+
+func (x *Welcome) GetUsagePeriod() *durationpb.Duration {
+	if x != nil {
+		return x.UsagePeriod
+	}
+	return nil
 }
 
 type HeartbeatAck struct {
@@ -3415,13 +3424,14 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x120\n" +
 	"\tresources\x18\x02 \x03(\v2\x12.berth.v1.ResourceR\tresources\x12/\n" +
 	"\aremoved\x18\x03 \x03(\v2\x15.berth.v1.ResourceRefR\aremoved\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xa4\x01\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xe2\x01\n" +
 	"\aWelcome\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fheartbeatPeriod\x12\x18\n" +
 	"\aservers\x18\x03 \x03(\tR\aservers\x12\x1a\n" +
-	"\bprotocol\x18\x04 \x01(\rR\bprotocol\"\x92\x01\n" +
+	"\bprotocol\x18\x04 \x01(\rR\bprotocol\x12<\n" +
+	"\fusage_period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vusagePeriod\"\x92\x01\n" +
 	"\fHeartbeatAck\x12;\n" +
 	"\vserver_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"serverTime\x12\x18\n" +
@@ -3709,98 +3719,99 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	38,  // 27: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
 	39,  // 28: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
 	40,  // 29: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	41,  // 30: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	42,  // 31: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	43,  // 32: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	44,  // 33: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	45,  // 34: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	46,  // 35: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	47,  // 36: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	48,  // 37: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	49,  // 38: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	50,  // 39: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	51,  // 40: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	52,  // 41: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	25,  // 42: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	53,  // 43: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	54,  // 44: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	55,  // 45: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	56,  // 46: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	57,  // 47: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	58,  // 48: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	59,  // 49: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	28,  // 50: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	60,  // 51: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	61,  // 52: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	62,  // 53: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	63,  // 54: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	63,  // 55: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	64,  // 56: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	63,  // 57: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	65,  // 58: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	66,  // 59: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	67,  // 60: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	68,  // 61: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	69,  // 62: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	70,  // 63: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	71,  // 64: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	72,  // 65: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	73,  // 66: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	74,  // 67: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	75,  // 68: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	30,  // 69: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	40,  // 70: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	76,  // 71: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	77,  // 72: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	78,  // 73: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	79,  // 74: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	80,  // 75: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	42,  // 76: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	32,  // 77: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	81,  // 78: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	82,  // 79: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	83,  // 80: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	84,  // 81: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	27,  // 82: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	29,  // 83: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	85,  // 84: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	86,  // 85: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	87,  // 86: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	88,  // 87: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	89,  // 88: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	90,  // 89: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	91,  // 90: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	92,  // 91: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	93,  // 92: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	94,  // 93: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	24,  // 94: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	4,   // 95: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	31,  // 96: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	26,  // 97: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	31,  // 98: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	95,  // 99: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	96,  // 100: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,   // 101: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	2,   // 102: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	97,  // 103: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	98,  // 104: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	98,  // 105: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	17,  // 106: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	31,  // 107: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	80,  // 108: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	31,  // 109: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	99,  // 110: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	100, // 111: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,   // 112: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	3,   // 113: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	101, // 114: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	102, // 115: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	103, // 116: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	106, // [106:117] is the sub-list for method output_type
-	95,  // [95:106] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	40,  // 30: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	41,  // 31: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	42,  // 32: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	43,  // 33: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	44,  // 34: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	45,  // 35: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	46,  // 36: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	47,  // 37: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	48,  // 38: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	49,  // 39: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	50,  // 40: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	51,  // 41: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	52,  // 42: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	25,  // 43: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	53,  // 44: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	54,  // 45: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	55,  // 46: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	56,  // 47: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	57,  // 48: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	58,  // 49: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	59,  // 50: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	28,  // 51: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	60,  // 52: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	61,  // 53: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	62,  // 54: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	63,  // 55: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	63,  // 56: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	64,  // 57: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	63,  // 58: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	65,  // 59: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	66,  // 60: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	67,  // 61: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	68,  // 62: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	69,  // 63: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	70,  // 64: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	71,  // 65: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	72,  // 66: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	73,  // 67: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	74,  // 68: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	75,  // 69: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	30,  // 70: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	40,  // 71: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	76,  // 72: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	77,  // 73: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	78,  // 74: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	79,  // 75: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	80,  // 76: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	42,  // 77: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	32,  // 78: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	81,  // 79: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	82,  // 80: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	83,  // 81: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	84,  // 82: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	27,  // 83: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	29,  // 84: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	85,  // 85: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	86,  // 86: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	87,  // 87: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	88,  // 88: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	89,  // 89: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	90,  // 90: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	91,  // 91: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	92,  // 92: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	93,  // 93: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	94,  // 94: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	24,  // 95: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	4,   // 96: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	31,  // 97: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	26,  // 98: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	31,  // 99: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	95,  // 100: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	96,  // 101: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	0,   // 102: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	2,   // 103: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	97,  // 104: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	98,  // 105: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	98,  // 106: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	17,  // 107: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	31,  // 108: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	80,  // 109: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	31,  // 110: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	99,  // 111: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	100, // 112: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	1,   // 113: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	3,   // 114: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	101, // 115: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	102, // 116: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	103, // 117: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	107, // [107:118] is the sub-list for method output_type
+	96,  // [96:107] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }

@@ -28,10 +28,14 @@ const (
 type UsageReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Set by the server that receives the report.
-	NodeId        string            `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Node          *NodeSample       `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Allocs        []*AllocSample    `protobuf:"bytes,3,rep,name=allocs,proto3" json:"allocs,omitempty"`
-	Traffic       []*ServiceTraffic `protobuf:"bytes,4,rep,name=traffic,proto3" json:"traffic,omitempty"`
+	NodeId  string            `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Node    *NodeSample       `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Allocs  []*AllocSample    `protobuf:"bytes,3,rep,name=allocs,proto3" json:"allocs,omitempty"`
+	Traffic []*ServiceTraffic `protobuf:"bytes,4,rep,name=traffic,proto3" json:"traffic,omitempty"`
+	// Time that node and allocs cover.
+	Period *durationpb.Duration `protobuf:"bytes,5,opt,name=period,proto3" json:"period,omitempty"`
+	// Servers forward the report without batching.
+	Urgent        bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -92,6 +96,20 @@ func (x *UsageReport) GetTraffic() []*ServiceTraffic {
 		return x.Traffic
 	}
 	return nil
+}
+
+func (x *UsageReport) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *UsageReport) GetUrgent() bool {
+	if x != nil {
+		return x.Urgent
+	}
+	return false
 }
 
 // NodeSample is the measured use of a whole host.
@@ -155,7 +173,12 @@ type AllocSample struct {
 	// Without reclaimable page cache.
 	MemoryMib uint64 `protobuf:"varint,3,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	// Mean utilisation of the granted GPUs. Absent: unknown.
-	GpuPercent    *uint32 `protobuf:"varint,4,opt,name=gpu_percent,json=gpuPercent,proto3,oneof" json:"gpu_percent,omitempty"`
+	GpuPercent *uint32 `protobuf:"varint,4,opt,name=gpu_percent,json=gpuPercent,proto3,oneof" json:"gpu_percent,omitempty"`
+	// How long all measured tasks had been running when the period began, as far as this agent
+	// process has observed.
+	UptimeSeconds uint32 `protobuf:"varint,5,opt,name=uptime_seconds,json=uptimeSeconds,proto3" json:"uptime_seconds,omitempty"`
+	// The allocation was on standby during the period.
+	Standby       bool `protobuf:"varint,6,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +239,20 @@ func (x *AllocSample) GetGpuPercent() uint32 {
 		return *x.GpuPercent
 	}
 	return 0
+}
+
+func (x *AllocSample) GetUptimeSeconds() uint32 {
+	if x != nil {
+		return x.UptimeSeconds
+	}
+	return 0
+}
+
+func (x *AllocSample) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 // ServiceTraffic is the traffic of one load balancer replica to one service. An idle service is
@@ -407,24 +444,28 @@ var File_berth_v1_telemetry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x1egoogle/protobuf/duration.proto\"\xb3\x01\n" +
+	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x1egoogle/protobuf/duration.proto\"\xfe\x01\n" +
 	"\vUsageReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12(\n" +
 	"\x04node\x18\x02 \x01(\v2\x14.berth.v1.NodeSampleR\x04node\x12-\n" +
 	"\x06allocs\x18\x03 \x03(\v2\x15.berth.v1.AllocSampleR\x06allocs\x122\n" +
-	"\atraffic\x18\x04 \x03(\v2\x18.berth.v1.ServiceTrafficR\atraffic\"H\n" +
+	"\atraffic\x18\x04 \x03(\v2\x18.berth.v1.ServiceTrafficR\atraffic\x121\n" +
+	"\x06period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12\x16\n" +
+	"\x06urgent\x18\x06 \x01(\bR\x06urgent\"H\n" +
 	"\n" +
 	"NodeSample\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
 	"\n" +
-	"memory_mib\x18\x02 \x01(\x04R\tmemoryMib\"\x9a\x01\n" +
+	"memory_mib\x18\x02 \x01(\x04R\tmemoryMib\"\xdb\x01\n" +
 	"\vAllocSample\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x1b\n" +
 	"\tcpu_milli\x18\x02 \x01(\rR\bcpuMilli\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x03 \x01(\x04R\tmemoryMib\x12$\n" +
 	"\vgpu_percent\x18\x04 \x01(\rH\x00R\n" +
-	"gpuPercent\x88\x01\x01B\x0e\n" +
+	"gpuPercent\x88\x01\x01\x12%\n" +
+	"\x0euptime_seconds\x18\x05 \x01(\rR\ruptimeSeconds\x12\x18\n" +
+	"\astandby\x18\x06 \x01(\bR\astandbyB\x0e\n" +
 	"\f_gpu_percent\"\xc0\x02\n" +
 	"\x0eServiceTraffic\x12\x1d\n" +
 	"\n" +
@@ -468,14 +509,15 @@ var file_berth_v1_telemetry_proto_depIdxs = []int32{
 	1, // 0: berth.v1.UsageReport.node:type_name -> berth.v1.NodeSample
 	2, // 1: berth.v1.UsageReport.allocs:type_name -> berth.v1.AllocSample
 	3, // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
-	5, // 3: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
-	4, // 4: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
-	5, // 5: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	5, // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
+	5, // 4: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
+	4, // 5: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
+	5, // 6: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_telemetry_proto_init() }

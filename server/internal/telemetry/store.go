@@ -1,0 +1,168 @@
+// Package telemetry is the leader's memory of measured usage: the latest sample of each allocation,
+// recent traffic through load balancers, and a day of history per node, group and service.
+//
+// Nothing is replicated, so a new leader starts empty, and callers must treat missing data as
+// unknown. Reports are dated by their arrival, so the nodes' clocks do not matter. A node can report
+// only on allocations that it runs. Package dispatch writes; the autoscaler, the canary analysis and
+// the API read.
+package telemetry
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// maxPeriod limits the time that one report may claim to cover.
+	maxPeriod = 2 * time.Minute
+	// stalePeriods is the number of sampling intervals for which a sample is current.
+	stalePeriods = 3
+	// maxGroups limits the groups with a history. Further groups have only their latest samples.
+	maxGroups = 20_000
+	// pruneInterval is how often expired data is deleted.
+	pruneInterval = time.Minute
+)
+
+// Group identifies a group of a job.
+type Group struct{ Namespace, Job, Name string }
+
+// Sample is the latest measurement of an allocation.
+type Sample struct {
+	CPUMilli, MemoryMiB uint32
+	// GPUPercent is negative if it is unknown.
+	GPUPercent int16
+	Standby    bool
+	// Uptime is how long the tasks had been running when the measurement began.
+	Uptime time.Duration
+
+	expires int64 // Unix time in ns
+}
+
+// Store holds the measurements. It is safe for concurrent use.
+type Store struct {
+	mu       sync.RWMutex
+	allocs   map[state.AllocID]Sample
+	nodes    map[string]*history
+	groups   map[Group]*history
+	services map[Service]*service
+	onDemand func(Service)
+}
+
+// New returns an empty store.
+func New() *Store {
+	s := &Store{}
+	s.reset()
+	return s
+}
+
+func (s *Store) reset() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*history{}
+	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
+}
+
+// Lead deletes expired data until ctx is cancelled, and then all data.
+func (s *Store) Lead(ctx context.Context) {
+	defer s.reset()
+	tick := time.NewTicker(pruneInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-tick.C:
+			s.prune(now)
+		}
+	}
+}
+
+func (s *Store) prune(now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.allocs, func(_ state.AllocID, a Sample) bool { return a.expires < now.UnixNano() })
+	maps.DeleteFunc(s.nodes, func(_ string, h *history) bool { return now.Sub(h.last) > Retention })
+	keep := Retention
+	if len(s.groups) > maxGroups*9/10 { // finished jobs yield to running ones
+		keep = maxPeriod
+	}
+	maps.DeleteFunc(s.groups, func(_ Group, h *history) bool { return now.Sub(h.last) > keep })
+	maps.DeleteFunc(s.services, func(_ Service, v *service) bool { return v.prune(now) })
+}
+
+// Record stores reports that arrived at now. It ignores the parts that a node may not report.
+func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.UsageReport) {
+	var demand []Service
+	s.mu.Lock()
+	for _, r := range reports {
+		if period := r.GetPeriod().AsDuration(); period > 0 && period <= maxPeriod {
+			s.recordNode(r, now, period)
+			for _, sample := range r.GetAllocs() {
+				s.recordAlloc(view.AllocRow(sample.GetAllocId()), r.GetNodeId(), sample, now, period)
+			}
+		}
+		demand = append(demand, s.recordTraffic(view, r, now)...)
+	}
+	notify := s.onDemand
+	s.mu.Unlock()
+	for _, key := range demand {
+		if notify != nil {
+			notify(key)
+		}
+	}
+}
+
+func (s *Store) recordNode(r *berthv1.UsageReport, now time.Time, period time.Duration) {
+	n := r.GetNode()
+	if n == nil {
+		return
+	}
+	h := s.nodes[r.GetNodeId()]
+	if h == nil {
+		h = &history{}
+		s.nodes[r.GetNodeId()] = h
+	}
+	h.add(now, period, bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}})
+}
+
+func (s *Store) recordAlloc(row state.AllocRow, node string, a *berthv1.AllocSample, now time.Time, period time.Duration) {
+	if !row.Exists() || row.NodeID() != node || row.Ended() {
+		return
+	}
+	sample := Sample{
+		CPUMilli: a.GetCpuMilli(), MemoryMiB: uint32(min(a.GetMemoryMib(), 1<<31)), GPUPercent: -1, Standby: a.GetStandby(),
+		Uptime: time.Duration(a.GetUptimeSeconds()) * time.Second, expires: now.Add(stalePeriods * period).UnixNano(),
+	}
+	b := bucket{peakMemory: sample.MemoryMiB, sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(sample.CPUMilli), sumMemory: float32(sample.MemoryMiB)}}
+	if a.GpuPercent != nil {
+		sample.GPUPercent = int16(min(a.GetGpuPercent(), 100))
+		b.sums[sumGPU], b.sums[sumGPUReporters] = float32(sample.GPUPercent), 1
+	}
+	s.allocs[row.ID()] = sample
+	if sample.Standby {
+		return
+	}
+	key := Group{row.Namespace(), row.Job(), row.Group()}
+	h := s.groups[key]
+	if h == nil {
+		if len(s.groups) >= maxGroups {
+			return
+		}
+		h = &history{}
+		s.groups[key] = h
+	}
+	h.add(now, period, b)
+}
+
+// Alloc returns an allocation's latest sample, and false if it has no current one.
+func (s *Store) Alloc(id state.AllocID, now time.Time) (Sample, bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	sample, ok := s.allocs[id]
+	return sample, ok && sample.expires >= now.UnixNano()
+}
