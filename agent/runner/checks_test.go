@@ -151,7 +151,8 @@ func TestNoShutdownDelayBeforeStart(t *testing.T) {
 	})
 }
 
-func TestCanaryGetsNoTraffic(t *testing.T) {
+// The servers withhold traffic from a canary, so the agent reports its actual readiness.
+func TestCanaryHasItsTags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -162,7 +163,7 @@ func TestCanaryGetsNoTraffic(t *testing.T) {
 		n.assign(complete(1, job, a))
 		time.Sleep(2 * time.Second)
 		i := web(t, n.want("a1", berthv1.Alloc_running))
-		if i.GetReady() || !i.GetCanary() || i.GetReason() != "it is a canary that is not promoted" || fmt.Sprint(i.GetTags()) != "[canary]" {
+		if !i.GetReady() || !i.GetCanary() || fmt.Sprint(i.GetTags()) != "[canary]" {
 			t.Errorf("%v", i)
 		}
 		a = a.ShallowCopy()

@@ -185,7 +185,8 @@ func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c groupSnap
 	return list
 }
 
-// notReadyReason returns why an instance gets no traffic, or "".
+// notReadyReason returns why an instance cannot take traffic, or "". The servers withhold traffic
+// from canaries and standby instances, so that promoting or waking one needs no further report.
 func notReadyReason(def *berthv1.Service, inst *berthv1.ServiceInstance, c groupSnapshot) string {
 	if c.stopping != "" {
 		return "stopping: " + c.stopping
@@ -213,9 +214,6 @@ func notReadyReason(def *berthv1.Service, inst *berthv1.ServiceInstance, c group
 	}
 	if def.GetPort() != "" && inst.GetPort() == 0 {
 		return fmt.Sprintf("port %q was not granted", def.GetPort())
-	}
-	if inst.GetCanary() {
-		return "it is a canary that is not promoted"
 	}
 	return ""
 }

@@ -151,7 +151,9 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	switch t := topic.GetTopic().(type) {
 	case *berthv1.Topic_Service:
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
-			k.Instances = append(k.Instances, withoutChecks(i))
+			sent := withoutChecks(i)
+			sent.Arch = view.Node(i.GetNodeId()).GetArch()
+			k.Instances = append(k.Instances, sent)
 		}
 	case *berthv1.Topic_Address:
 		for i := range view.ServicesAt(t.Address) {
@@ -193,5 +195,6 @@ func withoutChecks(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
 		Namespace: i.GetNamespace(), Service: i.GetService(), AllocId: i.GetAllocId(), Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(),
 		NodeId: i.GetNodeId(), NodeName: i.GetNodeName(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Meta: i.GetMeta(),
 		Ready: i.GetReady(), Canary: i.GetCanary(), JobVersion: i.GetJobVersion(), Network: i.GetNetwork(), Addresses: i.GetAddresses(),
+		Passing: i.GetPassing(), Standby: i.GetStandby(),
 	}
 }

@@ -271,6 +271,9 @@ func (a *applier) changeAlloc(c *berthv1.AllocChange) {
 		if c.GetPromote() && n.GetCanary() {
 			n.Canary, n.AssignRevision = false, a.Revision()
 		}
+		if c.Standby != nil && n.Wanted() && (c.GetStandby() || n.GetAssignment().GetStandby() == nil) {
+			n.Standby, n.AssignRevision = c.GetStandby(), a.Revision()
+		}
 		if c.GetReinstate() && n.Wanted() {
 			n.NextAlloc = ""
 		}

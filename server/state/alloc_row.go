@@ -34,11 +34,12 @@ type hotRow struct {
 	flags                          uint8 // frequently read flags of the cold fields
 }
 
-// Row flags: health in the lowest bits, then the canary and evicted bits.
+// Row flags: health in the lowest bits, then the canary, evicted and standby bits.
 const (
 	flagHealth  = 0x03
 	flagCanary  = 0x04
 	flagEvicted = 0x08
+	flagStandby = 0x10
 )
 
 func flagsOf(a *berthv1.Alloc) uint8 {
@@ -48,6 +49,9 @@ func flagsOf(a *berthv1.Alloc) uint8 {
 	}
 	if a.GetPreemptedBy() != "" {
 		flags |= flagEvicted
+	}
+	if a.GetStandby() {
+		flags |= flagStandby
 	}
 	return flags
 }
@@ -137,6 +141,9 @@ func (r *AllocRow) Health() berthv1.Alloc_Health {
 
 // Canary reports whether the allocation is an unpromoted canary.
 func (r *AllocRow) Canary() bool { return r.hot.flags&flagCanary != 0 }
+
+// Standby reports whether the allocation is kept out of service.
+func (r *AllocRow) Standby() bool { return r.hot.flags&flagStandby != 0 }
 
 // Evicted reports whether the allocation was preempted by another job.
 func (r *AllocRow) Evicted() bool { return r.hot.flags&flagEvicted != 0 }
@@ -236,7 +243,7 @@ func encodeCold(a *berthv1.Alloc, nodeName string) string {
 	if name == "" && a.GetDesiredReason() == "" && a.GetPreemptedBy() == "" && a.GetStatusReason() == "" && len(a.GetTasks()) == 0 &&
 		a.GetPreviousAlloc() == "" && a.GetNextAlloc() == "" && len(a.GetReschedules()) == 0 && a.GetRescheduleAfter() == nil &&
 		!a.GetCanary() && a.GetHealth() == berthv1.Alloc_undecided && a.GetHealthTime() == nil && !a.GetMoved() && !a.GetIncoming() &&
-		a.GetAttempt() == 0 && a.GetStopCause() == berthv1.Alloc_no_cause && a.GetNotMigratedReason() == "" {
+		a.GetAttempt() == 0 && a.GetStopCause() == berthv1.Alloc_no_cause && a.GetNotMigratedReason() == "" && !a.GetStandby() {
 		return ""
 	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&berthv1.Alloc{
@@ -244,7 +251,7 @@ func encodeCold(a *berthv1.Alloc, nodeName string) string {
 		StatusReason: a.GetStatusReason(), Tasks: a.GetTasks(), PreviousAlloc: a.GetPreviousAlloc(), NextAlloc: a.GetNextAlloc(),
 		Reschedules: a.GetReschedules(), RescheduleAfter: a.GetRescheduleAfter(),
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
-		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(),
+		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(),
 	})
 	if err != nil {
 		// Only invalid UTF-8 fails, and everything stored was decoded from a valid entry.

@@ -11,9 +11,9 @@ import (
 )
 
 // The service table holds the service instances that agents report. An instance is ready if its
-// agent reports it as ready, and its allocation is not stopping, disconnected or an unpromoted
-// canary. Readiness is updated in the same revision as the allocation, and instances are deleted
-// with the allocation.
+// agent reports it as ready, and its allocation is not stopping, disconnected, on standby or an
+// unpromoted canary. Readiness is updated in the same revision as the allocation, and instances are
+// deleted with the allocation.
 var (
 	servicesByName  = newIndex(compareServices)
 	servicesByAlloc = newIndex(func(a, b *berthv1.ServiceInstance) int {
@@ -68,7 +68,7 @@ func (tx *Tx) SetServices(alloc string, instances []*berthv1.ServiceInstance) {
 		i.Namespace, i.AllocId, i.Job, i.Group = row.Namespace(), alloc, row.Job(), row.Group()
 		i.Index, i.NodeId, i.NodeName, i.JobVersion = row.fixed.index, row.node.id, row.node.name, row.JobVersion()
 		i.ReportedReady, i.ReportedReason = i.GetReady(), i.GetReason()
-		i.Ready, i.Reason, i.Canary = readiness(i, &row)
+		tx.readinessOf(i, &row).applyTo(i)
 		kept[i.GetService()] = true
 		tx.putService(i)
 	}
@@ -89,12 +89,12 @@ func (tx *Tx) syncServices(before, after *AllocRow) {
 			tx.deleteService(i)
 			continue
 		}
-		ready, reason, canary := readiness(i, after)
-		if ready == i.GetReady() && reason == i.GetReason() && canary == i.GetCanary() {
+		r := tx.readinessOf(i, after)
+		if r == (readiness{i.GetReady(), i.GetPassing(), i.GetCanary(), i.GetStandby(), i.GetReason()}) {
 			continue
 		}
 		i = proto.CloneOf(i)
-		i.Ready, i.Reason, i.Canary = ready, reason, canary
+		r.applyTo(i)
 		tx.putService(i)
 	}
 }
@@ -102,19 +102,35 @@ func (tx *Tx) syncServices(before, after *AllocRow) {
 // canServe reports whether an allocation is still active.
 func canServe(r *AllocRow) bool { return !r.Terminal() }
 
-// readiness returns whether an instance receives traffic, the reason if not, and whether it is a
-// canary.
-func readiness(i *berthv1.ServiceInstance, r *AllocRow) (ready bool, reason string, canary bool) {
-	canary = r.Canary()
+// readiness holds the fields of an instance that depend on its allocation.
+type readiness struct {
+	ready, passing, canary, standby bool
+	reason                          string
+}
+
+func (r readiness) applyTo(i *berthv1.ServiceInstance) {
+	i.Ready, i.Passing, i.Canary, i.Standby, i.Reason = r.ready, r.passing, r.canary, r.standby, r.reason
+}
+
+// passingLevel is the feature level from which ServiceInstance.passing is stored.
+const passingLevel = 3
+
+// readinessOf returns whether an instance receives traffic, and the reason if not.
+func (tx *Tx) readinessOf(i *berthv1.ServiceInstance, row *AllocRow) readiness {
+	r := readiness{canary: row.Canary(), standby: row.Standby()}
 	switch {
-	case !r.Wanted():
-		return false, "it is being stopped", canary
-	case r.Status() == berthv1.Alloc_unknown:
-		return false, "its node has lost touch", canary
-	case canary:
-		return false, "it is a canary that waits to be promoted", canary
+	case !row.Wanted():
+		r.reason = "it is being stopped"
+	case row.Status() == berthv1.Alloc_unknown:
+		r.reason = "its node has lost touch"
+	case r.canary:
+		r.reason, r.passing = "it is a canary that waits to be promoted", i.GetReportedReady() && tx.FeatureLevel() >= passingLevel
+	case r.standby && i.GetReportedReady():
+		r.reason, r.passing = "it is on standby", true
+	default:
+		r.ready, r.reason = i.GetReportedReady(), i.GetReportedReason()
 	}
-	return i.GetReportedReady(), i.GetReportedReason(), canary
+	return r
 }
 
 func (tx *Tx) putService(i *berthv1.ServiceInstance) {

@@ -354,7 +354,7 @@ type Alloc struct {
 	AssignRevision uint64 `protobuf:"varint,52,opt,name=assign_revision,json=assignRevision,proto3" json:"assign_revision,omitempty"`
 	// Human-readable reason why a drain restarts the VM elsewhere instead of migrating it live.
 	NotMigratedReason string `protobuf:"bytes,46,opt,name=not_migrated_reason,json=notMigratedReason,proto3" json:"not_migrated_reason,omitempty"`
-	// The allocation runs out of service, with a reduced grant.
+	// The allocation runs out of service. Its grant is reduced once it is warm (assignment.standby).
 	Standby       bool `protobuf:"varint,47,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -672,7 +672,9 @@ type TaskState struct {
 	Crashes *TaskCrashes `protobuf:"bytes,35,opt,name=crashes,proto3" json:"crashes,omitempty"`
 	// Progress of changes that the driver applies to the running task, such as a hot-plugged disk.
 	// Always set for a VM, and for other tasks only while a change fails. draining is unused.
-	LiveUpdate    *TaskUpdate `protobuf:"bytes,36,opt,name=live_update,json=liveUpdate,proto3" json:"live_update,omitempty"`
+	LiveUpdate *TaskUpdate `protobuf:"bytes,36,opt,name=live_update,json=liveUpdate,proto3" json:"live_update,omitempty"`
+	// Set while the task runs with the reduced grant of a standby instance.
+	Standby       *TaskStandby `protobuf:"bytes,37,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,6 +842,76 @@ func (x *TaskState) GetLiveUpdate() *TaskUpdate {
 	return nil
 }
 
+func (x *TaskState) GetStandby() *TaskStandby {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+// TaskStandby is the memory of a task on standby. It is updated only after a large change.
+type TaskStandby struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Memory that the task still occupies, including page cache.
+	ResidentBytes uint64 `protobuf:"varint,1,opt,name=resident_bytes,json=residentBytes,proto3" json:"resident_bytes,omitempty"`
+	SwappedBytes  uint64 `protobuf:"varint,2,opt,name=swapped_bytes,json=swappedBytes,proto3" json:"swapped_bytes,omitempty"`
+	// Why the last attempt to page the task out failed.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskStandby) Reset() {
+	*x = TaskStandby{}
+	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskStandby) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskStandby) ProtoMessage() {}
+
+func (x *TaskStandby) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskStandby.ProtoReflect.Descriptor instead.
+func (*TaskStandby) Descriptor() ([]byte, []int) {
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TaskStandby) GetResidentBytes() uint64 {
+	if x != nil {
+		return x.ResidentBytes
+	}
+	return 0
+}
+
+func (x *TaskStandby) GetSwappedBytes() uint64 {
+	if x != nil {
+		return x.SwappedBytes
+	}
+	return 0
+}
+
+func (x *TaskStandby) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // TaskCrashes describes the unplanned exits after which a task was restarted. Restarts for a user,
 // a template or an update are not crashes.
 type TaskCrashes struct {
@@ -854,7 +926,7 @@ type TaskCrashes struct {
 
 func (x *TaskCrashes) Reset() {
 	*x = TaskCrashes{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	mi := &file_berth_v1_alloc_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +938,7 @@ func (x *TaskCrashes) String() string {
 func (*TaskCrashes) ProtoMessage() {}
 
 func (x *TaskCrashes) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	mi := &file_berth_v1_alloc_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +951,7 @@ func (x *TaskCrashes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskCrashes.ProtoReflect.Descriptor instead.
 func (*TaskCrashes) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *TaskCrashes) GetCount() uint32 {
@@ -912,7 +984,7 @@ type TaskUpdate struct {
 
 func (x *TaskUpdate) Reset() {
 	*x = TaskUpdate{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[3]
+	mi := &file_berth_v1_alloc_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -924,7 +996,7 @@ func (x *TaskUpdate) String() string {
 func (*TaskUpdate) ProtoMessage() {}
 
 func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[3]
+	mi := &file_berth_v1_alloc_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -937,7 +1009,7 @@ func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
 func (*TaskUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TaskUpdate) GetAppliedVersion() uint64 {
@@ -987,7 +1059,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[4]
+	mi := &file_berth_v1_alloc_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1071,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[4]
+	mi := &file_berth_v1_alloc_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1084,7 @@ func (x *Migration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Migration.ProtoReflect.Descriptor instead.
 func (*Migration) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Migration) GetPhase() string {
@@ -1069,7 +1141,7 @@ type Guest struct {
 
 func (x *Guest) Reset() {
 	*x = Guest{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[5]
+	mi := &file_berth_v1_alloc_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1153,7 @@ func (x *Guest) String() string {
 func (*Guest) ProtoMessage() {}
 
 func (x *Guest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[5]
+	mi := &file_berth_v1_alloc_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1166,7 @@ func (x *Guest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guest.ProtoReflect.Descriptor instead.
 func (*Guest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Guest) GetHostname() string {
@@ -1134,7 +1206,7 @@ type TaskEvent struct {
 
 func (x *TaskEvent) Reset() {
 	*x = TaskEvent{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[6]
+	mi := &file_berth_v1_alloc_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1218,7 @@ func (x *TaskEvent) String() string {
 func (*TaskEvent) ProtoMessage() {}
 
 func (x *TaskEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[6]
+	mi := &file_berth_v1_alloc_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1231,7 @@ func (x *TaskEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskEvent.ProtoReflect.Descriptor instead.
 func (*TaskEvent) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TaskEvent) GetType() string {
@@ -1235,7 +1307,7 @@ type AllocStatusUpdate struct {
 
 func (x *AllocStatusUpdate) Reset() {
 	*x = AllocStatusUpdate{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[7]
+	mi := &file_berth_v1_alloc_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1319,7 @@ func (x *AllocStatusUpdate) String() string {
 func (*AllocStatusUpdate) ProtoMessage() {}
 
 func (x *AllocStatusUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[7]
+	mi := &file_berth_v1_alloc_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1332,7 @@ func (x *AllocStatusUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocStatusUpdate.ProtoReflect.Descriptor instead.
 func (*AllocStatusUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AllocStatusUpdate) GetAllocId() string {
@@ -1404,7 +1476,7 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\bno_cause\x10\x00\x12\x0f\n" +
 	"\vgang_failed\x10\x01\x12\x14\n" +
 	"\x10gang_interrupted\x10\x02\x12\x12\n" +
-	"\x0edrain_deadline\x10\x03\"\xad\x06\n" +
+	"\x0edrain_deadline\x10\x03\"\xde\x06\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1428,12 +1500,17 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\fimage_digest\x18( \x01(\tR\vimageDigest\x12/\n" +
 	"\acrashes\x18# \x01(\v2\x15.berth.v1.TaskCrashesR\acrashes\x125\n" +
 	"\vlive_update\x18$ \x01(\v2\x14.berth.v1.TaskUpdateR\n" +
-	"liveUpdate\":\n" +
+	"liveUpdate\x12/\n" +
+	"\astandby\x18% \x01(\v2\x15.berth.v1.TaskStandbyR\astandby\":\n" +
 	"\x05Phase\x12\v\n" +
 	"\awaiting\x10\x00\x12\r\n" +
 	"\tpreparing\x10\x01\x12\v\n" +
 	"\astarted\x10\x02\x12\b\n" +
-	"\x04dead\x10\x03\"L\n" +
+	"\x04dead\x10\x03\"o\n" +
+	"\vTaskStandby\x12%\n" +
+	"\x0eresident_bytes\x18\x01 \x01(\x04R\rresidentBytes\x12#\n" +
+	"\rswapped_bytes\x18\x02 \x01(\x04R\fswappedBytes\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"L\n" +
 	"\vTaskCrashes\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x12'\n" +
 	"\x04last\x18\x02 \x01(\v2\x13.berth.v1.TaskEventR\x04last\"\x8e\x01\n" +
@@ -1494,7 +1571,7 @@ func file_berth_v1_alloc_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_alloc_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_alloc_proto_goTypes = []any{
 	(Alloc_Desired)(0),            // 0: berth.v1.Alloc.Desired
 	(Alloc_Status)(0),             // 1: berth.v1.Alloc.Status
@@ -1503,57 +1580,59 @@ var file_berth_v1_alloc_proto_goTypes = []any{
 	(TaskState_Phase)(0),          // 4: berth.v1.TaskState.Phase
 	(*Alloc)(nil),                 // 5: berth.v1.Alloc
 	(*TaskState)(nil),             // 6: berth.v1.TaskState
-	(*TaskCrashes)(nil),           // 7: berth.v1.TaskCrashes
-	(*TaskUpdate)(nil),            // 8: berth.v1.TaskUpdate
-	(*Migration)(nil),             // 9: berth.v1.Migration
-	(*Guest)(nil),                 // 10: berth.v1.Guest
-	(*TaskEvent)(nil),             // 11: berth.v1.TaskEvent
-	(*AllocStatusUpdate)(nil),     // 12: berth.v1.AllocStatusUpdate
-	(*Assignment)(nil),            // 13: berth.v1.Assignment
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
-	(*Problem)(nil),               // 15: berth.v1.Problem
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
-	(*ServiceInstance)(nil),       // 17: berth.v1.ServiceInstance
+	(*TaskStandby)(nil),           // 7: berth.v1.TaskStandby
+	(*TaskCrashes)(nil),           // 8: berth.v1.TaskCrashes
+	(*TaskUpdate)(nil),            // 9: berth.v1.TaskUpdate
+	(*Migration)(nil),             // 10: berth.v1.Migration
+	(*Guest)(nil),                 // 11: berth.v1.Guest
+	(*TaskEvent)(nil),             // 12: berth.v1.TaskEvent
+	(*AllocStatusUpdate)(nil),     // 13: berth.v1.AllocStatusUpdate
+	(*Assignment)(nil),            // 14: berth.v1.Assignment
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*Problem)(nil),               // 16: berth.v1.Problem
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*ServiceInstance)(nil),       // 18: berth.v1.ServiceInstance
 }
 var file_berth_v1_alloc_proto_depIdxs = []int32{
-	13, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
+	14, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
 	0,  // 1: berth.v1.Alloc.desired:type_name -> berth.v1.Alloc.Desired
 	1,  // 2: berth.v1.Alloc.status:type_name -> berth.v1.Alloc.Status
-	14, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
+	15, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
 	6,  // 4: berth.v1.Alloc.tasks:type_name -> berth.v1.TaskState
-	14, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
-	14, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
+	15, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
+	15, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
 	2,  // 7: berth.v1.Alloc.health:type_name -> berth.v1.Alloc.Health
-	14, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
+	15, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
 	3,  // 9: berth.v1.Alloc.stop_cause:type_name -> berth.v1.Alloc.StopCause
-	14, // 10: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
-	14, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
+	15, // 10: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
+	15, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
 	4,  // 12: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
-	14, // 13: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
-	14, // 14: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
-	11, // 15: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
-	10, // 16: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
-	9,  // 17: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
-	15, // 18: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
-	8,  // 19: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
-	7,  // 20: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
-	8,  // 21: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
-	11, // 22: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
-	14, // 23: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
-	14, // 24: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
-	16, // 25: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
-	14, // 26: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
-	1,  // 27: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
-	14, // 28: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
-	6,  // 29: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
-	2,  // 30: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
-	14, // 31: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
-	17, // 32: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	15, // 13: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
+	15, // 14: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
+	12, // 15: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
+	11, // 16: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
+	10, // 17: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
+	16, // 18: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
+	9,  // 19: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
+	8,  // 20: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
+	9,  // 21: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
+	7,  // 22: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
+	12, // 23: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
+	15, // 24: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
+	15, // 25: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
+	17, // 26: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
+	15, // 27: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
+	1,  // 28: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
+	15, // 29: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
+	6,  // 30: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
+	2,  // 31: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
+	15, // 32: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
+	18, // 33: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_alloc_proto_init() }
@@ -1571,7 +1650,7 @@ func file_berth_v1_alloc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_alloc_proto_rawDesc), len(file_berth_v1_alloc_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -489,7 +489,10 @@ type GroupSummary struct {
 	// Instances waiting for placement.
 	Queued uint32 `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"`
 	// Ready instances, as defined by JobHealth.
-	Ready         uint32 `protobuf:"varint,15,opt,name=ready,proto3" json:"ready,omitempty"`
+	Ready uint32 `protobuf:"varint,15,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Desired standby instances, and those that are warm. The other counts exclude them.
+	WantedStandby uint32 `protobuf:"varint,16,opt,name=wanted_standby,json=wantedStandby,proto3" json:"wanted_standby,omitempty"`
+	Standby       uint32 `protobuf:"varint,17,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -590,6 +593,20 @@ func (x *GroupSummary) GetQueued() uint32 {
 func (x *GroupSummary) GetReady() uint32 {
 	if x != nil {
 		return x.Ready
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetWantedStandby() uint32 {
+	if x != nil {
+		return x.WantedStandby
+	}
+	return 0
+}
+
+func (x *GroupSummary) GetStandby() uint32 {
+	if x != nil {
+		return x.Standby
 	}
 	return 0
 }
@@ -6263,7 +6280,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06failed\x18\x12 \x01(\bR\x06failed\x12+\n" +
 	"\x06health\x18\x19 \x01(\v2\x13.berth.v1.JobHealthR\x06health\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\x80\x02\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xc1\x02\n" +
 	"\fGroupSummary\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06wanted\x18\x02 \x01(\rR\x06wanted\x12\x18\n" +
@@ -6274,7 +6291,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x04lost\x18\a \x01(\rR\x04lost\x12\x18\n" +
 	"\aunknown\x18\b \x01(\rR\aunknown\x12\x16\n" +
 	"\x06queued\x18\t \x01(\rR\x06queued\x12\x14\n" +
-	"\x05ready\x18\x0f \x01(\rR\x05ready\"\xd4\x01\n" +
+	"\x05ready\x18\x0f \x01(\rR\x05ready\x12%\n" +
+	"\x0ewanted_standby\x18\x10 \x01(\rR\rwantedStandby\x12\x18\n" +
+	"\astandby\x18\x11 \x01(\rR\astandby\"\xd4\x01\n" +
 	"\rGetJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1c\n" +

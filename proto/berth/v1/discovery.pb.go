@@ -196,14 +196,16 @@ func (x *ListServicesResponse) GetNextPageToken() string {
 
 // ServiceSummary is a service in a list.
 type ServiceSummary struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Namespace      string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Tags           []string               `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
-	Instances      uint32                 `protobuf:"varint,4,opt,name=instances,proto3" json:"instances,omitempty"`
-	Ready          uint32                 `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Tags      []string               `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
+	Instances uint32                 `protobuf:"varint,4,opt,name=instances,proto3" json:"instances,omitempty"`
+	Ready     uint32                 `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Instances on standby. They are included in instances.
+	Standby        uint32 `protobuf:"varint,6,opt,name=standby,proto3" json:"standby,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -269,6 +271,13 @@ func (x *ServiceSummary) GetInstances() uint32 {
 func (x *ServiceSummary) GetReady() uint32 {
 	if x != nil {
 		return x.Ready
+	}
+	return 0
+}
+
+func (x *ServiceSummary) GetStandby() uint32 {
+	if x != nil {
+		return x.Standby
 	}
 	return 0
 }
@@ -602,13 +611,14 @@ const file_berth_v1_discovery_proto_rawDesc = "" +
 	"page_token\x18r \x01(\tR\tpageToken\"t\n" +
 	"\x14ListServicesResponse\x124\n" +
 	"\bservices\x18\x01 \x03(\v2\x18.berth.v1.ServiceSummaryR\bservices\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdc\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf6\x01\n" +
 	"\x0eServiceSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04tags\x18\x03 \x03(\tR\x04tags\x12\x1c\n" +
 	"\tinstances\x18\x04 \x01(\rR\tinstances\x12\x14\n" +
-	"\x05ready\x18\x05 \x01(\rR\x05ready\x12'\n" +
+	"\x05ready\x18\x05 \x01(\rR\x05ready\x12\x18\n" +
+	"\astandby\x18\x06 \x01(\rR\astandby\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xee\x01\n" +
 	"\x11GetServiceRequest\x12\x18\n" +

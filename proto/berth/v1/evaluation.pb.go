@@ -1258,8 +1258,10 @@ type AllocChange struct {
 	StopCause Alloc_StopCause `protobuf:"varint,24,opt,name=stop_cause,json=stopCause,proto3,enum=berth.v1.Alloc_StopCause" json:"stop_cause,omitempty"`
 	// With desired: sets the allocation's not_migrated_reason.
 	NotMigratedReason string `protobuf:"bytes,25,opt,name=not_migrated_reason,json=notMigratedReason,proto3" json:"not_migrated_reason,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Takes the allocation out of service, or returns it to service.
+	Standby       *bool `protobuf:"varint,26,opt,name=standby,proto3,oneof" json:"standby,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AllocChange) Reset() {
@@ -1395,6 +1397,13 @@ func (x *AllocChange) GetNotMigratedReason() string {
 		return x.NotMigratedReason
 	}
 	return ""
+}
+
+func (x *AllocChange) GetStandby() bool {
+	if x != nil && x.Standby != nil {
+		return *x.Standby
+	}
+	return false
 }
 
 // Mention accompanies a text that names objects, which can belong to other tenants. A caller who
@@ -1574,7 +1583,7 @@ const file_berth_v1_evaluation_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12,\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x14.berth.v1.Job.StatusR\x06status\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12#\n" +
-	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\"\xa2\x05\n" +
+	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\"\xd3\x05\n" +
 	"\vAllocChange\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x126\n" +
 	"\adesired\x18\x02 \x01(\x0e2\x17.berth.v1.Alloc.DesiredH\x00R\adesired\x88\x01\x01\x12%\n" +
@@ -1596,10 +1605,13 @@ const file_berth_v1_evaluation_proto_rawDesc = "" +
 	"\treinstate\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\treinstate\x12>\n" +
 	"\n" +
 	"stop_cause\x18\x18 \x01(\x0e2\x19.berth.v1.Alloc.StopCauseB\x04\xf0\xe0\x18\x03R\tstopCause\x124\n" +
-	"\x13not_migrated_reason\x18\x19 \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReasonB\n" +
+	"\x13not_migrated_reason\x18\x19 \x01(\tB\x04\xf0\xe0\x18\x03R\x11notMigratedReason\x12#\n" +
+	"\astandby\x18\x1a \x01(\bB\x04\xf0\xe0\x18\x03H\x02R\astandby\x88\x01\x01B\n" +
 	"\n" +
 	"\b_desiredB\t\n" +
-	"\a_status\"G\n" +
+	"\a_statusB\n" +
+	"\n" +
+	"\b_standby\"G\n" +
 	"\aMention\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\tR\n" +

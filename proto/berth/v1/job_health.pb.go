@@ -46,8 +46,11 @@ type JobHealth struct {
 	Task    string `protobuf:"bytes,6,opt,name=task,proto3" json:"task,omitempty"`
 	// Set if reason names another job.
 	ReasonMention *Mention `protobuf:"bytes,7,opt,name=reason_mention,json=reasonMention,proto3" json:"reason_mention,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Warm standby instances, and the desired number. ready and desired exclude them.
+	Standby        uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
+	DesiredStandby uint32 `protobuf:"varint,9,opt,name=desired_standby,json=desiredStandby,proto3" json:"desired_standby,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobHealth) Reset() {
@@ -129,6 +132,20 @@ func (x *JobHealth) GetReasonMention() *Mention {
 	return nil
 }
 
+func (x *JobHealth) GetStandby() uint32 {
+	if x != nil {
+		return x.Standby
+	}
+	return 0
+}
+
+func (x *JobHealth) GetDesiredStandby() uint32 {
+	if x != nil {
+		return x.DesiredStandby
+	}
+	return 0
+}
+
 // UnhealthyJob is a job that is crash-looping, failed or degraded.
 type UnhealthyJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -194,7 +211,7 @@ var File_berth_v1_job_health_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_health_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/job_health.proto\x12\bberth.v1\x1a\x19berth/v1/evaluation.proto\"\xd2\x01\n" +
+	"\x19berth/v1/job_health.proto\x12\bberth.v1\x1a\x19berth/v1/evaluation.proto\"\x95\x02\n" +
 	"\tJobHealth\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\rR\x05ready\x12\x18\n" +
@@ -202,7 +219,9 @@ const file_berth_v1_job_health_proto_rawDesc = "" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
 	"\balloc_id\x18\x05 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x06 \x01(\tR\x04task\x128\n" +
-	"\x0ereason_mention\x18\a \x01(\v2\x11.berth.v1.MentionR\rreasonMention\"k\n" +
+	"\x0ereason_mention\x18\a \x01(\v2\x11.berth.v1.MentionR\rreasonMention\x12\x18\n" +
+	"\astandby\x18\b \x01(\rR\astandby\x12'\n" +
+	"\x0fdesired_standby\x18\t \x01(\rR\x0edesiredStandby\"k\n" +
 	"\fUnhealthyJob\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12+\n" +

@@ -690,7 +690,9 @@ type Hardware struct {
 	// Name of the profile if the hardware is simulated (agent -fake-hardware).
 	Simulated string `protobuf:"bytes,8,opt,name=simulated,proto3" json:"simulated,omitempty"`
 	// Problems found during device discovery, such as a driver and library mismatch.
-	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Swap space that standby instances can be paged out to.
+	SwapMib       uint64 `protobuf:"varint,10,opt,name=swap_mib,json=swapMib,proto3" json:"swap_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -786,6 +788,13 @@ func (x *Hardware) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *Hardware) GetSwapMib() uint64 {
+	if x != nil {
+		return x.SwapMib
+	}
+	return 0
 }
 
 // PciFunction is one function in the PCI tree.
@@ -2002,7 +2011,7 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x06effect\x18\x03 \x01(\x0e2\x16.berth.v1.Taint.EffectR\x06effect\"!\n" +
 	"\x06Effect\x12\f\n" +
 	"\bkeep_off\x10\x00\x12\t\n" +
-	"\x05avoid\x10\x01\"\xbd\x02\n" +
+	"\x05avoid\x10\x01\"\xd8\x02\n" +
 	"\bHardware\x12$\n" +
 	"\x05cells\x18\x01 \x03(\v2\x0e.berth.v1.CellR\x05cells\x12*\n" +
 	"\adevices\x18\x02 \x03(\v2\x10.berth.v1.DeviceR\adevices\x12!\n" +
@@ -2012,7 +2021,9 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\asockets\x18\x06 \x01(\rR\asockets\x12'\n" +
 	"\x03pci\x18\a \x03(\v2\x15.berth.v1.PciFunctionR\x03pci\x12\x1c\n" +
 	"\tsimulated\x18\b \x01(\tR\tsimulated\x12\x1a\n" +
-	"\bwarnings\x18\t \x03(\tR\bwarnings\"\xd4\x03\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\x12\x19\n" +
+	"\bswap_mib\x18\n" +
+	" \x01(\x04R\aswapMib\"\xd4\x03\n" +
 	"\vPciFunction\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05class\x18\x02 \x01(\tR\x05class\x12\x1b\n" +

@@ -456,7 +456,9 @@ type Assignment struct {
 	// Claims on volumes of the node, in the order of the group's volumes.
 	Volumes []*VolumeGrant `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Addresses on tenant networks, in the order of the group's attach blocks.
-	Attachments   []*AttachmentGrant `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`
+	Attachments []*AttachmentGrant `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`
+	// Set if tasks holds the reduced amounts of a standby instance.
+	Standby       *StandbyGrant `protobuf:"bytes,10,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -533,6 +535,77 @@ func (x *Assignment) GetAttachments() []*AttachmentGrant {
 	return nil
 }
 
+func (x *Assignment) GetStandby() *StandbyGrant {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+// StandbyGrant completes the reduced grant of a standby instance.
+type StandbyGrant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The grants before the reduction. They define the tasks' limits and shape, but reserve nothing.
+	ActiveTasks []*TaskGrant `protobuf:"bytes,1,rep,name=active_tasks,json=activeTasks,proto3" json:"active_tasks,omitempty"`
+	// Swap space that is reserved for the memory that is no longer granted.
+	SwapMib uint64 `protobuf:"varint,2,opt,name=swap_mib,json=swapMib,proto3" json:"swap_mib,omitempty"`
+	// Human-readable reason why a task's memory was not freed. Empty: every task is paged out.
+	MemoryKeptReason string `protobuf:"bytes,3,opt,name=memory_kept_reason,json=memoryKeptReason,proto3" json:"memory_kept_reason,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *StandbyGrant) Reset() {
+	*x = StandbyGrant{}
+	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyGrant) ProtoMessage() {}
+
+func (x *StandbyGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyGrant.ProtoReflect.Descriptor instead.
+func (*StandbyGrant) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *StandbyGrant) GetActiveTasks() []*TaskGrant {
+	if x != nil {
+		return x.ActiveTasks
+	}
+	return nil
+}
+
+func (x *StandbyGrant) GetSwapMib() uint64 {
+	if x != nil {
+		return x.SwapMib
+	}
+	return 0
+}
+
+func (x *StandbyGrant) GetMemoryKeptReason() string {
+	if x != nil {
+		return x.MemoryKeptReason
+	}
+	return ""
+}
+
 // TaskGrant holds the resources granted to one task.
 type TaskGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -546,7 +619,7 @@ type TaskGrant struct {
 
 func (x *TaskGrant) Reset() {
 	*x = TaskGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -558,7 +631,7 @@ func (x *TaskGrant) String() string {
 func (*TaskGrant) ProtoMessage() {}
 
 func (x *TaskGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -571,7 +644,7 @@ func (x *TaskGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskGrant.ProtoReflect.Descriptor instead.
 func (*TaskGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TaskGrant) GetTask() string {
@@ -612,7 +685,7 @@ type CellGrant struct {
 
 func (x *CellGrant) Reset() {
 	*x = CellGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -624,7 +697,7 @@ func (x *CellGrant) String() string {
 func (*CellGrant) ProtoMessage() {}
 
 func (x *CellGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -637,7 +710,7 @@ func (x *CellGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CellGrant.ProtoReflect.Descriptor instead.
 func (*CellGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CellGrant) GetCell() uint32 {
@@ -689,7 +762,7 @@ type DeviceGrant struct {
 
 func (x *DeviceGrant) Reset() {
 	*x = DeviceGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -701,7 +774,7 @@ func (x *DeviceGrant) String() string {
 func (*DeviceGrant) ProtoMessage() {}
 
 func (x *DeviceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -714,7 +787,7 @@ func (x *DeviceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceGrant.ProtoReflect.Descriptor instead.
 func (*DeviceGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeviceGrant) GetKind() string {
@@ -761,7 +834,7 @@ type PortGrant struct {
 
 func (x *PortGrant) Reset() {
 	*x = PortGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +846,7 @@ func (x *PortGrant) String() string {
 func (*PortGrant) ProtoMessage() {}
 
 func (x *PortGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,7 +859,7 @@ func (x *PortGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortGrant.ProtoReflect.Descriptor instead.
 func (*PortGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PortGrant) GetName() string {
@@ -854,7 +927,7 @@ type VolumeGrant struct {
 
 func (x *VolumeGrant) Reset() {
 	*x = VolumeGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +939,7 @@ func (x *VolumeGrant) String() string {
 func (*VolumeGrant) ProtoMessage() {}
 
 func (x *VolumeGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +952,7 @@ func (x *VolumeGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeGrant.ProtoReflect.Descriptor instead.
 func (*VolumeGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VolumeGrant) GetNamespace() string {
@@ -929,7 +1002,7 @@ type AttachmentGrant struct {
 
 func (x *AttachmentGrant) Reset() {
 	*x = AttachmentGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1014,7 @@ func (x *AttachmentGrant) String() string {
 func (*AttachmentGrant) ProtoMessage() {}
 
 func (x *AttachmentGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1027,7 @@ func (x *AttachmentGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentGrant.ProtoReflect.Descriptor instead.
 func (*AttachmentGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AttachmentGrant) GetNetwork() string {
@@ -1060,7 +1133,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +
 	"\x05align\x18\x02 \x03(\tB9\xea\xe0\x1852\x03cpu2\x06memory2\thugepages2\x03gpu2\x03nic:\x11[\"cpu\", \"memory\"]R\x05align\x12\x1c\n" +
-	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\x90\x02\n" +
+	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\xc8\x02\n" +
 	"\n" +
 	"Assignment\x12)\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\x05tasks\x12)\n" +
@@ -1069,7 +1142,13 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\n" +
 	"whole_node\x18\x04 \x01(\bR\twholeNode\x12/\n" +
 	"\avolumes\x18\b \x03(\v2\x15.berth.v1.VolumeGrantR\avolumes\x12A\n" +
-	"\vattachments\x18\t \x03(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\vattachments\"{\n" +
+	"\vattachments\x18\t \x03(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\vattachments\x126\n" +
+	"\astandby\x18\n" +
+	" \x01(\v2\x16.berth.v1.StandbyGrantB\x04\xf0\xe0\x18\x03R\astandby\"\x8f\x01\n" +
+	"\fStandbyGrant\x126\n" +
+	"\factive_tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\vactiveTasks\x12\x19\n" +
+	"\bswap_mib\x18\x02 \x01(\x04R\aswapMib\x12,\n" +
+	"\x12memory_kept_reason\x18\x03 \x01(\tR\x10memoryKeptReason\"{\n" +
 	"\tTaskGrant\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12)\n" +
 	"\x05cells\x18\x02 \x03(\v2\x13.berth.v1.CellGrantR\x05cells\x12/\n" +
@@ -1121,37 +1200,40 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(*Resources)(nil),       // 0: berth.v1.Resources
 	(*Hugepages)(nil),       // 1: berth.v1.Hugepages
 	(*DeviceAsk)(nil),       // 2: berth.v1.DeviceAsk
 	(*TopologyPolicy)(nil),  // 3: berth.v1.TopologyPolicy
 	(*Assignment)(nil),      // 4: berth.v1.Assignment
-	(*TaskGrant)(nil),       // 5: berth.v1.TaskGrant
-	(*CellGrant)(nil),       // 6: berth.v1.CellGrant
-	(*DeviceGrant)(nil),     // 7: berth.v1.DeviceGrant
-	(*PortGrant)(nil),       // 8: berth.v1.PortGrant
-	(*VolumeGrant)(nil),     // 9: berth.v1.VolumeGrant
-	(*AttachmentGrant)(nil), // 10: berth.v1.AttachmentGrant
-	(*Constraint)(nil),      // 11: berth.v1.Constraint
+	(*StandbyGrant)(nil),    // 5: berth.v1.StandbyGrant
+	(*TaskGrant)(nil),       // 6: berth.v1.TaskGrant
+	(*CellGrant)(nil),       // 7: berth.v1.CellGrant
+	(*DeviceGrant)(nil),     // 8: berth.v1.DeviceGrant
+	(*PortGrant)(nil),       // 9: berth.v1.PortGrant
+	(*VolumeGrant)(nil),     // 10: berth.v1.VolumeGrant
+	(*AttachmentGrant)(nil), // 11: berth.v1.AttachmentGrant
+	(*Constraint)(nil),      // 12: berth.v1.Constraint
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.Resources.hugepages:type_name -> berth.v1.Hugepages
 	2,  // 1: berth.v1.Resources.devices:type_name -> berth.v1.DeviceAsk
-	11, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
-	5,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
-	8,  // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
-	9,  // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
-	10, // 6: berth.v1.Assignment.attachments:type_name -> berth.v1.AttachmentGrant
-	6,  // 7: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
-	7,  // 8: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
-	1,  // 9: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	12, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
+	6,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
+	9,  // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
+	10, // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
+	11, // 6: berth.v1.Assignment.attachments:type_name -> berth.v1.AttachmentGrant
+	5,  // 7: berth.v1.Assignment.standby:type_name -> berth.v1.StandbyGrant
+	6,  // 8: berth.v1.StandbyGrant.active_tasks:type_name -> berth.v1.TaskGrant
+	7,  // 9: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
+	8,  // 10: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
+	1,  // 11: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -1167,7 +1249,7 @@ func file_berth_v1_resources_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
