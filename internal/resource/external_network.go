@@ -36,12 +36,7 @@ var ExternalNetwork = &Kind[*berthv1.ExternalNetwork]{
 func validateExternalNetwork(n *berthv1.ExternalNetwork) error {
 	if err := cmp.Or(
 		checkAddressing(n.GetSubnets(), n.GetRanges(), n.GetRouterAddresses()), checkPhysical(n.GetPhysical()),
-		checkList("namespaces", n.GetNamespaces(), 1000, "use exact names", func(name string) error {
-			if !tenantnet.IsNamespace(name) {
-				return fmt.Errorf("invalid namespace %.80q", name)
-			}
-			return nil
-		}),
+		checkNamespaces(n.GetNamespaces()),
 	); err != nil {
 		return err
 	}
@@ -54,6 +49,16 @@ func validateExternalNetwork(n *berthv1.ExternalNetwork) error {
 		}
 	}
 	return nil
+}
+
+// checkNamespaces checks the list of namespaces that a resource is shared with.
+func checkNamespaces(names []string) error {
+	return checkList("namespaces", names, 1000, "use exact names", func(name string) error {
+		if !tenantnet.IsNamespace(name) {
+			return fmt.Errorf("invalid namespace %.80q", name)
+		}
+		return nil
+	})
 }
 
 func inRanges(n *berthv1.ExternalNetwork, a netip.Addr) bool {
@@ -89,7 +94,7 @@ func admitGateway(a Admission, field, name string) error {
 }
 
 func admitExternalNetwork(a Admission, n *berthv1.ExternalNetwork) error {
-	if err := admitPhysical(a, n.GetPhysical()); err != nil {
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitRanges(a, PoolRanges(&berthv1.AddressPool{Ranges: n.GetRanges()}), AddressPool.Name)); err != nil {
 		return err
 	}
 	for r := range a.others("", a.Ref) {

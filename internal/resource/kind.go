@@ -1,8 +1,8 @@
 // Package resource declares the kinds of resources. Storage, the API, access control, events, the
 // CLI, the console and the reference all follow from a declaration.
 //
-// The FSM calls a kind's UsedBy and Admit, so those functions must be deterministic and must not
-// change within a feature level.
+// The FSM calls a kind's UsedBy, HeldBy, Admit and AdmitStatus, so those functions must be
+// deterministic and must not change within a feature level.
 package resource
 
 import (
@@ -47,6 +47,11 @@ type Info struct {
 	Persistent bool
 	// UsedBy returns the names of the resources that a job refers to. It may be nil.
 	UsedBy func(*berthv1.Job) []string
+	// HeldBy returns the resources that use one of this kind without naming it in their specs. It may
+	// be nil.
+	HeldBy func(s State, name string) []*berthv1.Resource
+	// AdmitStatus checks a controller's new status against the other resources. It may be nil.
+	AdmitStatus func(a Admission, status *berthv1.ResourceStatus) error
 	// Cyclic is set if resources of the kind may refer to themselves and to each other in cycles. A
 	// reference within a cycle does not prevent a deletion, so controllers must tolerate its absence.
 	Cyclic bool

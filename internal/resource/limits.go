@@ -74,6 +74,14 @@ func TenantLimits(get func(*berthv1.ResourceRef) *berthv1.Resource, namespace st
 	return limits
 }
 
+// LimitsFor returns the limits that apply in a namespace to a tenant or to an operator, or nil.
+func LimitsFor(get func(*berthv1.ResourceRef) *berthv1.Resource, namespace string, tenant bool) *berthv1.Limits {
+	if tenant {
+		return TenantLimits(get, namespace)
+	}
+	return Limits.Spec(get(Limits.Ref("", namespace)))
+}
+
 func optional[T any](value *T) string {
 	if value == nil {
 		return ""
@@ -85,6 +93,11 @@ func validateLimits(l *berthv1.Limits) error {
 	for _, text := range l.GetStaticPorts() {
 		if _, _, ok := portRange(text); !ok && text != "none" {
 			return problem.New(problem.Invalid, "static_ports", "invalid port range %.80q", text).WithRemedy(`use a value such as "8080", "1024-65535" or "none"`)
+		}
+	}
+	for _, domain := range l.GetDomains() {
+		if err := checkHost(domain, false); err != nil {
+			return invalid("domains", "%w", err).WithRemedy(`use a domain such as "shop.example.com", which includes its subdomains`)
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(l.GetMaxCount())) {

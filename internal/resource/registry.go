@@ -18,6 +18,7 @@ var registry []Definition
 
 func init() {
 	Register(
+		AddressPool,
 		ApplySet,
 		BackupTarget,
 		DefaultLimits,
@@ -25,6 +26,7 @@ func init() {
 		ExternalNetwork,
 		FloatingIP,
 		Limits,
+		LoadBalancer,
 		Network,
 		OVN,
 		Router,

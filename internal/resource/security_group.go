@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -72,15 +71,11 @@ func securityGroupRefs(g *berthv1.SecurityGroup) []Ref {
 
 // summarizeRules lists the ports of the first rules.
 func summarizeRules(rules []*berthv1.SecurityRule) string {
-	const shown = 4
 	var ports []string
 	for _, rule := range rules {
 		if ports = append(ports, rule.GetPorts()...); len(rule.GetPorts()) == 0 {
 			ports = append(ports, "all")
 		}
 	}
-	if ports = slices.Compact(ports); len(ports) > shown {
-		return fmt.Sprintf("%s and %d more", join(ports[:shown]), len(ports)-shown)
-	}
-	return strings.Join(ports, ",")
+	return abridge(slices.Compact(ports))
 }

@@ -81,7 +81,7 @@ func checkRanges(subnets []netip.Prefix, ranges []string) error {
 			return fmt.Errorf("invalid range %.80q", text)
 		case !isHost(subnets, first) || !isHost(subnets, last):
 			return fmt.Errorf("range %s-%s is not within the host addresses of a subnet", first, last)
-		case slices.ContainsFunc(seen, func(r tenantnet.Range) bool { return !r.Last.Less(first) && !last.Less(r.First) }):
+		case slices.ContainsFunc(seen, tenantnet.Range{First: first, Last: last}.Overlaps):
 			return fmt.Errorf("range %s-%s overlaps another range", first, last)
 		}
 		seen = append(seen, tenantnet.Range{First: first, Last: last})

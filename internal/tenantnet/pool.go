@@ -16,6 +16,9 @@ type Range struct{ First, Last netip.Addr }
 // Contains reports whether a is in the range.
 func (r Range) Contains(a netip.Addr) bool { return !a.Less(r.First) && !r.Last.Less(a) }
 
+// Overlaps reports whether two ranges have an address in common.
+func (r Range) Overlaps(o Range) bool { return !r.Last.Less(o.First) && !o.Last.Less(r.First) }
+
 // Size returns the number of addresses. It is approximate above 2^53.
 func (r Range) Size() (n float64) {
 	first, last := r.First.As16(), r.Last.As16()

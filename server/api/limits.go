@@ -17,10 +17,7 @@ import (
 
 // limitsOf returns the limits that apply to the caller in a namespace, or nil.
 func limitsOf(ctx context.Context, view *state.View, namespace string) *berthv1.Limits {
-	if permissionsOf(ctx).Missing(acl.ClusterWrite) == 0 {
-		return resource.Limits.Spec(view.Resource(resource.Limits.Ref("", namespace)))
-	}
-	return resource.TenantLimits(view.Resource, namespace)
+	return resource.LimitsFor(view.Resource, namespace, permissionsOf(ctx).Missing(acl.ClusterWrite) != 0)
 }
 
 // checkCount refuses one more object of a kind if its namespace has reached the limit.

@@ -27,7 +27,7 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 	switch change := cmd.GetChange().(type) {
 	case *berthv1.ResourceChanged_Set:
 		next.Spec, next.References, next.Finalizers = change.Set.GetSpec(), change.Set.GetReferences(), change.Set.GetFinalizers()
-		next.Generation, next.SpecRevision = next.GetGeneration()+1, a.Revision()
+		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
 		if len(next.GetFinalizers()) == 0 {
 			next.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: next.GetGeneration()}
 		}

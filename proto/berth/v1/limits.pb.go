@@ -57,8 +57,10 @@ type Limits struct {
 	MaxPorts *uint32 `protobuf:"varint,13,opt,name=max_ports,json=maxPorts,proto3,oneof" json:"max_ports,omitempty"`
 	// Whether volumes may be created without a size. Such a volume can fill its node's disk.
 	UnsizedVolumes *bool `protobuf:"varint,14,opt,name=unsized_volumes,json=unsizedVolumes,proto3,oneof" json:"unsized_volumes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Domains whose names load balancers may route, such as "shop.example.com", or "all".
+	Domains       []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -189,11 +191,18 @@ func (x *Limits) GetUnsizedVolumes() bool {
 	return false
 }
 
+func (x *Limits) GetDomains() []string {
+	if x != nil {
+		return x.Domains
+	}
+	return nil
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xc9\x06\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xe3\x06\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -211,7 +220,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"whole_node\x18\v \x01(\bH\x06R\twholeNode\x88\x01\x01\x12 \n" +
 	"\vtolerations\x18\f \x03(\tR\vtolerations\x12 \n" +
 	"\tmax_ports\x18\r \x01(\rH\aR\bmaxPorts\x88\x01\x01\x12,\n" +
-	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x1a;\n" +
+	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x12\x18\n" +
+	"\adomains\x18\x0f \x03(\tR\adomains\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +

@@ -803,8 +803,10 @@ type LoadBalancerStatus struct {
 	Certificates []*CertificateStatus `protobuf:"bytes,8,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	// Thumbprint of the ACME account's key, with which replicas answer HTTP-01 challenges.
 	AcmeThumbprint string `protobuf:"bytes,9,opt,name=acme_thumbprint,json=acmeThumbprint,proto3" json:"acme_thumbprint,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Remarks that do not prevent readiness, such as a service that does not exist.
+	Notes         []string `protobuf:"bytes,10,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadBalancerStatus) Reset() {
@@ -898,6 +900,13 @@ func (x *LoadBalancerStatus) GetAcmeThumbprint() string {
 		return x.AcmeThumbprint
 	}
 	return ""
+}
+
+func (x *LoadBalancerStatus) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
 }
 
 // AnnouncedAddress is an address that one node holds and announces by ARP or NDP.
@@ -1294,7 +1303,7 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aB\n" +
 	"\x14ResponseHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xef\x02\n" +
 	"\x12LoadBalancerStatus\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\x12\x12\n" +
 	"\x04urls\x18\x02 \x03(\tR\x04urls\x12\x10\n" +
@@ -1304,7 +1313,9 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\anetwork\x18\x06 \x01(\tR\anetwork\x128\n" +
 	"\tannounced\x18\a \x01(\v2\x1a.berth.v1.AnnouncedAddressR\tannounced\x12?\n" +
 	"\fcertificates\x18\b \x03(\v2\x1b.berth.v1.CertificateStatusR\fcertificates\x12'\n" +
-	"\x0facme_thumbprint\x18\t \x01(\tR\x0eacmeThumbprint\"w\n" +
+	"\x0facme_thumbprint\x18\t \x01(\tR\x0eacmeThumbprint\x12\x14\n" +
+	"\x05notes\x18\n" +
+	" \x03(\tR\x05notes\"w\n" +
 	"\x10AnnouncedAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1c\n" +

@@ -50,9 +50,12 @@ type Resource struct {
 	Columns []string `protobuf:"bytes,11,rep,name=columns,proto3" json:"columns,omitempty"`
 	// Jobs and resources that use this one, as "KIND/NAMESPACE/NAME", at most 100. Only GetResource
 	// sets them.
-	UsedBy         []string `protobuf:"bytes,12,rep,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
-	CreateRevision uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	UsedBy []string `protobuf:"bytes,12,rep,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
+	// The spec's last writer lacked the capability cluster-write, so the default limits apply to the
+	// jobs that the resource owns.
+	ByTenant       bool   `protobuf:"varint,13,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
 	SpecRevision  uint64 `protobuf:"varint,52,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -171,6 +174,13 @@ func (x *Resource) GetUsedBy() []string {
 		return x.UsedBy
 	}
 	return nil
+}
+
+func (x *Resource) GetByTenant() bool {
+	if x != nil {
+		return x.ByTenant
+	}
+	return false
 }
 
 func (x *Resource) GetCreateRevision() uint64 {
@@ -1339,7 +1349,7 @@ var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x04\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe7\x04\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1361,7 +1371,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x18\n" +
 	"\acolumns\x18\v \x03(\tR\acolumns\x12\x17\n" +
-	"\aused_by\x18\f \x03(\tR\x06usedBy\x12'\n" +
+	"\aused_by\x18\f \x03(\tR\x06usedBy\x12\x1b\n" +
+	"\tby_tenant\x18\r \x01(\bR\bbyTenant\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12#\n" +
 	"\rspec_revision\x184 \x01(\x04R\fspecRevision\"\xbd\x01\n" +

@@ -49,6 +49,10 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 		}
 	case change.GetStatus() != nil && change.GetStatus().GetObservedGeneration() < stored.GetStatus().GetObservedGeneration():
 		return problem.New(problem.Conflict, "status", "the status of %s %q describes a later generation", ref.GetKind(), ref.GetName())
+	case change.GetStatus() != nil:
+		if kind := resource.Lookup(ref.GetKind()); kind != nil && kind.About().AdmitStatus != nil {
+			return kind.About().AdmitStatus(resource.Admission{State: s, Ref: ref, ByTenant: true}, change.GetStatus())
+		}
 	case change.GetFinalized() != "" && stored.GetDeleteTime() == nil:
 		return problem.New(problem.Conflict, "finalized", "%s %q is not being deleted", ref.GetKind(), ref.GetName())
 	}
@@ -167,6 +171,13 @@ func Users(s State, ref *berthv1.ResourceRef) iter.Seq[*berthv1.ResourceRef] {
 			}
 		}
 		kind := resource.Lookup(ref.GetKind())
+		if kind != nil && kind.About().HeldBy != nil {
+			for _, r := range kind.About().HeldBy(s, ref.GetName()) {
+				if !yield(r.Ref()) {
+					return
+				}
+			}
+		}
 		if kind == nil || kind.About().UsedBy == nil {
 			return
 		}

@@ -1,0 +1,118 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// These functions read resources of other kinds, so literals would be initialization cycles.
+func init() {
+	LoadBalancer.Admit, LoadBalancer.AdmitStatus = admitLoadBalancer, admitAnnounced
+	AddressPool.Admit, AddressPool.HeldBy = admitAddressPool, implicitHolders
+}
+
+func admitLoadBalancer(a Admission, lb *berthv1.LoadBalancer) error {
+	return cmp.Or(admitHosts(a, lb), admitFixedBackends(a, lb), admitGateway(a, "external_network", lb.GetExternalNetwork()), admitPoolUse(a, lb))
+}
+
+// admitHosts refuses hosts that the namespace may not use, or that overlap another namespace's.
+func admitHosts(a Admission, lb *berthv1.LoadBalancer) error {
+	namespace := a.Ref.GetNamespace()
+	domains := LimitsFor(a.Resource, namespace, a.ByTenant).GetDomains()
+	var hosts, fields []string
+	for _, l := range lb.GetListeners() {
+		for i, r := range l.GetRoutes() {
+			host, field := r.GetHost(), fmt.Sprintf("listeners[%s].routes[%d].host", l.GetName(), i)
+			within := func(domain string) bool { return domain == "all" || strings.HasSuffix("."+host, "."+domain) }
+			switch {
+			case host == "" || slices.Contains(hosts, host):
+				continue
+			case within("berth") && (host == namespace+".berth" || !within(namespace+".berth")):
+				return invalid(field, "%q is reserved for the cluster's DNS", host).WithRemedy("use a name that ends in .%s.berth, or another domain", namespace)
+			case len(domains) > 0 && !slices.ContainsFunc(domains, within):
+				return problem.New(problem.Denied, field, "namespace %q allows only hosts in %s, not %q", namespace, strings.Join(domains, ", "), host).
+					WithRemedy("change the host, or ask an operator to change the namespace's limits")
+			case isWildcard(host) && strings.Count(host, ".") == 1 && a.ByTenant:
+				return a.operatorOnly(field, "a wildcard for a top-level domain")
+			}
+			hosts, fields = append(hosts, host), append(fields, field)
+		}
+	}
+	for other := range a.Resources(a.Ref.GetKind(), "") {
+		if other.GetNamespace() == namespace {
+			continue
+		}
+		for _, taken := range storedHosts(other) {
+			// The error names only the caller's own host.
+			if i := slices.IndexFunc(hosts, func(host string) bool { return HostCovers(host, taken) || HostCovers(taken, host) }); i >= 0 {
+				return conflict(fields[i], "host %q overlaps a host of %s", hosts[i], a.describe(other)).WithRemedy("choose another host")
+			}
+		}
+	}
+	return nil
+}
+
+// storedHosts reads the routes' hosts of a stored spec. It is much cheaper than decoding the spec.
+func storedHosts(r *berthv1.Resource) (hosts []string) {
+	for _, l := range r.GetSpec().GetFields()["listeners"].GetListValue().GetValues() {
+		for _, route := range l.GetStructValue().GetFields()["routes"].GetListValue().GetValues() {
+			if host := route.GetStructValue().GetFields()["host"].GetStringValue(); host != "" {
+				hosts = append(hosts, host)
+			}
+		}
+	}
+	return hosts
+}
+
+// admitFixedBackends confines a tenant's fixed addresses to the tenant network that the spec names.
+func admitFixedBackends(a Admission, lb *berthv1.LoadBalancer) error {
+	network := a.Resource(Network.Ref(a.Ref.GetNamespace(), lb.GetNetwork()))
+	if !a.ByTenant || lb.GetNetwork() != "" && network == nil { // only a dry run may precede the network
+		return nil
+	}
+	subnets := prefixes(Network.Spec(network).GetSubnets())
+	for _, l := range lb.GetListeners() {
+		for i, r := range l.GetRoutes() {
+			for k, b := range r.GetBackends() {
+				for _, text := range b.GetAddresses() {
+					if address, _ := netip.ParseAddrPort(text); !isHost(subnets, address.Addr()) {
+						return problem.New(problem.Denied, fmt.Sprintf("listeners[%s].routes[%d].backends[%d].addresses", l.GetName(), i, k),
+							"%s is outside the load balancer's tenant network, which needs the capability cluster-write", text).
+							WithRemedy("route to a service, set network, or ask an operator to apply it")
+					}
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// admitPoolUse checks the pool that a spec names, and a fixed address in that pool or the default one.
+func admitPoolUse(a Admission, lb *berthv1.LoadBalancer) error {
+	address, _ := tenantnet.ParseAddress(lb.GetAddress())
+	name := lb.GetAddressPool()
+	if name == "" && cmp.Or(lb.GetNetwork(), lb.GetExternalNetwork()) == "" &&
+		PoolContains(AddressPool.Spec(a.Resource(AddressPool.Ref("", DefaultAddressPool))), address) {
+		name = DefaultAddressPool
+	}
+	if a.Resource(AddressPool.Ref("", name)) == nil {
+		return nil
+	}
+	return CheckPoolUse(a, name, address)
+}
+
+// admitAnnounced guarantees that concurrent reconciliations and writes never grant an address twice.
+func admitAnnounced(a Admission, status *berthv1.ResourceStatus) error {
+	pool, address := announced(&berthv1.Resource{Status: status})
+	if oldPool, old := announced(a.Resource(a.Ref)); !address.IsValid() || pool == oldPool && address == old {
+		return nil
+	}
+	return CheckPoolUse(a, pool, address)
+}
