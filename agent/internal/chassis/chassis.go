@@ -66,6 +66,7 @@ type Chassis struct {
 	signError                        error
 	kernel                           bool                // the kernel has a datapath
 	uplinks                          map[string][]string // interfaces by physical network
+	flowCache                        flowCache
 	// These problems are reported, but the node still runs attachments.
 	physicalProblem, mtuProblem string
 }

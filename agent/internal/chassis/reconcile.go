@@ -108,7 +108,7 @@ func (c *Chassis) setUp(ctx context.Context, d *desired, attributes map[string]s
 		return cmp.Or(c.own().Controller(c.cfg.Dir).Stop(), c.configure(ctx, d))
 	}
 	attributes[tenantnet.AttrAddress] = d.address
-	if err := cmp.Or(c.renew(ctx, d), c.configure(ctx, d)); err != nil {
+	if err := cmp.Or(c.flowCache.configure(ctx, d.sw), c.renew(ctx, d), c.configure(ctx, d)); err != nil {
 		return err
 	}
 	if c.controller(d).Dir != c.cfg.Dir {
@@ -279,6 +279,7 @@ func (c *Chassis) stopOwn(ctx context.Context) error {
 
 // remove undoes everything.
 func (c *Chassis) remove(ctx context.Context) error {
+	c.flowCache.restore(ctx)
 	if _, err := os.Stat(c.cfg.Dir); err == nil {
 		err := errors.Join(c.own().Controller(c.cfg.Dir).Exit(ctx), c.stopOwn(ctx))
 		if host, runs := ovn.HostSwitch(); runs && (!c.cfg.Private || c.state.Load().Switch.Dir == host.Dir) {

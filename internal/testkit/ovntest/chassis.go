@@ -55,6 +55,8 @@ func (o *OVN) startChassis(n wiring.Namespace, name, address string) *Chassis {
 	o.ctl(c.Switch, "add-br br-int -- set bridge br-int datapath_type=netdev fail_mode=secure")
 	o.ctl(c.Switch, "set open . external_ids:system-id=%[1]s external_ids:hostname=%[1]s external_ids:ovn-remote=%s "+
 		"external_ids:ovn-encap-type=geneve external_ids:ovn-encap-ip=%s external_ids:ovn-bridge-datapath-type=netdev", name, o.SB, address)
+	_, err := c.AvoidStaleFlows(o.t.Context())
+	o.check(err)
 	o.start(n, c.Controller(c.Dir))
 	return c
 }
