@@ -39,7 +39,8 @@ type Config struct {
 	IdentityIssuer string
 	// Dispatch sets the timing of agent heartbeats.
 	Dispatch dispatch.Timing
-	// Development stops OVN's daemons when Run returns. By default they keep running.
+	// Development enables tenant networks on first use, and stops OVN's daemons when Run returns. By
+	// default they keep running.
 	Development bool
 	// Version of the build.
 	Version *berthv1.Version

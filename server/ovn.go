@@ -5,8 +5,11 @@ import (
 	"context"
 	"net"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/ovndb"
 )
@@ -23,6 +26,25 @@ func (s *Server) newOVN() *ovndb.Service {
 		c.Dir, _ = filepath.Abs(filepath.Join(dir, "ovn")) // without a directory, the server reports a problem
 	}
 	return ovndb.New(c)
+}
+
+// onDemandOVN returns api.Config.OnDemandOVN. The host of a development server is also its node.
+func (s *Server) onDemandOVN() func() error {
+	if !s.cfg.Development {
+		return nil
+	}
+	return func() error {
+		var packages []string
+		for _, role := range []ovn.Role{ovn.Central, ovn.Host} {
+			if role.Check() != nil {
+				packages = append(packages, role.Packages)
+			}
+		}
+		if len(packages) == 0 {
+			return nil
+		}
+		return problem.New(problem.NotFound, "spec", "tenant networks need OVN, which is not installed").WithRemedy("run: apt install %s", strings.Join(packages, " "))
+	}
 }
 
 // ovnCluster implements ovndb.Cluster.

@@ -131,6 +131,7 @@ func (s *Server) newAPI() (err error) {
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
+		OnDemandOVN: s.onDemandOVN(),
 	})
 	if err != nil {
 		return err

@@ -69,6 +69,10 @@ type Config struct {
 	// CheckFeature returns an error if a server is too old for a requirement. May be nil.
 	CheckFeature func(berthv1.Requirement) error
 
+	// OnDemandOVN, if set, makes the first resource that needs tenant networks enable them. It returns
+	// an error if this host cannot run OVN.
+	OnDemandOVN func() error
+
 	// Auth configures access control. The zero value disables it.
 	Auth AuthConfig
 
@@ -120,6 +124,7 @@ type API struct {
 	leaderWait time.Duration
 	features   func(berthv1.Requirement) error
 
+	onDemandOVN func() error
 	auth        *accessControl
 	usage       usage.Cache
 	health      healthCache
@@ -149,7 +154,7 @@ func New(c Config) (*API, error) {
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk, images: c.Images,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
-		keyring: c.keyring(), exportKeys: c.ExportKeys,
+		keyring: c.keyring(), exportKeys: c.ExportKeys, onDemandOVN: c.OnDemandOVN,
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
 		configLock: make(chan struct{}, 1),

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
 )
@@ -17,8 +19,8 @@ type networkCluster struct {
 	tokens map[string]string
 }
 
-func newNetworkCluster(t *testing.T) networkCluster {
-	c := newSecuredCluster(t)
+func newNetworkCluster(t *testing.T, change ...func(*Config)) networkCluster {
+	c := newSecuredCluster(t, change...)
 	c.addNamespaces("shop", "rival")
 	return networkCluster{c, t, map[string]string{"operator": c.token("admin"), "shop": c.token("admin:shop"), "rival": c.token("admin:rival")}}
 }
@@ -38,6 +40,27 @@ func (c networkCluster) call(who, verb, path string, status int, want string) re
 }
 
 const publicNetwork = `"physical": {"name": "uplink"}, "subnets": ["203.0.113.0/24"], "ranges": ["203.0.113.10-203.0.113.99"]`
+
+func TestOVNOnDemand(t *testing.T) {
+	var installed atomic.Bool
+	c := newNetworkCluster(t, func(cfg *Config) {
+		cfg.OnDemandOVN = func() error {
+			if installed.Load() {
+				return nil
+			}
+			return problem.New(problem.NotFound, "", "not installed")
+		}
+	})
+	const subnets = `"subnets": ["10.1.0.0/24"]`
+	c.put("operator", "network/a", subnets, 404, "not installed")
+	installed.Store(true)
+	c.put("shop", "network/a", subnets, 404, "berth network enable")
+	c.put("operator", "network/a", subnets+`, "gateway": "missing"`, 404, "does not exist")
+	c.rest(c.tokens["operator"], "PUT", "/v1/resources/network/a", `{"dry_run": true, "spec": {`+subnets+`}}`).contains(t, 200, "10.1.0.0")
+	c.call("operator", "GET", "resources/ovn/default", 404, "")
+	c.put("operator", "network/a", subnets, 200, "")
+	c.call("operator", "GET", "resources/ovn/default", 200, `"datapath":"auto"`)
+}
 
 func TestNetworkAdmission(t *testing.T) {
 	c := newNetworkCluster(t)
@@ -64,6 +87,11 @@ func TestNetworkAdmission(t *testing.T) {
 		{"rival", "router/s", `"networks": ["a"]`, 409, "router of its own"},
 		{"rival", "router/s", `"networks": ["b"]`, 404, "does not exist"},
 		{"shop", "router/r", `"networks": ["a"], "routes": [{"to": "10.9.0.0/16", "via": "10.2.0.9"}]`, 409, "next hop"},
+		{"shop", "security_group/none", `"ingress": [{"ports": ["22/tcp"]}, {"from": []}]`, 400, "ingress[1].from is empty, which would allow all sources"},
+		{"shop", "security_group/none", `"egress": [{"to": []}]`, 400, "all destinations"},
+		{"shop", "security_group/none", `"ingress": [{"ports": []}]`, 400, "all ports"},
+		{"shop", "security_group/none", `"ingress": [], "egress": [{}]`, 200, ""},
+		{"operator", "limits/shop", `"drivers": []`, 400, "drivers is empty"},
 		{"shop", "router/s", `"peers": ["shop/s"]`, 400, "with itself"},
 		{"shop", "router/s", `"snat": false`, 403, "cluster-write"},
 		{"operator", "router/s", `"snat": false`, 200, ""},

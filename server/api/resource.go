@@ -120,6 +120,12 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if q.GetDryRun() {
 		planned = q.GetPlanned()
 	}
+	enable, err := s.ovnOnDemand(set, planned)
+	if err != nil {
+		return nil, err
+	} else if enable != nil {
+		planned = append(slices.Clip(planned), enable.GetRef())
+	}
 	change := &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}
 	if err := cmp.Or(resourcerules.Check(view, change, planned), resourcerules.CheckCyclic(view, ref, set.GetReferences(), q.GetPlanned()),
 		volumerules.CheckResource(view, change)); err != nil {
@@ -135,7 +141,9 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 			Spec: set.GetSpec(), References: set.GetReferences(), Generation: stored.GetGeneration() + 1,
 		})
 	default:
-		resp.Resource, err = s.change(ctx, kind, change)
+		if err = s.enableOVN(ctx, enable); err == nil {
+			resp.Resource, err = s.change(ctx, kind, change)
+		}
 	}
 	return resp, err
 }
@@ -150,6 +158,9 @@ func (s resourceService) accept(kind resource.Definition, ref *berthv1.ResourceR
 		return nil, err
 	}
 	if err := resource.Decode(q.GetSpec(), spec); err != nil {
+		return nil, err
+	}
+	if err := resource.CheckEmptyLists(spec, resource.EmptyLists(q.GetSpec())); err != nil {
 		return nil, err
 	}
 	if err := problem.Join(problem.Invalid, "the spec has several problems", jobspec.ValidateMessage(spec, info.Name)); err != nil {

@@ -2,7 +2,6 @@ package apply
 
 import (
 	"cmp"
-	"path"
 
 	"google.golang.org/protobuf/proto"
 
@@ -40,22 +39,6 @@ func (p *Plan) checkCount(c *Change, declared int) error {
 	if limit := resource.MaxCount(p.limits(c.Namespace), kind); c.Live == nil && c.Writes() && limit != nil && declared > int(*limit) {
 		return problem.New(problem.Invalid, "", "the files declare %d objects of this kind, but the limits of namespace %q allow %d", declared, c.Namespace, *limit).
 			WithRemedy("raise max_count")
-	}
-	return nil
-}
-
-// checkEmptyLists refuses an empty list that reads as "allow none", but is stored as unset and so
-// allows everything.
-func (c *Change) checkEmptyLists() error {
-	for _, field := range c.doc.EmptyLists() {
-		switch c.spec.(type) {
-		case *berthv1.Limits:
-			return problem.New(problem.Invalid, field, "%s is empty, which would set no limit", field).WithRemedy(`omit it, or use ["none"] to allow nothing`)
-		case *berthv1.SecurityGroup:
-			if all := map[string]string{".ports": "ports", ".from": "sources", ".to": "destinations"}[path.Ext(field)]; all != "" {
-				return problem.New(problem.Invalid, field, "%s is empty, which would allow all %s", field, all).WithRemedy("remove the rule, or omit the list to allow all")
-			}
-		}
 	}
 	return nil
 }

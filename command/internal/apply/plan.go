@@ -217,7 +217,7 @@ func (c *Cluster) Plan(ctx context.Context, changes []*Change) (*Plan, error) {
 			err = change.kind.plan(ctx, change, p)
 		}
 		if err == nil || p.outdatesCount(change, err) {
-			err = cmp.Or(change.checkEmptyLists(), p.checkCount(change, declared[ID{Kind: change.Kind, Namespace: change.Namespace}]))
+			err = cmp.Or(resource.CheckEmptyLists(change.spec, change.doc.EmptyLists()), p.checkCount(change, declared[ID{Kind: change.Kind, Namespace: change.Namespace}]))
 		}
 		switch kind := problem.KindOf(err); {
 		case err == nil:

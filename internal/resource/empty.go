@@ -1,0 +1,49 @@
+package resource
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// CheckEmptyLists refuses an empty list that reads as "allow none", but is stored as unset and so
+// allows everything. fields are the lists that the user set to empty, such as "ingress[0].from".
+func CheckEmptyLists(spec proto.Message, fields []string) error {
+	for _, field := range fields {
+		switch spec.(type) {
+		case *berthv1.Limits:
+			return problem.New(problem.Invalid, field, "%s is empty, which would set no limit", field).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+		case *berthv1.SecurityGroup:
+			if all := map[string]string{".ports": "ports", ".from": "sources", ".to": "destinations"}[path.Ext(field)]; all != "" {
+				return problem.New(problem.Invalid, field, "%s is empty, which would allow all %s", field, all).WithRemedy("remove the rule, or omit the list to allow all")
+			}
+		}
+	}
+	return nil
+}
+
+// EmptyLists returns the fields that the JSON form of a spec sets to an empty list.
+func EmptyLists(s *structpb.Struct) (fields []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.GetFields())) {
+		value := s.GetFields()[name]
+		if list := value.GetListValue(); list != nil && len(list.GetValues()) == 0 {
+			fields = append(fields, name)
+		}
+		for _, field := range EmptyLists(value.GetStructValue()) {
+			fields = append(fields, name+"."+field)
+		}
+		for i, element := range value.GetListValue().GetValues() {
+			for _, field := range EmptyLists(element.GetStructValue()) {
+				fields = append(fields, fmt.Sprintf("%s[%d].%s", name, i, field))
+			}
+		}
+	}
+	return fields
+}
