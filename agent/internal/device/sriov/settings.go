@@ -42,6 +42,9 @@ const (
 
 var errNoVF = errors.New("no interface of the PF lists the VF")
 
+// listVFs returns the VFs of a PF's interface. Tests replace it.
+var listVFs = func(pf netlink.Link) []netlink.VfInfo { return pf.Attrs().Vfs }
+
 // links returns a function's interfaces in the host's namespace. It looks them up by index,
 // because udev may be renaming them.
 func (p *Provider) links(address string) (links []netlink.Link) {
@@ -58,7 +61,7 @@ func (p *Provider) links(address string) (links []netlink.Link) {
 // read returns the PF's interface and the current settings of one VF.
 func (p *Provider) read(pf string, index int) (netlink.Link, settings, error) {
 	for _, link := range p.links(pf) {
-		for _, vf := range link.Attrs().Vfs {
+		for _, vf := range listVFs(link) {
 			if vf.ID == index {
 				return link, settings{pf, index, vf.Mac, vf.Vlan, vf.Qos, int(vf.MaxTxRate), vf.Spoofchk, vf.Trust == 1, nil, vf.LinkState}, nil
 			}
