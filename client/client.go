@@ -73,6 +73,7 @@ type Client struct {
 	Machines     berthv1.MachineServiceClient
 	Volumes      berthv1.VolumeServiceClient
 	Networks     berthv1.NetworkServiceClient
+	Certificates berthv1.CertificateServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Backups      berthv1.BackupServiceClient
@@ -132,6 +133,7 @@ func New(cfg Config) (*Client, error) {
 		Machines:     berthv1.NewMachineServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
+		Certificates: berthv1.NewCertificateServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),

@@ -26,6 +26,8 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/certificates"
+	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/ovndb"
 	"github.com/berthd/berth/server/internal/telemetry"
@@ -43,6 +45,9 @@ type Server struct {
 	dispatch  *dispatch.Dispatcher
 	telemetry *telemetry.Store
 	keyring   *keyring.Keyring
+
+	certificates *certificates.Manager
+
 	ovn       *ovndb.Service
 	leader    *leader
 	images    *images.Keeper // nil if this server has no data directory
@@ -83,6 +88,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.keyring = s.newKeyring()
+	s.certificates = certificates.New(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "certificates")}, s.keyring)
 	s.ovn = s.newOVN()
 	s.telemetry = telemetry.New()
 	s.dispatch = s.newDispatcher()

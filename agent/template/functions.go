@@ -136,6 +136,9 @@ func (r *renderState) service(name string, tags []string, required bool) ([]map[
 }
 
 func (r *renderState) variable(name string, required bool) (map[string]string, error) {
+	if berthv1.IsGeneratedVariable(name) {
+		return nil, fmt.Errorf("invalid variable name %.140q", name)
+	}
 	description := fmt.Sprintf("variable %q", name)
 	r.readsVariable = true
 	k, ok := r.lookup(berthv1.VariableTopic(r.in.Namespace, name), description)

@@ -16,7 +16,7 @@ const (
 	maxBackends  = 16  // of one route
 	maxAddresses = 64  // of one backend
 	maxHeaders   = 16  // of one map
-	maxSecrets   = 32  // of one listener
+	maxSecrets   = 32  // of all listeners together
 )
 
 // acmePort is the port on which ACME servers validate HTTP-01 challenges.
@@ -33,7 +33,8 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 	}},
 	Validate: validateLoadBalancer,
 	Refs: func(lb *berthv1.LoadBalancer) []Ref {
-		return slices.Concat(refsTo("network", lb.GetNetwork()), refsTo("external_network", lb.GetExternalNetwork()), refsTo("address_pool", lb.GetAddressPool()))
+		return slices.Concat(refsTo("network", lb.GetNetwork()), refsTo("external_network", lb.GetExternalNetwork()), refsTo("address_pool", lb.GetAddressPool()),
+			refsTo("acme_issuer", IssuerOf(lb)))
 	},
 	Columns: []Column[*berthv1.LoadBalancer]{
 		{"services", func(lb *berthv1.LoadBalancer) string { return abridge(RoutedServices(lb)) }},
@@ -130,7 +131,7 @@ func validateLoadBalancer(lb *berthv1.LoadBalancer) error {
 			return err
 		}
 	}
-	return nil
+	return validateCertificates(lb)
 }
 
 func validateReplicas(lb *berthv1.LoadBalancer) error {

@@ -19,7 +19,7 @@ func init() {
 }
 
 func admitLoadBalancer(a Admission, lb *berthv1.LoadBalancer) error {
-	return cmp.Or(admitHosts(a, lb), admitFixedBackends(a, lb), admitGateway(a, "external_network", lb.GetExternalNetwork()), admitPoolUse(a, lb))
+	return cmp.Or(admitHosts(a, lb), admitFixedBackends(a, lb), admitGateway(a, "external_network", lb.GetExternalNetwork()), admitPoolUse(a, lb), admitTLS(a, lb))
 }
 
 // admitHosts refuses hosts that the namespace may not use, or that overlap another namespace's.

@@ -19,6 +19,7 @@ var registry []Definition
 func init() {
 	Register(
 		AddressPool,
+		ACMEIssuer,
 		ApplySet,
 		BackupTarget,
 		DefaultLimits,

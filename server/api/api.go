@@ -219,6 +219,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterServiceServiceServer(r, discoveryService{a: a})
 	berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
+	berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})

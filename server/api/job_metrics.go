@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/certificates"
 )
 
 // The label for a job's name is "workload", because Prometheus reserves "job".
@@ -23,6 +24,7 @@ func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	jobs := prometheus.NewRegistry()
 	if a.leadership.IsLeader() {
 		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()})
+		jobs.MustRegister(unchecked{certificates.Collector(a.store.View(), func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(addressCollector{a.store.View(), permissionsOf(r.Context())})
 		jobs.MustRegister(unchecked{a.vmBackups.collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{a.volumes.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})

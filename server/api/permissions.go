@@ -63,6 +63,8 @@ var permissions = map[string]rule{
 	"VariableService/SetVariable":    inNamespace(acl.SecretWrite),
 	"VariableService/DeleteVariable": inNamespace(acl.SecretWrite),
 
+	"CertificateService/GetIssuingCA": authenticated(),
+
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),

@@ -43,7 +43,7 @@ func visibleChange(p acl.Permissions, c state.Change) bool {
 		kind, _, _ := strings.Cut(c.Key(), "/")
 		return mayRead(p, &berthv1.ResourceRef{Kind: kind, Namespace: c.Namespace})
 	case c.Table == state.TableVariables:
-		return p.Allows(acl.SecretRead, c.Namespace)
+		return p.Allows(acl.SecretRead, c.Namespace) && !berthv1.IsGeneratedVariable(c.Key())
 	case c.Table.Scope() == state.ScopeCluster:
 		return p.Missing(acl.ClusterRead) == 0
 	}

@@ -108,6 +108,9 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if err != nil {
 		return nil, err
 	}
+	if err := authorizeSecrets(ctx, ref, set); err != nil {
+		return nil, err
+	}
 	view := s.a.store.View()
 	if ref.GetKind() == resource.ApplySet.Name {
 		set.Spec = deletableMembers(permissionsOf(ctx), set.GetSpec(), view.Resource(ref))

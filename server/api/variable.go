@@ -44,7 +44,21 @@ func (s variableService) ListVariables(ctx context.Context, q *berthv1.ListVaria
 func (s variableService) decryptEach(view *state.View, stored iter.Seq[*berthv1.Variable], err *error) iter.Seq[*berthv1.Variable] {
 	return func(yield func(*berthv1.Variable) bool) {
 		for v := range stored {
+			if berthv1.IsGeneratedVariable(v.GetName()) {
+				continue
+			}
 			if v, *err = s.a.keyring.Decrypt(view, v); *err != nil || !yield(v) {
+				return
+			}
+		}
+	}
+}
+
+// usersVariables iterates over a namespace's variables, except for the generated ones.
+func usersVariables(view *state.View, namespace string) iter.Seq[*berthv1.Variable] {
+	return func(yield func(*berthv1.Variable) bool) {
+		for v := range view.Variables(namespace, "") {
+			if !berthv1.IsGeneratedVariable(v.GetName()) && !yield(v) {
 				return
 			}
 		}
@@ -75,7 +89,7 @@ func (s variableService) GetVariable(ctx context.Context, q *berthv1.GetVariable
 }
 
 func findVariable(view *state.View, namespace, name string) (*berthv1.Variable, error) {
-	if v := view.Variable(namespace, name); v != nil {
+	if v := view.Variable(namespace, name); v != nil && !berthv1.IsGeneratedVariable(name) {
 		return v, nil
 	}
 	return nil, problem.New(problem.NotFound, "name", "variable %q not found in namespace %q", name, namespace).WithRemedy("list the variables with %s", problem.Command("berth var list"))
@@ -94,7 +108,7 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 		return nil, err
 	}
 	if view.Variable(v.GetNamespace(), v.GetName()) == nil {
-		if err := checkCount(ctx, view, "variable", v.GetNamespace(), view.Variables(v.GetNamespace(), "")); err != nil {
+		if err := checkCount(ctx, view, "variable", v.GetNamespace(), usersVariables(view, v.GetNamespace())); err != nil {
 			return nil, err
 		}
 	}

@@ -3,13 +3,14 @@ package api
 import (
 	"slices"
 
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/varuse"
 	"github.com/berthd/berth/server/state"
 )
 
-// checkVariableUnused returns an error if a job that may still start tasks names a variable.
+// checkVariableUnused returns an error if a load balancer, or a job that may still start tasks, names a variable.
 func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
 	for job := range view.Jobs(v.GetNamespace(), "") {
 		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
@@ -20,6 +21,12 @@ func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
 				return problem.New(problem.Conflict, "name", "variable %q is used by job %s", v.GetName(), job.GetName()).
 					WithRemedy("stop or change the job first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
 			}
+		}
+	}
+	for r := range view.Resources(resource.LoadBalancer.Name, v.GetNamespace()) {
+		if r.GetDeleteTime() == nil && slices.Contains(resource.TLSSecrets(resource.LoadBalancer.Spec(r)), v.GetName()) {
+			return problem.New(problem.Conflict, "name", "variable %q is used by load balancer %s", v.GetName(), r.GetName()).
+				WithRemedy("change the load balancer first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
 		}
 	}
 	return nil

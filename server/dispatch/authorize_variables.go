@@ -3,6 +3,7 @@ package dispatch
 import (
 	"slices"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/varuse"
 	"github.com/berthd/berth/server/state"
@@ -10,29 +11,57 @@ import (
 
 func isVariable(t *berthv1.Topic) bool { return t.GetVariable() != nil }
 
+func isGenerated(t *berthv1.Topic) bool {
+	return berthv1.IsGeneratedVariable(t.GetVariable().GetVariable())
+}
+
 // permittedTopics removes the variables that no task on the node reads. The agent gets no response
 // for them, because it would cache "does not exist" and use that result for the next allocation.
+// Generated variables are restricted in unsecured clusters too.
 func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
+	if slices.ContainsFunc(topics, isGenerated) {
+		served := certificatesOn(view, s.nodeID)
+		topics = slices.DeleteFunc(slices.Clone(topics), func(t *berthv1.Topic) bool {
+			return isGenerated(t) && !served[variableKey{t.GetVariable().GetNamespace(), t.GetVariable().GetVariable()}]
+		})
+	}
 	if !s.certified || !slices.ContainsFunc(topics, isVariable) {
 		return topics
 	}
-	type key struct{ namespace, name string }
-	needed := map[key]bool{}
+	needed := map[variableKey]bool{}
 	for namespace, task := range tasksOn(view, s.nodeID) {
 		for _, name := range varuse.Of(task) {
-			needed[key{namespace, name}] = true
+			needed[variableKey{namespace, name}] = true
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(topics), func(t *berthv1.Topic) bool {
 		v := t.GetVariable()
-		return v != nil && !needed[key{v.GetNamespace(), v.GetVariable()}] && !needed[key{v.GetNamespace(), varuse.Any}]
+		return v != nil && !isGenerated(t) && !needed[variableKey{v.GetNamespace(), v.GetVariable()}] && !needed[variableKey{v.GetNamespace(), varuse.Any}]
 	})
 }
 
-// permissionTopics returns the parts of the state that permittedTopics depends on.
-func (s *session) permissionTopics(topics []*berthv1.Topic) []state.Topic {
-	if !s.certified || !slices.ContainsFunc(topics, isVariable) {
-		return nil
+type variableKey struct{ namespace, name string }
+
+// certificatesOn returns the certificates of the load balancers that have a replica on a node.
+func certificatesOn(view *state.View, nodeID string) map[variableKey]bool {
+	served := map[variableKey]bool{}
+	for r := range view.ResourcesForNode(nodeID) {
+		if r.GetKind() == resource.LoadBalancer.Name {
+			for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+				served[variableKey{r.GetNamespace(), c.GetVariable()}] = true
+			}
+		}
 	}
-	return []state.Topic{{Table: state.TableAllocs, Key: state.NodeKey(s.nodeID)}}
+	return served
+}
+
+// permissionTopics returns the parts of the state that permittedTopics depends on.
+func (s *session) permissionTopics(topics []*berthv1.Topic) (all []state.Topic) {
+	if slices.ContainsFunc(topics, isGenerated) {
+		all = append(all, state.Topic{Table: state.TableResources})
+	}
+	if s.certified && slices.ContainsFunc(topics, isVariable) {
+		all = append(all, state.Topic{Table: state.TableAllocs, Key: state.NodeKey(s.nodeID)})
+	}
+	return all
 }

@@ -205,6 +205,9 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 			WithRemedy("run berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
 	}
 	for v := range a.Variables(cmd.GetName(), "") {
+		if berthv1.IsGeneratedVariable(v.GetName()) {
+			continue // its resource is reported below
+		}
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has variables, including %q", v.GetName()).
 			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}

@@ -276,6 +276,7 @@ func (x *Listener) GetAcceptProxy() bool {
 type ListenerTLS struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Variables with the items "cert" and "key" in PEM form. The client's server name selects one.
+	// Hosts that none of them covers get a certificate from the cluster's CA.
 	Secrets []string `protobuf:"bytes,1,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	// Obtain certificates for the routes' hosts by ACME.
 	Acme bool `protobuf:"varint,2,opt,name=acme,proto3" json:"acme,omitempty"`
@@ -983,12 +984,18 @@ func (x *AnnouncedAddress) GetNodeId() string {
 type CertificateStatus struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Listener string                 `protobuf:"bytes,1,opt,name=listener,proto3" json:"listener,omitempty"`
-	// Variable that holds the items "cert" and "key".
+	// Generated variable that holds the items "cert" and "key". Empty: there is no certificate to serve.
 	Variable   string                 `protobuf:"bytes,2,opt,name=variable,proto3" json:"variable,omitempty"`
 	Hosts      []string               `protobuf:"bytes,3,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// Why the certificate is missing, invalid or not renewed.
-	Problem       string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	// "secret", "acme" or "cluster".
+	Source string `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
+	// The secret, or the host of a certificate from ACME.
+	Name string `protobuf:"bytes,7,opt,name=name,proto3" json:"name,omitempty"`
+	// When the certificate is renewed, or a failed order is retried. Absent for a secret.
+	RenewTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=renew_time,json=renewTime,proto3" json:"renew_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1056,6 +1063,27 @@ func (x *CertificateStatus) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *CertificateStatus) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *CertificateStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CertificateStatus) GetRenewTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RenewTime
+	}
+	return nil
 }
 
 // AddressPool provides addresses on the nodes' own network to load balancers.
@@ -1320,14 +1348,18 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1c\n" +
 	"\tinterface\x18\x03 \x01(\tR\tinterface\x12\x17\n" +
-	"\anode_id\x18\x04 \x01(\tR\x06nodeId\"\xb8\x01\n" +
+	"\anode_id\x18\x04 \x01(\tR\x06nodeId\"\x9f\x02\n" +
 	"\x11CertificateStatus\x12\x1a\n" +
 	"\blistener\x18\x01 \x01(\tR\blistener\x12\x1a\n" +
 	"\bvariable\x18\x02 \x01(\tR\bvariable\x12\x14\n" +
 	"\x05hosts\x18\x03 \x03(\tR\x05hosts\x12;\n" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x18\n" +
-	"\aproblem\x18\x05 \x01(\tR\aproblem\"\x8c\x01\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x16\n" +
+	"\x06source\x18\x06 \x01(\tR\x06source\x12\x12\n" +
+	"\x04name\x18\a \x01(\tR\x04name\x129\n" +
+	"\n" +
+	"renew_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\trenewTime\"\x8c\x01\n" +
 	"\vAddressPool\x12\x1e\n" +
 	"\x06ranges\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x06ranges\x12\x1c\n" +
 	"\tinterface\x18\x02 \x01(\tR\tinterface\x12\x1e\n" +
@@ -1396,11 +1428,12 @@ var file_berth_v1_load_balancer_proto_depIdxs = []int32{
 	8,  // 15: berth.v1.LoadBalancerStatus.announced:type_name -> berth.v1.AnnouncedAddress
 	9,  // 16: berth.v1.LoadBalancerStatus.certificates:type_name -> berth.v1.CertificateStatus
 	17, // 17: berth.v1.CertificateStatus.expire_time:type_name -> google.protobuf.Timestamp
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 18: berth.v1.CertificateStatus.renew_time:type_name -> google.protobuf.Timestamp
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_load_balancer_proto_init() }

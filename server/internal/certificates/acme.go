@@ -1,0 +1,179 @@
+package certificates
+
+import (
+	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/acme"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// maxResponse limits a response of the CA in bytes.
+const maxResponse = 1 << 20
+
+// issuerTransport sends requests only to the server of the issuer's directory, whatever its
+// responses and redirects name. It is not safe for concurrent use.
+type issuerTransport struct {
+	*http.Transport
+	directory  *url.URL
+	retryAfter time.Duration // of the last response, if that was an error
+}
+
+func newTransport(issuer *berthv1.ACMEIssuer) (*issuerTransport, error) {
+	directory, err := url.Parse(issuer.GetDirectory())
+	if err != nil || directory.Host == "" { // package acme would fall back on Let's Encrypt
+		return nil, errors.New("the issuer has no valid directory")
+	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if ca := strings.TrimPrefix(issuer.GetCa(), "\ufeff"); ca != "" {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(ca)) {
+			return nil, errors.New("the issuer's ca has no valid certificate")
+		}
+	}
+	return &issuerTransport{directory: directory, Transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, TLSHandshakeTimeout: 15 * time.Second,
+	}}, nil
+}
+
+func (t *issuerTransport) RoundTrip(q *http.Request) (*http.Response, error) {
+	server := func(u *url.URL) string { return strings.ToLower(strings.TrimSuffix(u.Host, ":443")) }
+	if q.URL.Scheme != "https" || server(q.URL) != server(t.directory) {
+		return nil, fmt.Errorf("the CA refers to a server other than its directory's (%s)", t.directory.Host)
+	}
+	resp, err := t.Transport.RoundTrip(q)
+	if err != nil {
+		return nil, err
+	}
+	resp.Body, t.retryAfter = http.MaxBytesReader(nil, resp.Body, maxResponse), 0
+	if value := resp.Header.Get("Retry-After"); resp.StatusCode >= http.StatusBadRequest {
+		if seconds, err := strconv.ParseUint(value, 10, 32); err == nil {
+			t.retryAfter = time.Duration(seconds) * time.Second
+		} else if at, err := http.ParseTime(value); err == nil {
+			t.retryAfter = time.Until(at)
+		}
+	}
+	return resp, nil
+}
+
+// retryBadNonce retries only rejected nonces. Other errors end the attempt, whose backoff is stored.
+func retryBadNonce(n int, _ *http.Request, resp *http.Response) time.Duration {
+	if resp.StatusCode != http.StatusBadRequest || n > 10 {
+		return 0
+	}
+	return 10 * time.Millisecond
+}
+
+// order obtains a certificate for a host and returns its items. After an error, retryAfter is the
+// delay that the CA asked for.
+func order(ctx context.Context, issuer *berthv1.ACMEIssuer, account crypto.Signer, host string) (items map[string]string, retryAfter time.Duration, err error) {
+	transport, err := newTransport(issuer)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer transport.CloseIdleConnections()
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	defer cancel()
+	client := &acme.Client{
+		Key: account, DirectoryURL: issuer.GetDirectory(), UserAgent: "berth",
+		HTTPClient: &http.Client{Transport: transport}, RetryBackoff: retryBadNonce,
+	}
+	if err = register(ctx, client, issuer.GetEmail()); err == nil {
+		items, err = obtain(ctx, client, host)
+	}
+	return items, transport.retryAfter, err
+}
+
+// register finds or creates the account, and keeps its contact address current.
+func register(ctx context.Context, client *acme.Client, email string) error {
+	wanted := &acme.Account{}
+	if email != "" {
+		wanted.Contact = []string{"mailto:" + email}
+	}
+	account, err := client.GetReg(ctx, "")
+	if errors.Is(err, acme.ErrNoAccount) {
+		if _, err = client.Register(ctx, wanted, acme.AcceptTOS); errors.Is(err, acme.ErrAccountAlreadyExists) {
+			return nil // the order of another host created it
+		}
+	} else if err == nil {
+		client.KID = acme.KeyID(account.URI)
+		if email != "" && !slices.Equal(account.Contact, wanted.Contact) {
+			_, err = client.UpdateReg(ctx, wanted)
+		}
+	}
+	return err
+}
+
+func obtain(ctx context.Context, client *acme.Client, host string) (map[string]string, error) {
+	o, err := client.AuthorizeOrder(ctx, acme.DomainIDs(host))
+	if err != nil {
+		return nil, err
+	}
+	for _, address := range o.AuthzURLs {
+		if err := authorize(ctx, client, address); err != nil {
+			return nil, err
+		}
+	}
+	if o, err = client.WaitOrder(ctx, o.URI); err != nil {
+		return nil, err
+	}
+	key, err := newKey()
+	if err != nil {
+		return nil, err
+	}
+	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{DNSNames: []string{host}}, key)
+	if err != nil {
+		return nil, err
+	}
+	chain, _, err := client.CreateCertFromOrder(ctx, o, request, true)
+	if err != nil {
+		return nil, err
+	}
+	p := &pair{key: key}
+	certs, err := x509.ParseCertificates(slices.Concat(chain...))
+	if err == nil {
+		if err = p.setChain(certs); err == nil {
+			err = p.chain[0].VerifyHostname(host)
+		}
+	}
+	if err == nil && time.Now().After(p.chain[0].NotAfter) {
+		err = errors.New("it has expired; check the clocks")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the CA returned an unusable certificate: %w", err)
+	}
+	return p.items()
+}
+
+// authorize completes an authorization. The replicas answer its challenge without being told of it.
+func authorize(ctx context.Context, client *acme.Client, address string) error {
+	a, err := client.GetAuthorization(ctx, address)
+	if err != nil || a.Status == acme.StatusValid {
+		return err
+	}
+	i := slices.IndexFunc(a.Challenges, func(c *acme.Challenge) bool { return c.Type == "http-01" })
+	if i < 0 {
+		return errors.New("the CA does not offer the HTTP-01 challenge")
+	}
+	if a.Challenges[i].Status == acme.StatusPending {
+		if _, err := client.Accept(ctx, a.Challenges[i]); err != nil {
+			return err
+		}
+	}
+	_, err = client.WaitAuthorization(ctx, address)
+	if failed, ok := errors.AsType[*acme.AuthorizationError](err); ok {
+		return fmt.Errorf("the challenge failed; the host must resolve to the load balancer, and the CA must reach its port 80 (%w)", errors.Join(failed.Errors...))
+	}
+	return err
+}

@@ -1,0 +1,35 @@
+package certificates
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/server/state"
+)
+
+var (
+	metricLabels  = []string{"namespace", "load_balancer", "listener", "source", "name"}
+	expiryMetric  = prometheus.NewDesc("berth_certificate_expiry_timestamp_seconds", "Time at which a load balancer's certificate expires.", metricLabels, nil)
+	problemMetric = prometheus.NewDesc("berth_certificate_problem", "1 if a certificate is missing, invalid or cannot be renewed.", metricLabels, nil)
+)
+
+// Collector returns the metrics of the certificates in the namespaces that mayRead accepts.
+func Collector(view *state.View, mayRead func(namespace string) bool) prometheus.Collector {
+	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
+		for r := range view.Resources(resource.LoadBalancer.Name, "") {
+			if !mayRead(r.GetNamespace()) {
+				continue
+			}
+			for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+				labels, failing := []string{r.GetNamespace(), r.GetName(), c.GetListener(), c.GetSource(), c.GetName()}, 0.0
+				if c.GetProblem() != "" {
+					failing = 1
+				}
+				ch <- prometheus.MustNewConstMetric(problemMetric, prometheus.GaugeValue, failing, labels...)
+				if t := c.GetExpireTime(); t != nil {
+					ch <- prometheus.MustNewConstMetric(expiryMetric, prometheus.GaugeValue, float64(t.GetSeconds()), labels...)
+				}
+			}
+		}
+	})
+}

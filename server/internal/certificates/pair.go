@@ -1,0 +1,199 @@
+package certificates
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// pair is a private key and its chain, which starts with the key's certificate.
+type pair struct {
+	key   crypto.Signer
+	chain []*x509.Certificate
+}
+
+// pemBlock is more lenient than package pem. It accepts a byte order mark, indentation, joined
+// lines and escaped newlines, which editors, heredocs and CI variables produce.
+var (
+	pemBlock = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 ]{1,40})-----(.*?)-----END [A-Z0-9 ]+-----`)
+	pemSpace = regexp.MustCompile(`\s|\\[rn]`)
+)
+
+// parsePair parses the items of a secret, either of which may hold both parts. Its errors never
+// contain the key.
+func parsePair(certText, keyText string) (*pair, error) {
+	p, certs := &pair{}, []*x509.Certificate(nil)
+	text := certText + "\n" + keyText
+	blocks := pemBlock.FindAllStringSubmatch(text, -1)
+	if len(blocks) != strings.Count(text, "-----BEGIN ") {
+		return nil, errors.New("a PEM block is truncated; store the whole file")
+	}
+	for _, block := range blocks {
+		kind := block[1]
+		der, err := base64.StdEncoding.DecodeString(pemSpace.ReplaceAllString(block[2], ""))
+		switch {
+		case kind == "ENCRYPTED PRIVATE KEY" || strings.Contains(block[2], "Proc-Type:"):
+			return nil, errors.New("the key is encrypted; remove the passphrase with openssl pkey")
+		case kind == "CERTIFICATE REQUEST":
+			return nil, errors.New("it holds a certificate request; store the certificate that the CA returned")
+		case err != nil:
+			return nil, fmt.Errorf("the PEM block %q is damaged", kind)
+		case kind == "CERTIFICATE":
+			c, err := x509.ParseCertificate(der)
+			if err != nil {
+				return nil, fmt.Errorf("certificate %d is invalid: %w", len(certs)+1, err)
+			}
+			if !slices.ContainsFunc(certs, c.Equal) {
+				certs = append(certs, c)
+			}
+		case strings.HasSuffix(kind, "PRIVATE KEY"):
+			if p.key = parseKey(der); p.key == nil {
+				return nil, fmt.Errorf("cannot parse the %s; use an RSA, ECDSA or Ed25519 key in PKCS #1, PKCS #8 or SEC 1 form", kind)
+			}
+		}
+	}
+	switch {
+	case len(certs) == 0:
+		return nil, errors.New(`the item "cert" has no certificate in PEM form; set it with cert=@FILE`)
+	case p.key == nil:
+		return nil, errors.New(`the item "key" has no private key in PEM form; set it with key=@FILE`)
+	}
+	if err := p.setChain(certs); err != nil {
+		return nil, err
+	}
+	return p, p.checkUsable()
+}
+
+// parseKey returns nil for an invalid key. It ignores the block's type, which tools often get wrong.
+func parseKey(der []byte) crypto.Signer {
+	if key, err := x509.ParsePKCS8PrivateKey(der); err == nil {
+		signer, _ := key.(crypto.Signer)
+		return signer
+	}
+	if key, err := x509.ParsePKCS1PrivateKey(der); err == nil {
+		return key
+	}
+	if key, err := x509.ParseECPrivateKey(der); err == nil {
+		return key
+	}
+	return nil
+}
+
+// setChain orders certificates from the key's own to the root. Those of other paths come last.
+func (p *pair) setChain(certs []*x509.Certificate) error {
+	next := slices.IndexFunc(certs, func(c *x509.Certificate) bool {
+		return p.key.Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(c.PublicKey)
+	})
+	if next < 0 {
+		return errors.New("the key does not match the certificate")
+	}
+	for next >= 0 {
+		last := certs[next]
+		p.chain, certs = append(p.chain, last), slices.Delete(certs, next, next+1)
+		next = slices.IndexFunc(certs, func(c *x509.Certificate) bool {
+			return bytes.Equal(c.RawSubject, last.RawIssuer) && c.CheckSignature(last.SignatureAlgorithm, last.RawTBSCertificate, last.Signature) == nil
+		})
+	}
+	if len(p.chain) == 1 && len(certs) > 0 {
+		return fmt.Errorf("the chain does not belong to the certificate, whose issuer is %.100q", p.chain[0].Issuer)
+	}
+	p.chain = append(p.chain, certs...)
+	return nil
+}
+
+// checkUsable refuses what OpenSSL would refuse to load, or clients to accept.
+func (p *pair) checkUsable() error {
+	for _, c := range p.chain {
+		if key, ok := c.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < 2048 {
+			return fmt.Errorf("the RSA key of %.100q has %d bits; the minimum is 2048", c.Subject, key.N.BitLen())
+		}
+		weak := []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1}
+		if slices.Contains(weak, c.SignatureAlgorithm) && !bytes.Equal(c.RawSubject, c.RawIssuer) {
+			return fmt.Errorf("%.100q has the insecure signature %s", c.Subject, c.SignatureAlgorithm)
+		}
+	}
+	if usage := p.chain[0].ExtKeyUsage; len(usage) > 0 && !slices.Contains(usage, x509.ExtKeyUsageServerAuth) && !slices.Contains(usage, x509.ExtKeyUsageAny) {
+		return errors.New("the certificate is not for servers: its extended key usage lacks serverAuth")
+	}
+	return nil
+}
+
+// checkTime checks the leaf and its issuer. Chains may end in expired cross-signatures for old clients.
+func (p *pair) checkTime(now time.Time) error {
+	for _, c := range p.chain[:min(len(p.chain), 2)] {
+		what := "the certificate"
+		if c != p.chain[0] {
+			what = fmt.Sprintf("the certificate of the issuer %.100q", c.Subject)
+		}
+		if now.After(c.NotAfter) {
+			return fmt.Errorf("%s expired at %s", what, c.NotAfter.Format(time.RFC3339))
+		}
+		if now.Before(c.NotBefore) {
+			return fmt.Errorf("%s is not valid before %s", what, c.NotBefore.Format(time.RFC3339))
+		}
+	}
+	return nil
+}
+
+// items returns the pair in the form that replicas read.
+func (p *pair) items() (map[string]string, error) {
+	der, err := x509.MarshalPKCS8PrivateKey(p.key)
+	if err != nil {
+		return nil, err
+	}
+	var chain []byte
+	for _, c := range p.chain {
+		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
+	}
+	return map[string]string{itemCert: string(chain), itemKey: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}, nil
+}
+
+// leafOf returns the first certificate of a generated variable, or nil.
+func leafOf(items map[string]string) *x509.Certificate {
+	block, _ := pem.Decode([]byte(items[itemCert]))
+	if block == nil {
+		return nil
+	}
+	leaf, _ := x509.ParseCertificate(block.Bytes)
+	return leaf
+}
+
+// renewTime returns the end of the second third of a certificate's lifetime.
+func renewTime(c *x509.Certificate) time.Time {
+	return c.NotAfter.Add(-c.NotAfter.Sub(c.NotBefore) / 3)
+}
+
+// alternativeNames returns a certificate's host names and addresses, sorted.
+func alternativeNames(c *x509.Certificate) (names []string) {
+	for _, name := range c.DNSNames {
+		names = append(names, strings.ToLower(name))
+	}
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	slices.Sort(names)
+	return names
+}
+
+// namesOf is like alternativeNames, but falls back on the common name, as HAProxy and curl do.
+func namesOf(c *x509.Certificate) []string {
+	if names := alternativeNames(c); len(names) > 0 || c.Subject.CommonName == "" {
+		return names
+	}
+	return []string{oneLine(strings.ToLower(c.Subject.CommonName))}
+}
+
+// covers reports whether a certificate with these names is valid for a host, which may be a wildcard.
+func covers(names []string, host string) bool {
+	_, parent, _ := strings.Cut(host, ".")
+	return slices.Contains(names, host) || slices.Contains(names, "*."+parent)
+}
