@@ -125,10 +125,39 @@ func (a *app) printDeployment(d *berthv1.Deployment) error {
 	if err := a.Table(t); err != nil {
 		return err
 	}
+	for _, g := range d.GetGroups() {
+		if err := a.printTrafficStep(g); err != nil {
+			return err
+		}
+	}
 	if line := pendingAction(d); line != "" && d.Active() {
 		a.Printf("\n%s\n", line)
 	}
 	return nil
+}
+
+// printTrafficStep prints the figures of a group's canaries and stable instances, if there are any.
+func (a *app) printTrafficStep(g *berthv1.DeploymentGroup) error {
+	step := g.GetTraffic()
+	if step == nil {
+		return nil
+	}
+	outcome := ""
+	if step.GetPassed() {
+		outcome = " (passed)"
+	}
+	a.Printf("\n%s: step %d of %d, %d%% of the requests to the canaries%s\n", g.GetGroup(), step.GetStep(), step.GetSteps(), step.GetPercent(), outcome)
+	t := ui.NewTable(ui.Column{Title: "INSTANCES"}, ui.Column{Title: "REQUESTS", Right: true}, ui.Column{Title: "ERRORS", Right: true}, ui.Column{Title: "MEAN LATENCY", Right: true})
+	add := func(name string, c *berthv1.RequestCounts) {
+		if c.GetRequests() == 0 {
+			t.Add(name, 0, "-", "-")
+			return
+		}
+		t.Add(name, c.GetRequests(), fmt.Sprintf("%.1f%%", c.ErrorPercent()), fmt.Sprintf("%.1f ms", c.GetMeanLatency().AsDuration().Seconds()*1000))
+	}
+	add("canary", step.GetCanary())
+	add("stable", step.GetStable())
+	return a.Table(t)
 }
 
 // monitorDeployment displays a deployment's progress until it finishes.

@@ -100,13 +100,18 @@ func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 			if g.GetHealthy() < g.GetDesired() {
 				return false
 			}
-		case g.GetCanariesHealthy() == nil, strategy == nil && f.job.GetUpdate().GetPromote() == "healthy", strategy.GetPromote() == "healthy":
+		case g.GetCanariesHealthy() == nil, analyzing(g), strategy == nil && f.job.GetUpdate().GetPromote() == "healthy", strategy.GetPromote() == "healthy":
 			return false
 		default:
 			waiting = true
 		}
 	}
 	return waiting
+}
+
+// analyzing reports whether a group's canaries have traffic steps left.
+func analyzing(g *berthv1.DeploymentGroup) bool {
+	return g.GetTraffic() != nil && !g.GetTraffic().GetPassed() && !g.GetPromoted()
 }
 
 // reportSuperseded prints that a newer version has replaced the watched one.
@@ -149,6 +154,10 @@ func pendingAction(d *berthv1.Deployment) string {
 		if g.GetCanaries() > 0 && !g.GetPromoted() {
 			if g.GetCanariesHealthy() == nil {
 				return ""
+			}
+			if analyzing(g) {
+				return fmt.Sprintf("The canaries of %s get %d%% of the requests. Skip the remaining steps with: berth deployment promote %s",
+					g.GetGroup(), g.GetTraffic().GetPercent(), ui.ShortID(d.GetId()))
 			}
 			waiting += int(g.GetCanaries())
 		}

@@ -102,6 +102,8 @@ func readiness(i *berthv1.ServiceInstance) string {
 	switch {
 	case i.GetReady():
 		return "ready"
+	case i.GetCanaryPercent() > 0:
+		return fmt.Sprintf("canary (%d%%)", i.GetCanaryPercent())
 	case i.GetCanary():
 		return "canary"
 	}

@@ -326,6 +326,7 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 		if u != nil {
 			u.MaxParallel = rapid.SampledFrom([]string{"", "1", "25%"}).Draw(g.t, "max_parallel")
 			u.Canary, u.MinHealthyTime, u.HealthyDeadline, u.ProgressDeadline = "", nil, nil, nil
+			u.Traffic = nil // needs canaries; full.hcl covers it
 		}
 	}
 	if s := group.Scaling; s != nil {

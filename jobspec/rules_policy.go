@@ -95,6 +95,7 @@ func (c *checker) update(t berthv1.Job_Type, u *berthv1.UpdateStrategy, path str
 	}
 	c.share(u.GetMaxParallel(), "max_parallel", path+".max_parallel")
 	c.share(u.GetCanary(), "canary", path+".canary")
+	c.traffic(u, path+".traffic")
 	if n := strings.TrimSuffix(u.GetMaxParallel(), "%"); n == "0" {
 		c.add(path+".max_parallel", "to pause a rollout, use berth deployment pause", "max_parallel cannot be 0")
 	}

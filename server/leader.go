@@ -42,7 +42,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	}
 	s.cluster.features.tryRaise(ctx)
 	broker := external.New(s.log.With("part", "schedulers", "term", term))
-	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: broker, Listening: s.dispatch.ListeningSince,
+	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: broker, Listening: s.dispatch.ListeningSince, Telemetry: s.telemetry,
 		Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)
 	l.schedulers.Store(broker)
@@ -56,6 +56,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"external-schedulers": func(ctx context.Context) error { return broker.Run(ctx, loop) },
 		"ca":                  untilCancelled(s.trust.Lead),
 		"dns-zones":           untilCancelled(dnszone.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
+		"acme":                untilCancelled(s.certificates.RunACME),
 		"keyring":             untilCancelled(s.keyring.Run),
 		"ovn":                 untilCancelled(s.ovn.Lead),
 		"northbound":          untilCancelled(l.runNorthbound),

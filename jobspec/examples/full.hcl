@@ -50,10 +50,19 @@ job "example" {
     healthy_deadline  = "5m"     # an instance that takes longer is unhealthy
     progress_deadline = "10m"    # the rollout fails after this long without progress
     health            = "checks" # checks | tasks | manual
-    canary            = "1"      # extra instances without traffic; "100%" is blue-green
+    canary            = "1"      # extra instances to try first; "100%" is blue-green
     promote           = "manual" # with berth deployment promote; or "healthy"
     promote_after     = "0s"     # with "healthy": time that canaries must stay healthy
     auto_revert       = true     # on failure, revert to the last successful version
+
+    # Give the canaries a share of the load balancers' requests, and revert if they are worse.
+    traffic {
+      steps              = [5, 25, 50] # percentages of the requests
+      interval           = "1m"        # minimum duration of a step
+      min_requests       = 50          # that each side must have served in a step
+      max_error_increase = 1           # percentage points above the stable error rate
+      max_latency_ratio  = 1.5         # factor above the stable mean latency
+    }
   }
 
   # Run on a schedule. Each run is a child job.

@@ -195,6 +195,6 @@ func withoutChecks(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
 		Namespace: i.GetNamespace(), Service: i.GetService(), AllocId: i.GetAllocId(), Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(),
 		NodeId: i.GetNodeId(), NodeName: i.GetNodeName(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Meta: i.GetMeta(),
 		Ready: i.GetReady(), Canary: i.GetCanary(), JobVersion: i.GetJobVersion(), Network: i.GetNetwork(), Addresses: i.GetAddresses(),
-		Passing: i.GetPassing(), Standby: i.GetStandby(),
+		Passing: i.GetPassing(), Standby: i.GetStandby(), CanaryPercent: i.GetCanaryPercent(),
 	}
 }

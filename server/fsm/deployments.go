@@ -36,6 +36,11 @@ func (a *applier) putDeployment(stored, d *berthv1.Deployment) {
 	}
 	d.ModifyRevision, d.ModifyTime = a.Revision(), a.timestamp
 	a.PutDeployment(d)
+	if slices.ContainsFunc(d.GetGroups(), func(g *berthv1.DeploymentGroup) bool {
+		return d.CanaryPercent(g.GetGroup()) != stored.CanaryPercent(g.GetGroup())
+	}) {
+		a.SyncCanaries(d)
+	}
 }
 
 func (a *applier) changeDeployment(stored *berthv1.Deployment, set func(*berthv1.Deployment)) {

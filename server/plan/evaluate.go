@@ -48,6 +48,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in := input(l.view, l.fleet, j, spec, now)
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
+	in.Requests = l.servedSince
 	l.addSilence(&in)
 	result := l.reconcile(in)
 	l.stats.evaluations.Add(1)

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/outage"
+	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/plan/internal/queue"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/rows"
@@ -42,6 +43,8 @@ type Config struct {
 	// Listening returns the time since which this server has been able to receive heartbeats
 	// without interruption. It may be nil.
 	Listening func() time.Time
+	// Telemetry provides the traffic of canaries. It may be nil.
+	Telemetry *telemetry.Store
 }
 
 // Tuning limits the loop's work. Zero values select the defaults.

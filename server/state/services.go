@@ -90,12 +90,21 @@ func (tx *Tx) syncServices(before, after *AllocRow) {
 			continue
 		}
 		r := tx.readinessOf(i, after)
-		if r == (readiness{i.GetReady(), i.GetPassing(), i.GetCanary(), i.GetStandby(), i.GetReason()}) {
+		if r == (readiness{i.GetReady(), i.GetPassing(), i.GetCanary(), i.GetStandby(), i.GetCanaryPercent(), i.GetReason()}) {
 			continue
 		}
 		i = proto.CloneOf(i)
 		r.applyTo(i)
 		tx.putService(i)
+	}
+}
+
+// SyncCanaries updates the instances of a deployment's canaries after their share of the traffic has changed.
+func (tx *Tx) SyncCanaries(d *berthv1.Deployment) {
+	for row := range tx.AllocRowsByJob(d.GetNamespace(), d.GetJob()) {
+		if row.Canary() {
+			tx.syncServices(row, row)
+		}
 	}
 }
 
@@ -105,11 +114,12 @@ func canServe(r *AllocRow) bool { return !r.Terminal() }
 // readiness holds the fields of an instance that depend on its allocation.
 type readiness struct {
 	ready, passing, canary, standby bool
+	percent                         uint32
 	reason                          string
 }
 
 func (r readiness) applyTo(i *berthv1.ServiceInstance) {
-	i.Ready, i.Passing, i.Canary, i.Standby, i.Reason = r.ready, r.passing, r.canary, r.standby, r.reason
+	i.Ready, i.Passing, i.Canary, i.Standby, i.CanaryPercent, i.Reason = r.ready, r.passing, r.canary, r.standby, r.percent, r.reason
 }
 
 // passingLevel is the feature level from which ServiceInstance.passing is stored.
@@ -125,6 +135,9 @@ func (tx *Tx) readinessOf(i *berthv1.ServiceInstance, row *AllocRow) readiness {
 		r.reason = "its node has lost touch"
 	case r.canary:
 		r.reason, r.passing = "it is a canary that waits to be promoted", i.GetReportedReady() && tx.FeatureLevel() >= passingLevel
+		if r.passing {
+			r.percent = tx.DeploymentOf(row.Namespace(), row.Job(), row.JobVersion()).CanaryPercent(row.Group())
+		}
 	case r.standby && i.GetReportedReady():
 		r.reason, r.passing = "it is on standby", true
 	default:

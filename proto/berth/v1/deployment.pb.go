@@ -292,7 +292,9 @@ type DeploymentGroup struct {
 	// The deployment fails if no instance has become healthy by this time.
 	ProgressBy *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=progress_by,json=progressBy,proto3" json:"progress_by,omitempty"`
 	// Time of the latest replacement, used for stagger.
-	ReplacedTime  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=replaced_time,json=replacedTime,proto3" json:"replaced_time,omitempty"`
+	ReplacedTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=replaced_time,json=replacedTime,proto3" json:"replaced_time,omitempty"`
+	// Progress through update.traffic. Absent until the canaries are healthy.
+	Traffic       *TrafficStep `protobuf:"bytes,11,opt,name=traffic,proto3" json:"traffic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -397,6 +399,199 @@ func (x *DeploymentGroup) GetReplacedTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *DeploymentGroup) GetTraffic() *TrafficStep {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+// TrafficStep is the state of the canaries' share of the load balancers' requests.
+type TrafficStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the step, from 1 to steps.
+	Step  uint32 `protobuf:"varint,1,opt,name=step,proto3" json:"step,omitempty"`
+	Steps uint32 `protobuf:"varint,2,opt,name=steps,proto3" json:"steps,omitempty"`
+	// Percentage of the requests that go to the canaries.
+	Percent uint32 `protobuf:"varint,3,opt,name=percent,proto3" json:"percent,omitempty"`
+	// Start of the measured period. Absent while the deployment is paused.
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// When canary or stable last changed.
+	MeasureTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=measure_time,json=measureTime,proto3" json:"measure_time,omitempty"`
+	Canary      *RequestCounts         `protobuf:"bytes,6,opt,name=canary,proto3" json:"canary,omitempty"`
+	// At 100 percent, the counts of the previous step.
+	Stable *RequestCounts `protobuf:"bytes,7,opt,name=stable,proto3" json:"stable,omitempty"`
+	// The canaries were too slow in the previous period, so the step is being repeated.
+	Slow bool `protobuf:"varint,8,opt,name=slow,proto3" json:"slow,omitempty"`
+	// The canaries have passed the last step.
+	Passed bool `protobuf:"varint,9,opt,name=passed,proto3" json:"passed,omitempty"`
+	// The canaries were worse than the stable version, which failed the deployment.
+	Worse         bool `protobuf:"varint,10,opt,name=worse,proto3" json:"worse,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficStep) Reset() {
+	*x = TrafficStep{}
+	mi := &file_berth_v1_deployment_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficStep) ProtoMessage() {}
+
+func (x *TrafficStep) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_deployment_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficStep.ProtoReflect.Descriptor instead.
+func (*TrafficStep) Descriptor() ([]byte, []int) {
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TrafficStep) GetStep() uint32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+func (x *TrafficStep) GetSteps() uint32 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *TrafficStep) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *TrafficStep) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *TrafficStep) GetMeasureTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.MeasureTime
+	}
+	return nil
+}
+
+func (x *TrafficStep) GetCanary() *RequestCounts {
+	if x != nil {
+		return x.Canary
+	}
+	return nil
+}
+
+func (x *TrafficStep) GetStable() *RequestCounts {
+	if x != nil {
+		return x.Stable
+	}
+	return nil
+}
+
+func (x *TrafficStep) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
+}
+
+func (x *TrafficStep) GetPassed() bool {
+	if x != nil {
+		return x.Passed
+	}
+	return false
+}
+
+func (x *TrafficStep) GetWorse() bool {
+	if x != nil {
+		return x.Worse
+	}
+	return false
+}
+
+// RequestCounts describes the requests that instances finished in a period.
+type RequestCounts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      uint64                 `protobuf:"varint,1,opt,name=requests,proto3" json:"requests,omitempty"`
+	Errors        uint64                 `protobuf:"varint,2,opt,name=errors,proto3" json:"errors,omitempty"`
+	MeanLatency   *durationpb.Duration   `protobuf:"bytes,3,opt,name=mean_latency,json=meanLatency,proto3" json:"mean_latency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RequestCounts) Reset() {
+	*x = RequestCounts{}
+	mi := &file_berth_v1_deployment_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RequestCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RequestCounts) ProtoMessage() {}
+
+func (x *RequestCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_deployment_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RequestCounts.ProtoReflect.Descriptor instead.
+func (*RequestCounts) Descriptor() ([]byte, []int) {
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RequestCounts) GetRequests() uint64 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *RequestCounts) GetErrors() uint64 {
+	if x != nil {
+		return x.Errors
+	}
+	return 0
+}
+
+func (x *RequestCounts) GetMeanLatency() *durationpb.Duration {
+	if x != nil {
+		return x.MeanLatency
+	}
+	return nil
+}
+
 // ListDeploymentsRequest selects deployments.
 type ListDeploymentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -426,7 +621,7 @@ type ListDeploymentsRequest struct {
 
 func (x *ListDeploymentsRequest) Reset() {
 	*x = ListDeploymentsRequest{}
-	mi := &file_berth_v1_deployment_proto_msgTypes[2]
+	mi := &file_berth_v1_deployment_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -438,7 +633,7 @@ func (x *ListDeploymentsRequest) String() string {
 func (*ListDeploymentsRequest) ProtoMessage() {}
 
 func (x *ListDeploymentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_deployment_proto_msgTypes[2]
+	mi := &file_berth_v1_deployment_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -451,7 +646,7 @@ func (x *ListDeploymentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeploymentsRequest.ProtoReflect.Descriptor instead.
 func (*ListDeploymentsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListDeploymentsRequest) GetJob() string {
@@ -535,7 +730,7 @@ type ListDeploymentsResponse struct {
 
 func (x *ListDeploymentsResponse) Reset() {
 	*x = ListDeploymentsResponse{}
-	mi := &file_berth_v1_deployment_proto_msgTypes[3]
+	mi := &file_berth_v1_deployment_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +742,7 @@ func (x *ListDeploymentsResponse) String() string {
 func (*ListDeploymentsResponse) ProtoMessage() {}
 
 func (x *ListDeploymentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_deployment_proto_msgTypes[3]
+	mi := &file_berth_v1_deployment_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +755,7 @@ func (x *ListDeploymentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeploymentsResponse.ProtoReflect.Descriptor instead.
 func (*ListDeploymentsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListDeploymentsResponse) GetDeployments() []*Deployment {
@@ -595,7 +790,7 @@ type GetDeploymentRequest struct {
 
 func (x *GetDeploymentRequest) Reset() {
 	*x = GetDeploymentRequest{}
-	mi := &file_berth_v1_deployment_proto_msgTypes[4]
+	mi := &file_berth_v1_deployment_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +802,7 @@ func (x *GetDeploymentRequest) String() string {
 func (*GetDeploymentRequest) ProtoMessage() {}
 
 func (x *GetDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_deployment_proto_msgTypes[4]
+	mi := &file_berth_v1_deployment_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +815,7 @@ func (x *GetDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*GetDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetDeploymentRequest) GetDeploymentId() string {
@@ -671,7 +866,7 @@ type ChangeDeploymentRequest struct {
 
 func (x *ChangeDeploymentRequest) Reset() {
 	*x = ChangeDeploymentRequest{}
-	mi := &file_berth_v1_deployment_proto_msgTypes[5]
+	mi := &file_berth_v1_deployment_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +878,7 @@ func (x *ChangeDeploymentRequest) String() string {
 func (*ChangeDeploymentRequest) ProtoMessage() {}
 
 func (x *ChangeDeploymentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_deployment_proto_msgTypes[5]
+	mi := &file_berth_v1_deployment_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +891,7 @@ func (x *ChangeDeploymentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeDeploymentRequest.ProtoReflect.Descriptor instead.
 func (*ChangeDeploymentRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ChangeDeploymentRequest) GetDeploymentId() string {
@@ -730,7 +925,7 @@ type ChangeDeploymentResponse struct {
 
 func (x *ChangeDeploymentResponse) Reset() {
 	*x = ChangeDeploymentResponse{}
-	mi := &file_berth_v1_deployment_proto_msgTypes[6]
+	mi := &file_berth_v1_deployment_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +937,7 @@ func (x *ChangeDeploymentResponse) String() string {
 func (*ChangeDeploymentResponse) ProtoMessage() {}
 
 func (x *ChangeDeploymentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_deployment_proto_msgTypes[6]
+	mi := &file_berth_v1_deployment_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +950,7 @@ func (x *ChangeDeploymentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeDeploymentResponse.ProtoReflect.Descriptor instead.
 func (*ChangeDeploymentResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ChangeDeploymentResponse) GetDeployment() *Deployment {
@@ -797,7 +992,7 @@ const file_berth_v1_deployment_proto_rawDesc = "" +
 	"successful\x10\x02\x12\n" +
 	"\n" +
 	"\x06failed\x10\x03\x12\r\n" +
-	"\tcancelled\x10\x04\"\x8e\x03\n" +
+	"\tcancelled\x10\x04\"\xbf\x03\n" +
 	"\x0fDeploymentGroup\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\adesired\x18\x02 \x01(\rR\adesired\x12\x16\n" +
@@ -810,7 +1005,25 @@ const file_berth_v1_deployment_proto_rawDesc = "" +
 	"\vprogress_by\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"progressBy\x12?\n" +
 	"\rreplaced_time\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\freplacedTime\"\xaf\x02\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\freplacedTime\x12/\n" +
+	"\atraffic\x18\v \x01(\v2\x15.berth.v1.TrafficStepR\atraffic\"\xef\x02\n" +
+	"\vTrafficStep\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\rR\x04step\x12\x14\n" +
+	"\x05steps\x18\x02 \x01(\rR\x05steps\x12\x18\n" +
+	"\apercent\x18\x03 \x01(\rR\apercent\x129\n" +
+	"\n" +
+	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12=\n" +
+	"\fmeasure_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vmeasureTime\x12/\n" +
+	"\x06canary\x18\x06 \x01(\v2\x17.berth.v1.RequestCountsR\x06canary\x12/\n" +
+	"\x06stable\x18\a \x01(\v2\x17.berth.v1.RequestCountsR\x06stable\x12\x12\n" +
+	"\x04slow\x18\b \x01(\bR\x04slow\x12\x16\n" +
+	"\x06passed\x18\t \x01(\bR\x06passed\x12\x14\n" +
+	"\x05worse\x18\n" +
+	" \x01(\bR\x05worse\"\x81\x01\n" +
+	"\rRequestCounts\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\x04R\brequests\x12\x16\n" +
+	"\x06errors\x18\x02 \x01(\x04R\x06errors\x12<\n" +
+	"\fmean_latency\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\vmeanLatency\"\xaf\x02\n" +
 	"\x16ListDeploymentsRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
@@ -868,44 +1081,52 @@ func file_berth_v1_deployment_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_deployment_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_deployment_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_berth_v1_deployment_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_deployment_proto_goTypes = []any{
 	(DeploymentAction)(0),            // 0: berth.v1.DeploymentAction
 	(Deployment_Status)(0),           // 1: berth.v1.Deployment.Status
 	(*Deployment)(nil),               // 2: berth.v1.Deployment
 	(*DeploymentGroup)(nil),          // 3: berth.v1.DeploymentGroup
-	(*ListDeploymentsRequest)(nil),   // 4: berth.v1.ListDeploymentsRequest
-	(*ListDeploymentsResponse)(nil),  // 5: berth.v1.ListDeploymentsResponse
-	(*GetDeploymentRequest)(nil),     // 6: berth.v1.GetDeploymentRequest
-	(*ChangeDeploymentRequest)(nil),  // 7: berth.v1.ChangeDeploymentRequest
-	(*ChangeDeploymentResponse)(nil), // 8: berth.v1.ChangeDeploymentResponse
-	(*timestamppb.Timestamp)(nil),    // 9: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 10: google.protobuf.Duration
+	(*TrafficStep)(nil),              // 4: berth.v1.TrafficStep
+	(*RequestCounts)(nil),            // 5: berth.v1.RequestCounts
+	(*ListDeploymentsRequest)(nil),   // 6: berth.v1.ListDeploymentsRequest
+	(*ListDeploymentsResponse)(nil),  // 7: berth.v1.ListDeploymentsResponse
+	(*GetDeploymentRequest)(nil),     // 8: berth.v1.GetDeploymentRequest
+	(*ChangeDeploymentRequest)(nil),  // 9: berth.v1.ChangeDeploymentRequest
+	(*ChangeDeploymentResponse)(nil), // 10: berth.v1.ChangeDeploymentResponse
+	(*timestamppb.Timestamp)(nil),    // 11: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 12: google.protobuf.Duration
 }
 var file_berth_v1_deployment_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.Deployment.status:type_name -> berth.v1.Deployment.Status
 	3,  // 1: berth.v1.Deployment.groups:type_name -> berth.v1.DeploymentGroup
-	9,  // 2: berth.v1.Deployment.create_time:type_name -> google.protobuf.Timestamp
-	9,  // 3: berth.v1.Deployment.modify_time:type_name -> google.protobuf.Timestamp
-	9,  // 4: berth.v1.DeploymentGroup.canaries_healthy:type_name -> google.protobuf.Timestamp
-	9,  // 5: berth.v1.DeploymentGroup.progress_by:type_name -> google.protobuf.Timestamp
-	9,  // 6: berth.v1.DeploymentGroup.replaced_time:type_name -> google.protobuf.Timestamp
-	10, // 7: berth.v1.ListDeploymentsRequest.wait:type_name -> google.protobuf.Duration
-	2,  // 8: berth.v1.ListDeploymentsResponse.deployments:type_name -> berth.v1.Deployment
-	10, // 9: berth.v1.GetDeploymentRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 10: berth.v1.ChangeDeploymentRequest.action:type_name -> berth.v1.DeploymentAction
-	2,  // 11: berth.v1.ChangeDeploymentResponse.deployment:type_name -> berth.v1.Deployment
-	4,  // 12: berth.v1.DeploymentService.ListDeployments:input_type -> berth.v1.ListDeploymentsRequest
-	6,  // 13: berth.v1.DeploymentService.GetDeployment:input_type -> berth.v1.GetDeploymentRequest
-	7,  // 14: berth.v1.DeploymentService.ChangeDeployment:input_type -> berth.v1.ChangeDeploymentRequest
-	5,  // 15: berth.v1.DeploymentService.ListDeployments:output_type -> berth.v1.ListDeploymentsResponse
-	2,  // 16: berth.v1.DeploymentService.GetDeployment:output_type -> berth.v1.Deployment
-	8,  // 17: berth.v1.DeploymentService.ChangeDeployment:output_type -> berth.v1.ChangeDeploymentResponse
-	15, // [15:18] is the sub-list for method output_type
-	12, // [12:15] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	11, // 2: berth.v1.Deployment.create_time:type_name -> google.protobuf.Timestamp
+	11, // 3: berth.v1.Deployment.modify_time:type_name -> google.protobuf.Timestamp
+	11, // 4: berth.v1.DeploymentGroup.canaries_healthy:type_name -> google.protobuf.Timestamp
+	11, // 5: berth.v1.DeploymentGroup.progress_by:type_name -> google.protobuf.Timestamp
+	11, // 6: berth.v1.DeploymentGroup.replaced_time:type_name -> google.protobuf.Timestamp
+	4,  // 7: berth.v1.DeploymentGroup.traffic:type_name -> berth.v1.TrafficStep
+	11, // 8: berth.v1.TrafficStep.start_time:type_name -> google.protobuf.Timestamp
+	11, // 9: berth.v1.TrafficStep.measure_time:type_name -> google.protobuf.Timestamp
+	5,  // 10: berth.v1.TrafficStep.canary:type_name -> berth.v1.RequestCounts
+	5,  // 11: berth.v1.TrafficStep.stable:type_name -> berth.v1.RequestCounts
+	12, // 12: berth.v1.RequestCounts.mean_latency:type_name -> google.protobuf.Duration
+	12, // 13: berth.v1.ListDeploymentsRequest.wait:type_name -> google.protobuf.Duration
+	2,  // 14: berth.v1.ListDeploymentsResponse.deployments:type_name -> berth.v1.Deployment
+	12, // 15: berth.v1.GetDeploymentRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 16: berth.v1.ChangeDeploymentRequest.action:type_name -> berth.v1.DeploymentAction
+	2,  // 17: berth.v1.ChangeDeploymentResponse.deployment:type_name -> berth.v1.Deployment
+	6,  // 18: berth.v1.DeploymentService.ListDeployments:input_type -> berth.v1.ListDeploymentsRequest
+	8,  // 19: berth.v1.DeploymentService.GetDeployment:input_type -> berth.v1.GetDeploymentRequest
+	9,  // 20: berth.v1.DeploymentService.ChangeDeployment:input_type -> berth.v1.ChangeDeploymentRequest
+	7,  // 21: berth.v1.DeploymentService.ListDeployments:output_type -> berth.v1.ListDeploymentsResponse
+	2,  // 22: berth.v1.DeploymentService.GetDeployment:output_type -> berth.v1.Deployment
+	10, // 23: berth.v1.DeploymentService.ChangeDeployment:output_type -> berth.v1.ChangeDeploymentResponse
+	21, // [21:24] is the sub-list for method output_type
+	18, // [18:21] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_deployment_proto_init() }
@@ -919,7 +1140,7 @@ func file_berth_v1_deployment_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_deployment_proto_rawDesc), len(file_berth_v1_deployment_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

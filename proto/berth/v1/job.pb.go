@@ -1017,8 +1017,8 @@ type UpdateStrategy struct {
 	// Source of an instance's health: running tasks with passing "checks", running "tasks" alone, or
 	// an API call ("manual").
 	Health string `protobuf:"bytes,6,opt,name=health,proto3" json:"health,omitempty"`
-	// Instances of the new version that run in addition to the old ones and receive no traffic until
-	// promoted: a number, or a percentage of the count ("100%" is blue-green).
+	// Instances of the new version that run in addition to the old ones and, without a traffic block,
+	// receive no traffic until promoted: a number, or a percentage of the count ("100%" is blue-green).
 	Canary string `protobuf:"bytes,7,opt,name=canary,proto3" json:"canary,omitempty"`
 	// How canaries are promoted: by an operator ("manual"), or automatically once "healthy".
 	Promote string `protobuf:"bytes,8,opt,name=promote,proto3" json:"promote,omitempty"`

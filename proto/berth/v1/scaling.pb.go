@@ -263,11 +263,11 @@ func (x *MetricsSource) GetNamespaces() []string {
 // with the stable version.
 type CanaryTraffic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Increasing percentages of the requests.
+	// Increasing percentages of the requests, at most 20. The first is below 100.
 	Steps []uint32 `protobuf:"varint,1,rep,packed,name=steps,proto3" json:"steps,omitempty"`
 	// Minimum duration of each step.
 	Interval *durationpb.Duration `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
-	// Requests that the canaries must have served in a step before it is evaluated.
+	// Requests that the canaries, and the stable instances, must have served in a step before it is evaluated.
 	MinRequests uint32 `protobuf:"varint,3,opt,name=min_requests,json=minRequests,proto3" json:"min_requests,omitempty"`
 	// Percentage points by which the canaries' error rate may exceed the stable version's.
 	MaxErrorIncrease *float64 `protobuf:"fixed64,4,opt,name=max_error_increase,json=maxErrorIncrease,proto3,oneof" json:"max_error_increase,omitempty"`

@@ -34,6 +34,8 @@ type rollout struct {
 	unhealthy *berthv1.Alloc
 	// canaryWaiting marks the indexes at which a promoted canary waits next to the old instance.
 	canaryWaiting map[uint32]bool
+	// analyzing is set while healthy canaries have not passed all traffic steps.
+	analyzing bool
 }
 
 // canaries returns the number of canaries that should run.
@@ -162,11 +164,12 @@ func (r *reconciler) countHealth(g *group) {
 	state.Desired, state.Placed, state.Healthy, state.Unhealthy = uint32(count), uint32(placed), uint32(healthy), uint32(unhealthy)
 	ready := ro.canaries() > 0 && canaries >= ro.canaries()
 	ro.complete = ro.canaries() == 0 && healthyIndexes == count && old == 0
+	r.stepTraffic(g, ready)
 	if r.deployment.GetStatus() == berthv1.Deployment_paused {
 		return
 	}
 	r.autoPromote(g, ready)
-	r.updateProgressDeadline(g, progress, ro.complete || ready && !state.GetPromoted())
+	r.updateProgressDeadline(g, progress, ro.complete || ready && !state.GetPromoted() && !ro.analyzing)
 }
 
 // isHealthy reports whether an instance is running and healthy.
@@ -206,7 +209,7 @@ func (r *reconciler) autoPromote(g *group, ready bool) {
 	case state.GetCanariesHealthy() == nil:
 		state.CanariesHealthy = timestamppb.New(r.Now)
 	}
-	if g.rollout.strategy.GetPromote() != "healthy" {
+	if g.rollout.strategy.GetPromote() != "healthy" || g.rollout.analyzing {
 		return
 	}
 	at := state.GetCanariesHealthy().AsTime().Add(g.rollout.strategy.GetPromoteAfter().AsDuration())
@@ -226,6 +229,8 @@ func (r *reconciler) updateProgressDeadline(g *group, progress, idle bool) {
 	case idle || timeout <= 0:
 		state.ProgressBy = nil
 		return
+	case g.rollout.analyzing: // the time that a step takes anyway does not count
+		state.ProgressBy = timestamppb.New(state.GetTraffic().GetStartTime().AsTime().Add(stepInterval(g.rollout.strategy.GetTraffic()) + timeout))
 	case progress || state.GetProgressBy() == nil:
 		state.ProgressBy = timestamppb.New(r.Now.Add(timeout))
 	}
@@ -274,12 +279,17 @@ func (r *reconciler) failure(g *group) string {
 	ro := g.rollout
 	timeout := durationOr(ro.strategy.GetProgressDeadline(), defaultProgressDeadline)
 	switch {
+	case ro.state.GetTraffic().GetWorse():
+		return g.spec.GetName() + ": " + ro.describeStep()
 	case timeout <= 0 && ro.unhealthy != nil:
 		if r.perNode() {
 			return fmt.Sprintf("%s on %s is unhealthy", g.spec.GetName(), cmp.Or(ro.unhealthy.GetNodeName(), ro.unhealthy.GetNodeId()))
 		}
 		return fmt.Sprintf("%s[%d] is unhealthy", g.spec.GetName(), ro.unhealthy.GetIndex())
 	case ro.state.GetProgressBy() != nil && !r.Now.Before(ro.state.GetProgressBy().AsTime()):
+		if ro.analyzing {
+			return fmt.Sprintf("%s: no result %s after the interval of %s", g.spec.GetName(), timeout, ro.describeStep())
+		}
 		if ro.canaries() > 0 && ro.state.GetPlaced() == 0 && ro.unhealthy == nil {
 			return fmt.Sprintf("no canary of %s could be placed for %s; canaries need capacity and quota in addition to the running instances", g.spec.GetName(), timeout)
 		}
@@ -292,6 +302,8 @@ func (r *reconciler) failure(g *group) string {
 func describeProgress(g *group) string {
 	ro, name := g.rollout, g.spec.GetName()
 	switch n := ro.canaries(); {
+	case ro.analyzing:
+		return name + ": " + ro.describeStep()
 	case n > 0 && ro.state.GetCanariesHealthy() != nil && ro.strategy.GetPromote() != "healthy":
 		return fmt.Sprintf("%s: waiting for %s to be promoted", name, formatCanaries(n))
 	case n > 0:
@@ -307,14 +319,14 @@ func formatCanaries(n int) string {
 	return fmt.Sprintf("%d canaries", n)
 }
 
-// reverts reports whether a failed rollout is reverted automatically. To prevent loops, a version
-// that is itself a revert is never reverted.
+// reverts reports whether a failed rollout is reverted automatically: with auto_revert, or if its
+// canaries were worse. To prevent loops, a version that is itself a revert is never reverted.
 func (r *reconciler) reverts() bool {
 	if r.Job.GetRevertedTo() != 0 || r.Stable == nil {
 		return false
 	}
 	for _, g := range r.Job.GetGroups() {
-		if usesDeployment(r.Job, g) && g.GetUpdate().GetAutoRevert() {
+		if usesDeployment(r.Job, g) && (g.GetUpdate().GetAutoRevert() || r.deployment.GroupNamed(g.GetName()).GetTraffic().GetWorse()) {
 			return true
 		}
 	}

@@ -92,10 +92,7 @@ func (r *reconciler) describeStrategy(g *group) (text string) {
 		text += ", each healthy for " + formatDuration(durationOr(u.GetMinHealthyTime(), defaultMinHealthy))
 	}
 	if n := g.rollout.canaries(); n > 0 {
-		text += "; " + Plural(n, "canary") + " first, promoted "
-		if n > 1 {
-			text = strings.Replace(text, "canarys", "canaries", 1)
-		}
+		text += "; " + formatCanaries(n) + " first" + describeTraffic(u.GetTraffic()) + ", promoted "
 		switch d := u.GetPromoteAfter().AsDuration(); {
 		case u.GetPromote() != "healthy":
 			text += "manually"

@@ -36,6 +36,8 @@ type Input struct {
 	// Fences reports whether storage pools can cut off an allocation from all volumes that it writes
 	// to. It may be nil.
 	Fences func(*berthv1.Alloc) bool
+	// Requests returns what allocations have served through load balancers since a time. It may be nil.
+	Requests func(allocIDs []string, since time.Time) *berthv1.RequestCounts
 	// Told reports whether a log entry in flight stops an allocation. It may be nil.
 	Told func(allocID string) bool
 	Now  time.Time
