@@ -19,6 +19,7 @@ import (
 
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
+	"github.com/berthd/berth/agent/internal/balancer"
 	"github.com/berthd/berth/agent/internal/chassis"
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
@@ -47,6 +48,7 @@ type Agent struct {
 	catalog   *discovery.Catalog
 	resources *resources.Cache
 	telemetry *telemetry.Reporter
+	balancers *balancer.Manager
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
 	pools     *manager.Manager
@@ -109,6 +111,7 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
+	a.balancers = balancer.New(balancer.Config{Resources: a.resources, Catalog: a.catalog, Node: a.node.Load, Submit: a.telemetry.Submit, Log: a.log})
 	a.pools = a.newPools()
 	volumes.UsePools(a.pools)
 	a.hostPorts.permanent = cfg.ServerPorts

@@ -5,7 +5,7 @@ import (
 )
 
 // hooks returns the allocation hooks that change the host, in setup order: volumes, network,
-// devices.
+// devices, load balancers.
 func (a *Agent) hooks() []hook.Hook {
-	return []hook.Hook{a.volumes, a.network, a.devices.Manager}
+	return []hook.Hook{a.volumes, a.network, a.devices.Manager, a.balancers}
 }

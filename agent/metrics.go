@@ -45,7 +45,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry.MustRegister(usageCollector{a.runner}, panics.Collector(panics.Runner, panics.Session, panics.Controller))
 	registry.MustRegister(controller.Collectors()...)
 	registry.MustRegister(ovn.Restarts)
-	registry.MustRegister(a.pools)
+	registry.MustRegister(a.pools, a.balancers)
 	if a.cfg.Devices != nil {
 		registry.MustRegister(a.devices.Manager)
 	}

@@ -65,6 +65,9 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	n := a.buildNode(reading, infos)
 	maps.Copy(n.Attributes, storages)
 	maps.Copy(n.Attributes, a.network.Attributes())
+	if n.Attributes["driver.exec"] == "true" { // replicas are exec tasks
+		maps.Copy(n.Attributes, a.balancers.Attributes(ctx))
+	}
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
 	if old := a.node.Load(); old != nil { // readNetwork maintains these

@@ -30,6 +30,10 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.OVN.external":           true, // Berth runs OVN
 	"berth.v1.Task.identity":          true, // no identity token
 
+	"berth.v1.Listener.tls":   true, // plain text
+	"berth.v1.Route.redirect": true, // forward
+	"berth.v1.Route.rewrite":  true, // forward unchanged
+
 	"berth.v1.VolumeRequest.per_instance": true, // the volume must exist
 	"berth.v1.VolumeSpec.snapshot":        true, // no scheduled snapshots
 	"berth.v1.VolumeSpec.backup":          true, // no scheduled backups

@@ -31,7 +31,7 @@ overrides:
   deb:
     depends: [passwd | systemd]
     recommends: [ca-certificates, containerd, containernetworking-plugins, iptables]
-    suggests: [git, qemu-system, qemu-utils, openvswitch-switch, ovn-central, ovn-host, xfsprogs, restic, ceph-common, qemu-block-extra]
+    suggests: [git, qemu-system, qemu-utils, openvswitch-switch, ovn-central, ovn-host, xfsprogs, restic, ceph-common, qemu-block-extra, haproxy]
   rpm:
     depends: [(shadow-utils or systemd)]
-    suggests: [git, qemu-kvm, qemu-img, openvswitch, ovn-central, ovn-host]
+    suggests: [git, qemu-kvm, qemu-img, openvswitch, ovn-central, ovn-host, haproxy]

@@ -56,7 +56,7 @@ func Run(ctx context.Context, cfg *config.Config) []Result {
 		uid: os.Geteuid(), root: os.DirFS("/"), lookPath: exec.LookPath, cgroups: probeCgroups, adjtimex: unix.Adjtimex,
 		kvm: func() accel.Result { return accel.Probe(ctx, "") },
 	}
-	return slices.Concat(h.check(cfg), checkPorts(ctx, cfg), checkOVN(ctx, cfg))
+	return slices.Concat(h.check(cfg), checkPorts(ctx, cfg), checkOVN(ctx, cfg), checkHAProxy(ctx, cfg))
 }
 
 func probeCgroups() (version string, missing []string, err error) {

@@ -1,0 +1,21 @@
+-- The global log is the agent's wake socket. HAProxy does not copy debug messages to stderr.
+core.register_action("wake", { "http-req", "tcp-req" }, function()
+  core.log(core.debug, "wake")
+end)
+
+local function now_ms()
+  local now = core.now()
+  return now.sec * 1000 + now.usec // 1000
+end
+
+-- Waits until the backend has a server, the worker is stopping, or the timeout has passed.
+core.register_action("hold", { "http-req", "tcp-req" }, function(txn, backend, timeout_ms)
+  local deadline = now_ms() + tonumber(timeout_ms)
+  while txn.f:nbsrv(backend) == 0 and now_ms() < deadline do
+    local stopping = txn.f:stopping()
+    if stopping == true or stopping == 1 then
+      return
+    end
+    core.msleep(20)
+  end
+end, 2)

@@ -1,0 +1,201 @@
+package haproxy
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	challengePath = "/.well-known/acme-challenge/"
+	// requestTimeoutMillis bounds the wait for a request's headers or a TLS ClientHello.
+	requestTimeoutMillis = 30_000
+	// clientTable is a table of up to 100,000 client addresses.
+	clientTable = "stick-table type ipv6 size 100k expire 10s store"
+)
+
+func isHTTP(l *berthv1.Listener) bool { return l.GetProtocol() == "http" }
+
+// rule returns the keyword of a listener's request rules.
+func rule(l *berthv1.Listener) string {
+	if isHTTP(l) {
+		return "http-request"
+	}
+	return "tcp-request content"
+}
+
+func mode(l *berthv1.Listener) string {
+	if isHTTP(l) {
+		return "http"
+	}
+	return "tcp"
+}
+
+func frontendName(l *berthv1.Listener) string { return fmt.Sprintf("%s%d", mode(l), l.GetPort()) }
+
+func routeName(l *berthv1.Listener, i int) string { return fmt.Sprintf("%s_%d", frontendName(l), i) }
+
+// listener renders two frontends with the same routes. Clients connect to the first. The second is a
+// Unix socket that always leads to the newest worker: it receives released requests, and those that
+// reach an old worker, whose servers can no longer be changed.
+func (r *renderer) listener(l *berthv1.Listener) {
+	var binds []string
+	for _, address := range r.in.Binds {
+		if uint32(address.Port()) == l.GetPort() {
+			binds = append(binds, r.bindAddress(address))
+		}
+	}
+	if len(binds) == 0 {
+		return
+	}
+	name := frontendName(l)
+	r.config.Listeners[name] = l.GetName()
+	r.section("frontend %s", name)
+	for _, bind := range binds {
+		r.line("bind %s%s", bind, r.bindOptions(l))
+	}
+	if limit := l.GetMaxClientConnections(); limit > 0 {
+		stage := "connection"
+		if l.GetAcceptProxy() {
+			stage = "session" // after the PROXY header
+		}
+		r.line("%s conn_cur", clientTable)
+		r.line("tcp-request %s track-sc0 src", stage)
+		r.line("tcp-request %s reject if { sc0_conn_cur gt %d }", stage, limit)
+	}
+	r.frontend(l, "ssl_fc_sni")
+
+	r.section("frontend %s_inner", name)
+	r.line("bind unix@%s.sock mode 666 accept-proxy", name)
+	r.frontend(l, "fc_pp_authority")
+
+	r.section("backend %s_newest", name)
+	r.handOver(l)
+	for i, route := range l.GetRoutes() {
+		r.route(l, routeName(l, i), route)
+	}
+	if isHTTP(l) {
+		r.section("backend %s_unrouted", name)
+		r.line("mode http")
+		r.line(`http-request return status 404 content-type text/plain string "No route matches the request.\n"`)
+	}
+}
+
+func (r *renderer) bindOptions(l *berthv1.Listener) (options string) {
+	if l.GetAcceptProxy() {
+		options = " accept-proxy"
+	}
+	if l.GetTls() == nil {
+		return options
+	}
+	var list []byte
+	for _, c := range r.in.Status.GetCertificates() {
+		if pem := r.in.Certificates[c.GetVariable()]; c.GetListener() == l.GetName() && pem != "" {
+			list = append(list, r.file(".pem", []byte(pem))+"\n"...)
+		}
+	}
+	if list == nil {
+		r.fail(fmt.Errorf("listener %.80q has no certificate", l.GetName()))
+	}
+	options += " ssl crt-list " + r.file(".list", list)
+	if isHTTP(l) {
+		options += " alpn h2,http/1.1"
+	}
+	return options
+}
+
+// frontend renders the routing of a listener. sni fetches the server name of a terminated TLS connection.
+func (r *renderer) frontend(l *berthv1.Listener, sni string) {
+	name, idle := frontendName(l), millis(l.GetIdleTimeout())
+	r.line("mode %s", mode(l))
+	r.line("maxconn %d", l.GetMaxConnections())
+	r.line("timeout client %d", idle)
+	host := sni
+	switch l.GetProtocol() {
+	case "http":
+		host = "req.fhdr(host),field(1,:)"
+		r.line("timeout http-keep-alive %d", idle)
+		r.line("timeout http-request %d", min(idle, requestTimeoutMillis))
+	case "tls":
+		host = "req.ssl_sni"
+		r.line("tcp-request inspect-delay %d", min(idle, requestTimeoutMillis))
+		r.line("tcp-request content reject unless { req.ssl_hello_type 1 }")
+	}
+	if r.in.Spec.GetAccessLog() || slices.ContainsFunc(l.GetRoutes(), func(route *berthv1.Route) bool { return route.GetHost() != "" }) {
+		r.line("%s set-var(txn.host) %s,lower,rtrim(.)", rule(l), host)
+	}
+	if r.in.Spec.GetAccessLog() {
+		r.accessLog(l)
+	}
+	if thumbprint := r.in.Status.GetAcmeThumbprint(); thumbprint != "" && isHTTP(l) && l.GetTls() == nil {
+		r.line(`http-request return status 200 content-type text/plain lf-string %%[path,field(4,/)].%s if { path_beg %s } { path,bytes(%d) -m reg ^[A-Za-z0-9_-]+$ }`,
+			r.value(thumbprint), challengePath, len(challengePath))
+	}
+	r.line("use_backend %s_newest if { stopping } { var(%s) -m bool }", name, replacedVariable)
+	for i, route := range l.GetRoutes() {
+		backend := routeName(l, i)
+		matches := r.conditions(backend, route)
+		if route.GetRedirect() == nil {
+			r.line("use_backend %s if%s { nbsrv(%s) eq 0 }", Backend{Name: backend}.HoldName(), matches, backend)
+		}
+		if matches == "" {
+			r.line("default_backend %s", backend)
+			return
+		}
+		r.line("use_backend %s if%s", backend, matches)
+	}
+	if isHTTP(l) {
+		r.line("default_backend %s_unrouted", name)
+	}
+}
+
+// conditions declares the ACLs of a route, and returns their names, each after a space.
+func (r *renderer) conditions(backend string, route *berthv1.Route) (names string) {
+	acl := func(suffix, format string, args ...any) {
+		r.line("acl %s_%s %s", backend, suffix, fmt.Sprintf(format, args...))
+		names += " " + backend + "_" + suffix
+	}
+	if domain, wildcard := strings.CutPrefix(route.GetHost(), "*."); wildcard {
+		acl("host", "var(txn.host),hex -m end %s", r.pattern("."+domain))
+	} else if domain != "" {
+		acl("host", "var(txn.host) -m bin %s", r.pattern(domain))
+	}
+	if prefix := pathPrefix(route); prefix != "" {
+		acl("path", "path,bytes(0,%d),concat(/),bytes(0,%[1]d) -m bin %s", len(prefix)+1, r.pattern(prefix+"/"))
+	}
+	for i, header := range slices.Sorted(maps.Keys(route.GetHeaders())) {
+		acl(fmt.Sprint("header", i), "req.fhdr(%s) -m bin %s", r.name(header), r.pattern(route.GetHeaders()[header]))
+	}
+	return names
+}
+
+func pathPrefix(route *berthv1.Route) string { return strings.TrimSuffix(route.GetPath(), "/") }
+
+// accessLog logs to the task's stdout. Even escaped, a line fits in the 4 KiB that a pipe keeps together.
+func (r *renderer) accessLog(l *berthv1.Listener) {
+	fields := `"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","listener":"` + r.value(r.name(strings.Trim(l.GetName(), "()"))) +
+		`","client":"%ci","host":"%[var(txn.host),bytes(0,128),json(ascii)]"`
+	if isHTTP(l) {
+		r.line("http-request set-var(txn.path) path,bytes(0,400)")
+		fields += `,"method":"%[capture.req.method,bytes(0,16),json(ascii)]","path":"%[var(txn.path),json(ascii)]","status":%ST,"duration_ms":%Ta`
+	} else {
+		fields += `,"duration_ms":%Tt`
+	}
+	r.line("log stdout len 4095 format raw local0")
+	r.line(`log-format '{%s,"route":"%%b","instance":"%%s","bytes_in":%%U,"bytes_out":%%B,"termination":"%%ts"}'`, fields)
+}
+
+// handOver ends a backend that passes its requests to the newest worker, which also logs them.
+func (r *renderer) handOver(l *berthv1.Listener) {
+	r.line("mode %s", mode(l))
+	r.line("timeout tunnel %d", millis(l.GetIdleTimeout()))
+	r.line("%s set-log-level silent", rule(l))
+	if isHTTP(l) {
+		r.line("option http-server-close")
+		r.line("http-reuse never")
+	}
+	r.line("server %s unix@%s.sock send-proxy-v2 proxy-v2-options authority", HandOverServer, frontendName(l))
+}

@@ -1,0 +1,174 @@
+package haproxy
+
+import (
+	_ "embed" // for hold.lua
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+//go:embed hold.lua
+var holdScript []byte
+
+const (
+	// nobody is the user and group of the workers.
+	nobody = 65534
+	// maxReloads is how many reloads an old worker with open connections survives.
+	maxReloads = 50
+	// replacedVariable is set in a worker before a reload. It distinguishes that from a shutdown.
+	replacedVariable = "proc.replaced"
+)
+
+// Input determines a replica's configuration.
+type Input struct {
+	// Spec must have its defaults.
+	Spec   *berthv1.LoadBalancer
+	Status *berthv1.LoadBalancerStatus
+	// Salt is the same on all replicas, and unknown to clients.
+	Salt string
+	// Network is the replica's tenant network, if it has one.
+	Network string
+	// Binds are the addresses to listen on, for the ports that Ports returns.
+	Binds []netip.AddrPort
+	// Health is the address that ReplicaCheck probes, if valid.
+	Health netip.AddrPort
+	// Instances is indexed by service.
+	Instances map[string][]*berthv1.ServiceInstance
+	// Certificates holds the chain and key in PEM form for each variable in Status.
+	Certificates map[string]string
+	// Root reports whether HAProxy starts as root, so that its workers must drop privileges.
+	Root bool
+}
+
+// Config is a rendered configuration.
+type Config struct {
+	// ID changes whenever a change needs a reload. Info reports the ID of a running worker.
+	ID string
+	// Text is the content of ConfigFile.
+	Text string
+	// Files holds the files that Text refers to. A name always has the same content.
+	Files    map[string][]byte
+	Backends []Backend
+	// Listeners maps the names of frontends to those of their listeners.
+	Listeners map[string]string
+}
+
+// Backend is a route that forwards.
+type Backend struct {
+	Name    string
+	Route   *berthv1.Route
+	HTTP    bool
+	Servers []Server
+}
+
+// HoldName returns the name of the HAProxy backend in which the route's requests wait while it has no
+// server. Its only server takes the released requests back to the listener.
+func (b Backend) HoldName() string { return b.Name + "_hold" }
+
+// standbyVariable is true while a server is a standby instance.
+func (b Backend) standbyVariable() string { return "proc.standby_" + b.Name }
+
+func (b Backend) hasStandby() bool {
+	return slices.ContainsFunc(b.Servers, func(s Server) bool { return s.Standby })
+}
+
+// renderer renders one Input.
+type renderer struct {
+	writer
+	in     *Input
+	config *Config
+}
+
+// Render returns the configuration for an input. All its paths are relative to the working directory.
+func Render(in *Input) (*Config, error) {
+	r := &renderer{in: in, config: &Config{Files: map[string][]byte{}, Listeners: map[string]string{}}}
+	listeners := withACMEListener(in.Spec.GetListeners())
+	for _, l := range listeners {
+		r.listener(l)
+	}
+	if in.Health.IsValid() {
+		r.section("frontend health")
+		r.line("mode http")
+		r.line("bind %s", r.bindAddress(in.Health))
+		r.line("maxconn 16")
+		r.line("timeout client 5s")
+		r.line("no option idle-close-on-response")
+		r.line("http-request return status 200")
+	}
+	proxies := r.text.String()
+	r.text.Reset()
+	r.global(listeners)
+	r.config.ID = digest(r.static.String())
+	r.line("description %s", r.config.ID)
+	r.section("defaults")
+	r.line("option idle-close-on-response")
+	r.line("option dontlognull")
+	r.line("timeout connect 5s")
+	r.line("timeout server 2d")
+	r.config.Text = r.text.String() + proxies
+	if r.err != nil {
+		return nil, r.err
+	}
+	return r.config, nil
+}
+
+func (r *renderer) global(listeners []*berthv1.Listener) {
+	connections := 64
+	for _, l := range listeners {
+		connections += 2 * int(l.GetMaxConnections()) // a released request has a second connection
+	}
+	r.section("global")
+	r.line("maxconn %d", connections)
+	r.line("no strict-limits")
+	r.line("nbthread %d", min(max(1, (r.in.Spec.GetCpuMilli()+999)/1000), 64))
+	r.line("mworker-max-reloads %d", maxReloads)
+	r.line("stats socket unix@%s mode 600 level admin", AdminSocket)
+	r.line("stats timeout 24d")
+	r.line("stats maxconn 32")
+	r.line("log unix@%s format raw local0 debug", WakeSocket)
+	r.line("lua-load-per-thread %s", r.file(".lua", holdScript))
+	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")
+	if r.in.Root {
+		r.line("uid %d", nobody)
+		r.line("gid %d", nobody)
+	}
+	for _, b := range r.config.Backends {
+		r.dynamic("set-var %s bool(%t)", b.standbyVariable(), b.hasStandby())
+	}
+}
+
+// FilePrefix starts the names in Config.Files.
+const FilePrefix = "file-"
+
+// file adds a file and returns its name.
+func (r *renderer) file(extension string, content []byte) string {
+	name := FilePrefix + digest(string(content)) + extension
+	r.config.Files[name] = content
+	return name
+}
+
+// bindAddress returns the arguments of bind for an address that the host need not have yet.
+func (r *renderer) bindAddress(address netip.AddrPort) string {
+	if address.Addr().Zone() != "" {
+		r.fail(fmt.Errorf("cannot listen on %.80q: the address has a zone", address))
+	}
+	return address.String() + " transparent"
+}
+
+// withACMEListener adds a listener for HTTP-01 challenges if one is needed. It redirects other requests.
+func withACMEListener(listeners []*berthv1.Listener) []*berthv1.Listener {
+	i := slices.IndexFunc(listeners, func(l *berthv1.Listener) bool { return l.GetTls().GetAcme() })
+	if i < 0 || slices.ContainsFunc(listeners, func(l *berthv1.Listener) bool { return l.GetPort() == acmePort }) {
+		return listeners
+	}
+	return append(slices.Clone(listeners), &berthv1.Listener{
+		Name: "(acme)", Port: acmePort, Protocol: "http", MaxConnections: 256, IdleTimeout: durationpb.New(10 * time.Second),
+		AcceptProxy: listeners[i].GetAcceptProxy(),
+		Routes:      []*berthv1.Route{{Redirect: &berthv1.RouteRedirect{Scheme: "https", Port: listeners[i].GetPort(), Status: 308}}},
+	})
+}

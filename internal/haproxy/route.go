@@ -1,0 +1,190 @@
+package haproxy
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func scheme(l *berthv1.Listener) string {
+	if l.GetTls() != nil {
+		return "https"
+	}
+	return "http"
+}
+
+// refuse returns a rule that answers with an error, or closes a TCP connection.
+func refuse(l *berthv1.Listener, status int, message string) string {
+	if !isHTTP(l) {
+		return "tcp-request content reject"
+	}
+	return fmt.Sprintf(`http-request return status %d content-type text/plain string "%s\n" hdr retry-after 1`, status, message)
+}
+
+// route renders the backends of a route.
+func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route) {
+	r.section("backend %s", name)
+	r.line("mode %s", mode(l))
+	if limit := route.GetRateLimit(); limit > 0 {
+		// Refused requests do not count, so a client that sends too many still gets its share.
+		r.line("%s gpc0_rate(1s)", clientTable)
+		r.line("%s track-sc1 src", rule(l))
+		r.line("%s if { sc1_gpc0_rate ge %d }", refuse(l, 429, "Too many requests."), limit)
+		r.line("%s sc-inc-gpc0(1)", rule(l))
+	}
+	if route.GetRedirect() != nil {
+		r.redirect(l, route)
+		return
+	}
+	servers, err := r.in.servers(route)
+	r.fail(err)
+	b := Backend{Name: name, Route: route, HTTP: isHTTP(l), Servers: servers}
+	r.config.Backends = append(r.config.Backends, b)
+	r.line("%s lua.wake if { var(%s) -m bool }", rule(l), b.standbyVariable())
+	r.balance(route)
+	r.line("timeout connect %d", millis(route.GetConnectTimeout()))
+	r.line("timeout queue %d", millis(route.GetTimeout()))
+	r.line("timeout tunnel %d", millis(l.GetIdleTimeout()))
+	r.line("retries %d", route.GetRetries())
+	r.line("option redispatch 1")
+	if b.HTTP {
+		r.forwardHTTP(l, route)
+	}
+	if options := b.serverOptions(); options != "" {
+		r.line("#%s", options) // a change needs a reload
+	}
+	for _, s := range servers {
+		r.dynamic("server %s", b.serverArguments(s))
+	}
+	r.hold(l, b)
+}
+
+func (b Backend) serverOptions() (options string) {
+	if limit := b.Route.GetMaxInstanceRequests(); limit > 0 {
+		options += fmt.Sprintf(" maxconn %d", limit)
+	}
+	if b.HTTP && b.Route.GetBackendProtocol() == "http2" {
+		options += " proto h2"
+	}
+	return options + map[string]string{"v1": " send-proxy", "v2": " send-proxy-v2"}[b.Route.GetProxyProtocol()]
+}
+
+// serverArguments describes a server in the configuration and to the runtime API. HAProxy 2.6 needs the
+// explicit ID to put an added server on the hash ring.
+func (b Backend) serverArguments(s Server) string {
+	return fmt.Sprintf("%s %s id %d weight %d%s", s.Name, s.Address, s.ID, s.Weight, b.serverOptions())
+}
+
+func (r *renderer) balance(route *berthv1.Route) {
+	switch route.GetBalance() {
+	case "least-connections":
+		r.line("balance leastconn")
+	case "hash":
+		if header, ok := strings.CutPrefix(route.GetHash(), "header:"); ok {
+			r.line("balance hdr(%s)", r.name(header))
+		} else if route.GetHash() == "path" {
+			r.line("balance uri path-only")
+		} else {
+			r.line("balance source")
+		}
+		r.line("hash-type consistent")
+	default:
+		r.line("balance roundrobin")
+	}
+}
+
+func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
+	r.line("timeout server %d", millis(route.GetTimeout()))
+	if route.GetRetries() > 0 {
+		r.line("retry-on conn-failure empty-response")
+		r.line("http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }")
+	}
+	r.line("http-request del-header x-forwarded- -m beg")
+	r.line("http-request del-header forwarded")
+	r.line("http-request del-header x-real-ip")
+	r.line("http-request add-header x-forwarded-proto %s", scheme(l))
+	r.line("http-request add-header x-forwarded-for %%[src]")
+	rewrite := route.GetRewrite()
+	r.replacePrefix(route, rewrite.GetPath())
+	if host := rewrite.GetHost(); host != "" {
+		r.line("http-request set-header x-forwarded-host %%[req.fhdr(host)]")
+		r.line("http-request set-header host %s", r.value(host))
+	}
+	r.setHeaders("http-request", rewrite.GetRequestHeaders())
+	r.setHeaders("http-response", rewrite.GetResponseHeaders())
+	if route.GetStickyCookie() != "" {
+		r.stickyCookie(l, route)
+	}
+}
+
+func (r *renderer) setHeaders(keyword string, headers map[string]string) {
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		if headers[name] == "" {
+			r.line("%s del-header %s", keyword, r.name(name))
+		} else {
+			r.line("%s set-header %s %s", keyword, r.name(name), r.value(headers[name]))
+		}
+	}
+}
+
+// stickyCookie stores the server's name in a cookie. HAProxy's own cookies do not work for servers
+// that the runtime API adds.
+func (r *renderer) stickyCookie(l *berthv1.Listener, route *berthv1.Route) {
+	name, attributes := r.name(route.GetStickyCookie()), "; HttpOnly; SameSite=Lax"
+	if l.GetTls() != nil {
+		attributes += "; Secure"
+	}
+	path := cmp.Or(pathPrefix(route), "/")
+	if strings.Contains(path, ";") { // not allowed in an attribute
+		path = "/"
+	}
+	r.line("http-request set-var(txn.sticky) req.cook(%s)", name)
+	r.line("use-server %%[var(txn.sticky)] if { var(txn.sticky) -m found }")
+	r.line("http-response add-header set-cookie %s=%%s%s unless { srv_name,strcmp(txn.sticky) eq 0 }", name, r.value("; Path="+path+attributes))
+}
+
+// replacePrefix replaces the route's path prefix, unless replacement is empty.
+func (r *renderer) replacePrefix(route *berthv1.Route, replacement string) {
+	if replacement == "" {
+		return
+	}
+	r.line("http-request set-var(txn.rest) path,bytes(%d)", len(pathPrefix(route)))
+	r.line("http-request set-path %s", r.value(replacement))
+	r.line("http-request set-path %s%%[var(txn.rest)] if { var(txn.rest) -m len gt 0 }", r.value(strings.TrimSuffix(replacement, "/")))
+}
+
+func (r *renderer) redirect(l *berthv1.Listener, route *berthv1.Route) {
+	to := route.GetRedirect()
+	r.replacePrefix(route, to.GetPath())
+	r.line("http-request set-var(txn.name) 'req.fhdr(host),regsub(:[0-9]*$,)'")
+	host, port, target := cmp.Or(r.value(to.GetHost()), "%[var(txn.name)]"), "", cmp.Or(to.GetScheme(), scheme(l))
+	switch {
+	case to.GetPort() == 0 && target == scheme(l):
+		r.line("http-request set-var(txn.port) 'req.fhdr(host),regsub(^.*:,:)' if { req.fhdr(host) -m reg :[0-9]+$ }")
+		port = "%[var(txn.port)]"
+	case to.GetPort() != 0 && to.GetPort() != map[string]uint32{"http": 80, "https": 443}[target]:
+		port = fmt.Sprintf(":%d", to.GetPort())
+	}
+	r.line("http-request redirect code %d location %s://%s%s%%[pathq]", to.GetStatus(), r.value(target), host, port)
+}
+
+// hold renders the backend in which requests wait for a server.
+func (r *renderer) hold(l *berthv1.Listener, b Backend) {
+	timeout := millis(b.Route.GetHoldTimeout())
+	r.section("backend %s", b.HoldName())
+	if b.HTTP {
+		r.line("option abortonclose")
+	} else {
+		r.line("tcp-request inspect-delay %d", timeout+1000) // a Lua action can sleep only until then
+	}
+	r.line("%s lua.wake", rule(l))
+	r.line("%s set-var(txn.released) srv_conn(%s/%s)", rule(l), b.HoldName(), HandOverServer)
+	r.line("%s if { be_conn,sub(txn.released) gt %d }", refuse(l, 503, "Too many requests are waiting for an instance."), b.Route.GetMaxHeld())
+	r.line("%s lua.hold %s %d", rule(l), b.Name, timeout)
+	r.line("%s if { nbsrv(%s) eq 0 } !{ stopping }", refuse(l, 503, "No instance is ready."), b.Name)
+	r.handOver(l)
+}

@@ -1,0 +1,130 @@
+package haproxy
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// BackendRow is the Key.Server of a backend's own row.
+const BackendRow = "BACKEND"
+
+// HandOverServer is the server of the backend that Backend.HoldName returns.
+const HandOverServer = "newest"
+
+// Key names a row of statistics.
+type Key struct{ Proxy, Server string }
+
+// Stat is a row of statistics. Its counters start when the worker does.
+type Stat struct {
+	Enabled bool
+	Weight  int
+	// Active and Queued are the requests or connections in progress, and those that wait for a free server.
+	Active, Queued uint64
+	// Started counts requests or connections. For a server it counts attempts, including Retried ones.
+	Started, Retried uint64
+	// Responses counts by status class: index 0 is 1xx.
+	Responses [5]uint64
+	// Failed counts failed connections, timeouts and invalid responses.
+	Failed uint64
+	// ResponseTime is a moving average over 1024 requests, in whole milliseconds.
+	ResponseTime time.Duration
+}
+
+// Stats returns the statistics of the worker with a process ID, or of the newest one if pid is 0.
+func (c Client) Stats(ctx context.Context, pid int) (map[Key]Stat, error) {
+	socket, command := AdminSocket, "show stat"
+	if pid != 0 {
+		socket, command = MasterSocket, fmt.Sprintf("@!%d show stat", pid)
+	}
+	answer, err := c.ask(ctx, socket, command)
+	if err != nil {
+		return nil, err
+	}
+	return parseStats(answer)
+}
+
+// parseStats reads CSV. No field of a rendered configuration needs quoting.
+func parseStats(text string) (map[Key]Stat, error) {
+	header, rows, _ := strings.Cut(text, "\n")
+	if !strings.HasPrefix(header, "# pxname,svname,") {
+		return nil, fmt.Errorf("unexpected answer to show stat: %.80q", text)
+	}
+	columns, stats := map[string]int{}, map[Key]Stat{}
+	for i, name := range strings.Split(header, ",") {
+		columns[name] = i
+	}
+	for row := range strings.Lines(rows) {
+		fields := strings.Split(row, ",")
+		if len(fields) <= strings.Count(header, ",") {
+			return nil, fmt.Errorf("truncated answer to show stat: %.80q", row)
+		}
+		number := func(name string) uint64 {
+			n, _ := strconv.ParseUint(fields[columns[name]], 10, 64) // empty where it does not apply
+			return n
+		}
+		stats[Key{fields[0], fields[1]}] = Stat{
+			Enabled: !strings.HasPrefix(fields[columns["status"]], "MAINT"), Weight: int(number("weight")),
+			Active: number("scur"), Queued: number("qcur"), Started: number("stot"), Retried: number("wretr") + number("wredis"),
+			Responses:    [5]uint64{number("hrsp_1xx"), number("hrsp_2xx"), number("hrsp_3xx"), number("hrsp_4xx"), number("hrsp_5xx")},
+			Failed:       number("econ") + number("eresp") + number("wredis"),
+			ResponseTime: time.Duration(number("rtime")) * time.Millisecond,
+		}
+	}
+	return stats, nil
+}
+
+// Sync makes the newest worker's servers match a configuration with the same ID, and returns the number
+// of disabled servers. Servers are never deleted: HAProxy 2.6 may still refer to a deleted one.
+func (c Client) Sync(ctx context.Context, config *Config) (disabled int, err error) {
+	stats, err := c.Stats(ctx, 0)
+	if err != nil {
+		return 0, err
+	}
+	backends := map[string]bool{}
+	for _, b := range config.Backends {
+		backends[b.Name] = true
+		if err := c.setVariable(ctx, b.standbyVariable(), b.hasStandby()); err != nil {
+			return 0, err
+		}
+		for _, s := range b.Servers {
+			key := Key{b.Name, s.Name}
+			stat, exists := stats[key]
+			if err := c.enable(ctx, b, s, stat, exists); err != nil {
+				return 0, err
+			}
+			delete(stats, key)
+		}
+	}
+	// Disabling comes last, so that a route whose instances are all replaced never has none.
+	for key, stat := range stats {
+		if !backends[key.Proxy] || key.Server == BackendRow {
+			continue
+		}
+		if disabled++; stat.Enabled {
+			if err := c.change(ctx, "disable server %s/%s", key.Proxy, key.Server); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return disabled, nil
+}
+
+func (c Client) enable(ctx context.Context, b Backend, s Server, stat Stat, exists bool) error {
+	if !exists {
+		// The answer is a message even on success. If the server is missing, enabling it fails.
+		if _, err := c.ask(ctx, AdminSocket, "add server "+b.Name+"/"+b.serverArguments(s)); err != nil {
+			return err
+		}
+	} else if stat.Weight != s.Weight {
+		if err := c.change(ctx, "set server %s/%s weight %d", b.Name, s.Name, s.Weight); err != nil {
+			return err
+		}
+	}
+	if stat.Enabled {
+		return nil
+	}
+	return c.change(ctx, "enable server %s/%s", b.Name, s.Name)
+}
