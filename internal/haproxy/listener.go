@@ -73,7 +73,11 @@ func (r *renderer) listener(l *berthv1.Listener) {
 	r.frontend(l, "fc_pp_authority")
 
 	r.section("backend %s_newest", name)
-	r.handOver(l)
+	r.handOver(l, "")
+	if isHTTP(l) {
+		r.line("server h2 unix@%s.sock send-proxy-v2 proto h2 weight 0", name)
+		r.line("use-server h2 if { fc_http_major 2 }")
+	}
 	for i, route := range l.GetRoutes() {
 		r.route(l, routeName(l, i), route)
 	}
@@ -117,6 +121,7 @@ func (r *renderer) frontend(l *berthv1.Listener, sni string) {
 	switch l.GetProtocol() {
 	case "http":
 		host = "req.fhdr(host),field(1,:)"
+		r.line("option idle-close-on-response")
 		r.line("timeout http-keep-alive %d", idle)
 		r.line("timeout http-request %d", min(idle, requestTimeoutMillis))
 	case "tls":
@@ -189,7 +194,7 @@ func (r *renderer) accessLog(l *berthv1.Listener) {
 }
 
 // handOver ends a backend that passes its requests to the newest worker, which also logs them.
-func (r *renderer) handOver(l *berthv1.Listener) {
+func (r *renderer) handOver(l *berthv1.Listener, serverOptions string) {
 	r.line("mode %s", mode(l))
 	r.line("timeout tunnel %d", millis(l.GetIdleTimeout()))
 	r.line("%s set-log-level silent", rule(l))
@@ -197,5 +202,5 @@ func (r *renderer) handOver(l *berthv1.Listener) {
 		r.line("option http-server-close")
 		r.line("http-reuse never")
 	}
-	r.line("server %s unix@%s.sock send-proxy-v2 proxy-v2-options authority", HandOverServer, frontendName(l))
+	r.line("server %s unix@%s.sock send-proxy-v2 proxy-v2-options authority%s", HandOverServer, frontendName(l), serverOptions)
 }

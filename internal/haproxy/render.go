@@ -97,7 +97,6 @@ func Render(in *Input) (*Config, error) {
 		r.line("bind %s", r.bindAddress(in.Health))
 		r.line("maxconn 16")
 		r.line("timeout client 5s")
-		r.line("no option idle-close-on-response")
 		r.line("http-request return status 200")
 	}
 	proxies := r.text.String()
@@ -106,7 +105,6 @@ func Render(in *Input) (*Config, error) {
 	r.config.ID = digest(r.static.String())
 	r.line("description %s", r.config.ID)
 	r.section("defaults")
-	r.line("option idle-close-on-response")
 	r.line("option dontlognull")
 	r.line("timeout connect 5s")
 	r.line("timeout server 2d")

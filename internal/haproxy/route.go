@@ -63,14 +63,18 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 	r.hold(l, b)
 }
 
+func (b Backend) protocolOption() string {
+	if b.HTTP && b.Route.GetBackendProtocol() == "http2" {
+		return " proto h2"
+	}
+	return ""
+}
+
 func (b Backend) serverOptions() (options string) {
 	if limit := b.Route.GetMaxInstanceRequests(); limit > 0 {
 		options += fmt.Sprintf(" maxconn %d", limit)
 	}
-	if b.HTTP && b.Route.GetBackendProtocol() == "http2" {
-		options += " proto h2"
-	}
-	return options + map[string]string{"v1": " send-proxy", "v2": " send-proxy-v2"}[b.Route.GetProxyProtocol()]
+	return options + b.protocolOption() + map[string]string{"v1": " send-proxy", "v2": " send-proxy-v2"}[b.Route.GetProxyProtocol()]
 }
 
 // serverArguments describes a server in the configuration and to the runtime API. HAProxy 2.6 needs the
@@ -186,5 +190,5 @@ func (r *renderer) hold(l *berthv1.Listener, b Backend) {
 	r.line("%s if { be_conn,sub(txn.released) gt %d }", refuse(l, 503, "Too many requests are waiting for an instance."), b.Route.GetMaxHeld())
 	r.line("%s lua.hold %s %d", rule(l), b.Name, timeout)
 	r.line("%s if { nbsrv(%s) eq 0 } !{ stopping }", refuse(l, 503, "No instance is ready."), b.Name)
-	r.handOver(l)
+	r.handOver(l, b.protocolOption()) // gRPC does not survive HTTP/1.1
 }

@@ -218,7 +218,10 @@ func (l *lab) start() {
 	_, err := l.m.Setup(ctx, task)
 	check(l.t, err)
 	l.process = runHAProxy(l.t, filepath.Join(l.secrets, haproxy.WorkDir), l.output, haproxy.Args()...)
-	l.eventually("HAProxy has loaded its configuration", func() bool { return l.outcome().configID != "" })
+	l.eventually("HAProxy has loaded its configuration", func() bool {
+		_, err := l.runtime().Processes(ctx)
+		return err == nil && l.outcome().configID != ""
+	})
 	if got := l.get("http://" + l.at(7465)); got.status != http.StatusOK {
 		l.t.Fatalf("health: %+v", got)
 	}

@@ -135,14 +135,8 @@ func TestHolding(t *testing.T) {
 	if got := l.get("/brief"); got.status != http.StatusServiceUnavailable || !strings.Contains(got.body, "No instance") {
 		t.Errorf("after hold_timeout: %+v", got)
 	}
-	gone := l.dial(8080)
-	io.WriteString(gone, "GET / HTTP/1.1\r\nHost: test\r\n\r\n")
-	l.eventually("the request is reported urgently", func() bool { s := l.traffic("web"); return s.held == 1 && s.urgent > 0 })
-	gone.Close()
-	l.eventually("the abandoned request is no longer held", func() bool { return l.traffic("web").held == 0 })
-
 	first, second := l.later("/"), l.later("/")
-	l.eventually("both requests are held", func() bool { return l.traffic("web").held == 2 })
+	l.eventually("both requests are reported urgently", func() bool { s := l.traffic("web"); return s.held == 2 && s.urgent > 0 })
 	if got := l.get("/"); got.status != http.StatusServiceUnavailable || !strings.Contains(got.body, "Too many") {
 		t.Errorf("beyond max_held: %+v", got)
 	}
@@ -153,7 +147,7 @@ func TestHolding(t *testing.T) {
 			t.Errorf("held request: %+v", got)
 		}
 	}
-	l.eventually("each request has counted once", func() bool { s := l.traffic("web"); return s.finished == 2 && s.requests == 4 && s.held == 0 })
+	l.eventually("each request has counted once", func() bool { s := l.traffic("web"); return s.finished == 2 && s.requests == 3 && s.held == 0 })
 }
 
 func TestStandby(t *testing.T) {

@@ -38,6 +38,7 @@ func (l *lab) dial(port int) net.Conn {
 // exchange sends text and returns everything that arrives before the connection closes.
 func exchange(t testing.TB, conn net.Conn, text string) string {
 	t.Helper()
+	defer conn.Close()
 	io.WriteString(conn, text)
 	b, err := io.ReadAll(conn)
 	if os.IsTimeout(err) {

@@ -1,0 +1,220 @@
+package haproxy
+
+import (
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"pgregory.net/rapid"
+
+	"github.com/berthd/berth/jobspec"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// fullInput sets every string field that the renderer reads.
+func fullInput() *Input {
+	spec := &berthv1.LoadBalancer{AccessLog: true, Listeners: []*berthv1.Listener{
+		{Name: "web", Port: 8080, MaxClientConnections: 5, Routes: []*berthv1.Route{
+			{Host: "a.test", Path: "/old", Redirect: &berthv1.RouteRedirect{Scheme: "https", Host: "b.test", Path: "/new", Port: 8443}},
+			{
+				Host: "*.test", Path: "/api", Headers: map[string]string{"x-beta": "1"}, Balance: "hash", Hash: "header:x-user", StickyCookie: "lb",
+				Backends:  []*berthv1.RouteBackend{{Service: "web", Tag: "blue"}, {Addresses: []string{"192.0.2.1:80"}}},
+				RateLimit: 5, MaxInstanceRequests: 5, BackendProtocol: "http2", ProxyProtocol: "v2", ArchWeights: map[string]uint32{"amd64": 1},
+				Rewrite: &berthv1.RouteRewrite{
+					Path: "/v2", Host: "inner", RequestHeaders: map[string]string{"x-in": "1"}, ResponseHeaders: map[string]string{"x-out": "1"},
+				},
+			},
+		}},
+		{Name: "pass", Port: 8443, Protocol: "tls", Routes: []*berthv1.Route{{Host: "c.test", Service: "web"}}},
+	}}
+	jobspec.ApplyDefaults(spec)
+	return &Input{
+		Spec: spec, Status: &berthv1.LoadBalancerStatus{AcmeThumbprint: "thumb"},
+		Binds: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:8080"), netip.MustParseAddrPort("[::1]:8443")},
+		Instances: map[string][]*berthv1.ServiceInstance{"web": {
+			{AllocId: "0123abcd-0", Service: "web", Address: "192.0.2.2", Port: 80, Ready: true, Tags: []string{"blue"}, Arch: "amd64"},
+		}},
+	}
+}
+
+// setters returns a function for each string in a message, including the keys of maps, that changes it.
+func setters(m protoreflect.Message) (all []func(change func(string) string)) {
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		f := fields.Get(i)
+		if !m.Has(f) {
+			continue
+		}
+		switch v, text := m.Get(f), f.Kind() == protoreflect.StringKind; {
+		case f.IsMap():
+			v.Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
+				all = append(all, func(change func(string) string) {
+					v.Map().Clear(key)
+					v.Map().Set(protoreflect.ValueOfString(change(key.String())).MapKey(), value)
+				})
+				if f.MapValue().Kind() == protoreflect.StringKind {
+					all = append(all, func(change func(string) string) { v.Map().Set(key, protoreflect.ValueOfString(change(value.String()))) })
+				}
+				return true
+			})
+		case f.IsList():
+			for n := range v.List().Len() {
+				if text {
+					all = append(all, func(change func(string) string) {
+						v.List().Set(n, protoreflect.ValueOfString(change(v.List().Get(n).String())))
+					})
+				} else if f.Message() != nil {
+					all = append(all, setters(v.List().Get(n).Message())...)
+				}
+			}
+		case text:
+			all = append(all, func(change func(string) string) { m.Set(f, protoreflect.ValueOfString(change(v.String()))) })
+		case f.Message() != nil:
+			all = append(all, setters(v.Message())...)
+		}
+	}
+	return all
+}
+
+func (in *Input) setters() []func(func(string) string) {
+	return slices.Concat(setters(in.Spec.ProtoReflect()), setters(in.Status.ProtoReflect()), setters(in.Instances["web"][0].ProtoReflect()))
+}
+
+// word matches the characters that mean nothing to any of HAProxy's parsers.
+var word = regexp.MustCompile(`[A-Za-z0-9_.-]+`)
+
+// checkStructure appends text to one string of an input. Unless the input is then refused, the
+// configuration must have the same keywords and punctuation as with harmless text.
+func checkStructure(t interface{ Fatalf(string, ...any) }, field int, text string) {
+	structure := func(text string) (lines []string, err error) {
+		in := fullInput()
+		all := in.setters()
+		all[field%len(all)](func(old string) string { return old + "x" + text + "x" })
+		config, err := Render(in)
+		if err != nil {
+			return nil, err
+		}
+		for line := range strings.Lines(config.Text) {
+			if keyword, rest, _ := strings.Cut(strings.TrimSpace(line), " "); keyword != "" {
+				lines = append(lines, keyword+" "+word.ReplaceAllString(rest, "w"))
+			}
+		}
+		return lines, nil
+	}
+	got, err := structure(text)
+	if err != nil {
+		return
+	}
+	if want, err := structure("harmless"); err != nil || !slices.Equal(got, want) {
+		t.Fatalf("%q in string %d changes the configuration (%v):\n%s", text, field, err, strings.Join(got, "\n"))
+	}
+}
+
+var syntax = []string{" ", "\n", "\r", "\t", "\x00", "#", `"`, "'", `\`, "$", "${HOME}", "%", "%[src]", "]", ")", "(", ",", "{", " }", " if ", ";", "\n  server a b", "é", "a"}
+
+func TestTextNeverBecomesSyntax(t *testing.T) {
+	for field := range fullInput().setters() {
+		for _, text := range syntax {
+			checkStructure(t, field, text)
+		}
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		checkStructure(t, rapid.IntRange(0, 999).Draw(t, "field"), strings.Join(rapid.SliceOf(rapid.SampledFrom(syntax)).Draw(t, "text"), ""))
+	})
+}
+
+func FuzzRender(f *testing.F) {
+	for i, text := range syntax {
+		f.Add(uint8(i), text)
+	}
+	f.Fuzz(func(t *testing.T, field uint8, text string) { checkStructure(t, int(field), text) })
+}
+
+func FuzzParseStats(f *testing.F) {
+	f.Add("# pxname,svname,scur,status,\nweb,a,1,MAINT,\nweb,BACKEND")
+	f.Fuzz(func(t *testing.T, text string) {
+		if stats, err := parseStats(text); err == nil && len(stats) > strings.Count(text, "\n") {
+			t.Errorf("%d rows in %q", len(stats), text)
+		}
+	})
+}
+
+func TestHAProxyChecksTheConfiguration(t *testing.T) {
+	if _, err := Probe(t.Context(), Path()); err != nil {
+		t.Skip(err)
+	}
+	config, err := Render(fullInput())
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	config.Files[ConfigFile], config.Files["bad.cfg"] = []byte(config.Text), []byte(config.Text+"  nonsense\n")
+	for name, content := range config.Files {
+		os.WriteFile(filepath.Join(dir, name), content, 0o600)
+	}
+	if err := Check(t.Context(), Path(), dir, ConfigFile); err != nil {
+		t.Errorf("%v\n%s", err, config.Text)
+	}
+	if err := Check(t.Context(), Path(), dir, "bad.cfg"); err == nil || !strings.Contains(err.Error(), "nonsense") {
+		t.Errorf("invalid configuration: %v", err)
+	}
+}
+
+func TestOnlyInstancesChangeWithoutReload(t *testing.T) {
+	id := func(change func(*Input)) string {
+		in := fullInput()
+		change(in)
+		config, err := Render(in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return config.ID
+	}
+	base := id(func(*Input) {})
+	if id(func(in *Input) { in.Instances = nil }) != base {
+		t.Error("removing the instances needs a reload")
+	}
+	if id(func(in *Input) { in.Spec.Listeners[0].Routes[1].MaxInstanceRequests++ }) == base {
+		t.Error("an option of the servers changes without a reload")
+	}
+}
+
+func TestInstanceAddresses(t *testing.T) {
+	onNode := &berthv1.ServiceInstance{Address: "192.0.2.1", Port: 80}
+	onTenant := &berthv1.ServiceInstance{Address: "10.1.0.5", Port: 80, Network: "a", Addresses: []*berthv1.TenantAddress{
+		{Network: "a", Address: "10.1.0.5"}, {Network: "b", Address: "10.2.0.5"},
+	}}
+	withoutPort := proto.CloneOf(onNode)
+	withoutPort.Port = 0
+	for _, c := range []struct {
+		network  string
+		instance *berthv1.ServiceInstance
+		want     string
+	}{
+		{"", onNode, "192.0.2.1:80"}, {"b", onTenant, "10.2.0.5:80"}, {"routed", onTenant, "10.1.0.5:80"},
+		{"", onTenant, "invalid AddrPort"}, {"", withoutPort, "invalid AddrPort"},
+	} {
+		if got := (&Input{Network: c.network}).address(c.instance).String(); got != c.want {
+			t.Errorf("%v from network %q: got %s, want %s", c.instance, c.network, got, c.want)
+		}
+	}
+}
+
+func TestUnweightedArchitectureIsTheFallback(t *testing.T) {
+	route := &berthv1.Route{Service: "web", ArchWeights: map[string]uint32{"arm64": 1}}
+	for _, armReady := range []bool{true, false} {
+		in := &Input{Instances: map[string][]*berthv1.ServiceInstance{"web": {
+			{AllocId: "arm", Arch: "arm64", Address: "192.0.2.1", Port: 80, Ready: armReady},
+			{AllocId: "amd", Arch: "amd64", Address: "192.0.2.2", Port: 80, Ready: true},
+		}}}
+		if servers, _ := in.servers(route); len(servers) != 1 || (servers[0].AllocID == "arm") != armReady {
+			t.Errorf("arm64 ready: %t; servers: %v", armReady, servers)
+		}
+	}
+}
