@@ -9,13 +9,13 @@ local function now_ms()
 end
 
 -- Waits until the backend has a server, the worker is stopping, or the timeout has passed.
-core.register_action("hold", { "http-req", "tcp-req" }, function(txn, backend, timeout_ms)
+core.register_action("hold", { "http-req", "tcp-req" }, function(txn, backend, timeout_ms, interval_ms)
   local deadline = now_ms() + tonumber(timeout_ms)
   while txn.f:nbsrv(backend) == 0 and now_ms() < deadline do
     local stopping = txn.f:stopping()
     if stopping == true or stopping == 1 then
       return
     end
-    core.msleep(20)
+    core.msleep(tonumber(interval_ms))
   end
-end, 2)
+end, 3)

@@ -143,8 +143,8 @@ func (r *renderer) frontend(l *berthv1.Listener, sni string) {
 	for i, route := range l.GetRoutes() {
 		backend := routeName(l, i)
 		matches := r.conditions(backend, route)
-		if route.GetRedirect() == nil {
-			r.line("use_backend %s if%s { nbsrv(%s) eq 0 }", Backend{Name: backend}.HoldName(), matches, backend)
+		if route.GetRedirect() == nil { // nbsrv is 0 in a stopping worker, although its servers work
+			r.line("use_backend %s if%s { nbsrv(%s) eq 0 } !{ stopping }", Backend{Name: backend}.HoldName(), matches, backend)
 		}
 		if matches == "" {
 			r.line("default_backend %s", backend)

@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"unicode"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -86,8 +86,13 @@ func (in *Input) setters() []func(func(string) string) {
 	return slices.Concat(setters(in.Spec.ProtoReflect()), setters(in.Status.ProtoReflect()), setters(in.Instances["web"][0].ProtoReflect()))
 }
 
-// word matches the characters that mean nothing to any of HAProxy's parsers.
-var word = regexp.MustCompile(`[A-Za-z0-9_.-]+`)
+// punctuation removes the characters that mean nothing to any of HAProxy's parsers.
+func punctuation(r rune) rune {
+	if r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)) || r == '_' || r == '.' || r == '-' {
+		return -1
+	}
+	return r
+}
 
 // checkStructure appends text to one string of an input. Unless the input is then refused, the
 // configuration must have the same keywords and punctuation as with harmless text.
@@ -102,7 +107,7 @@ func checkStructure(t interface{ Fatalf(string, ...any) }, field int, text strin
 		}
 		for line := range strings.Lines(config.Text) {
 			if keyword, rest, _ := strings.Cut(strings.TrimSpace(line), " "); keyword != "" {
-				lines = append(lines, keyword+" "+word.ReplaceAllString(rest, "w"))
+				lines = append(lines, keyword+" "+strings.Map(punctuation, rest))
 			}
 		}
 		return lines, nil

@@ -178,17 +178,20 @@ func (r *renderer) redirect(l *berthv1.Listener, route *berthv1.Route) {
 
 // hold renders the backend in which requests wait for a server.
 func (r *renderer) hold(l *berthv1.Listener, b Backend) {
-	timeout := millis(b.Route.GetHoldTimeout())
+	timeout, interval := millis(b.Route.GetHoldTimeout()), 20
 	r.section("backend %s", b.HoldName())
 	if b.HTTP {
 		r.line("option abortonclose")
 	} else {
-		r.line("tcp-request inspect-delay %d", timeout+1000) // a Lua action can sleep only until then
+		// In a TCP rule, a sleep that is shorter than the current iteration of HAProxy's event loop loses
+		// its timer, and lasts until the inspection ends.
+		interval = 250
+		r.line("tcp-request inspect-delay %d", timeout+1000)
 	}
 	r.line("%s lua.wake", rule(l))
 	r.line("%s set-var(txn.released) srv_conn(%s/%s)", rule(l), b.HoldName(), HandOverServer)
 	r.line("%s if { be_conn,sub(txn.released) gt %d }", refuse(l, 503, "Too many requests are waiting for an instance."), b.Route.GetMaxHeld())
-	r.line("%s lua.hold %s %d", rule(l), b.Name, timeout)
+	r.line("%s lua.hold %s %d %d", rule(l), b.Name, timeout, interval)
 	r.line("%s if { nbsrv(%s) eq 0 } !{ stopping }", refuse(l, 503, "No instance is ready."), b.Name)
 	r.handOver(l, b.protocolOption()) // gRPC does not survive HTTP/1.1
 }

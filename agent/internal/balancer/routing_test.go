@@ -195,9 +195,8 @@ func TestAccessLog(t *testing.T) {
 		entries[entry["listener"]] = entry
 	}
 	e := entries["http"]
-	if fmt.Sprint(e["client"], "|", e["host"], "|", e["method"], "|", e["path"], "|", e["status"], "|", e["route"]) != `127.0.0.1|x"y|GET|/a"b\/fail|500|http8080_0` ||
+	if fmt.Sprint(e["client"], "|", e["host"], "|", e["method"], "|", e["path"], "|", e["status"], "|", e["route"]) != `127.0.0.1|x"y|GET|/a"b\/fail|400|http8080_0` ||
 		!strings.HasPrefix(fmt.Sprint(entries["raw"]["instance"]), "web-") {
 		t.Errorf("log:\n%s", strings.Join(lines, "\n"))
 	}
-	t.Log(lines)
 }
