@@ -24,7 +24,7 @@ var examples = map[string][]string{
 	"job wait":     {"berth job wait train", "berth job wait -timeout 2h prepare train"},
 	"job list":     {"berth job list", "berth job list -n '*'"},
 	"job plan":     {"berth job plan -var version=1.4 web.hcl"},
-	"job scale":    {"berth job scale web 5", "berth job scale -reason 'sale' shop api 20"},
+	"job scale":    {"berth job scale web 5", "berth job scale -reason 'sale' shop api 20", "berth job scale -status web"},
 	"job revert":   {"berth job revert web", "berth job revert web 3"},
 	"job dispatch": {"berth job dispatch -meta input=a.png -follow convert"},
 	"explain":      {"berth explain training"},

@@ -58,13 +58,17 @@ func (a *app) jobScale() *cobra.Command {
 	var w watchFlags
 	var check checkFlag
 	var reason string
-	var events bool
+	var events, status bool
 	cmd := a.Leaf("scale JOB [GROUP] COUNT", "Change the instance count of a group",
 		"GROUP is optional if the job has one group. If the group has a scaling block, COUNT must be between its min and max.\n"+
-			"`berth job scale -events JOB` shows the last 20 changes of each group.", nil)
+			"An autoscaled group gets the count without a new job version, and the autoscaler continues from it.\n"+
+			"`berth job scale -events JOB` shows the last 20 changes of each group. `berth job scale -status JOB` also shows the autoscaler's decisions and their inputs.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if events && len(args) == 1 {
+		if (events || status) && len(args) == 1 {
 			return nil
+		}
+		if status && len(args) > 1 {
+			return cli.UsageError(cmd, "unexpected argument %q", args[1])
 		}
 		if len(args) < 2 {
 			return cli.UsageError(cmd, "missing argument %s", []string{"JOB", "COUNT"}[len(args)])
@@ -76,6 +80,9 @@ func (a *app) jobScale() *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
+		if status {
+			return a.showScalingStatus(ctx, &o, args[0])
+		}
 		if events {
 			return a.showScalingEvents(ctx, &o, args[0])
 		}
@@ -98,6 +105,7 @@ func (a *app) jobScale() *cobra.Command {
 		return a.followVersion(ctx, c, args[0], r, &o, &w)
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`text` to record with the change")
+	cmd.Flags().BoolVar(&status, "status", false, "show the autoscaler's decisions and their inputs")
 	cmd.Flags().BoolVar(&events, "events", false, "show the scaling history")
 	w.register(cmd)
 	check.register(cmd)

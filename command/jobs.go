@@ -123,6 +123,7 @@ func (a *app) showJob(ctx context.Context, o *cli.Output, name string, long bool
 				return err
 			}
 		}
+		a.printSizing(s)
 		if len(allocs) > 0 {
 			a.Printf("\n")
 			if err := a.PrintAllocs(allocs, long, false); err != nil {

@@ -3,6 +3,7 @@ package jobspec
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -14,14 +15,23 @@ import (
 )
 
 // Diff returns the differences between two jobs in schema order. Either job may be nil. It ignores
-// fields that servers set, and omits default values inside blocks that were added or removed. Both
-// jobs should be canonical; otherwise defaults appear as differences.
+// fields that servers set and the counts of autoscaled groups, and omits default values inside
+// blocks that were added or removed. Both jobs should be canonical; otherwise defaults appear
+// as differences.
 func Diff(before, after *berthv1.Job) []*berthv1.FieldDiff {
 	if before == nil {
 		before = &berthv1.Job{}
 	}
 	if after == nil {
 		after = &berthv1.Job{}
+	}
+	if before.GetName() != "" && slices.ContainsFunc(after.GetGroups(), (*berthv1.Group).Autoscaled) {
+		after = proto.CloneOf(after)
+		for _, g := range after.GetGroups() {
+			if old := before.GroupNamed(g.GetName()); g.Autoscaled() && old != nil {
+				g.Count = old.Count
+			}
+		}
 	}
 	d := &differ{omitDefaults: before.GetName() == "" || after.GetName() == ""}
 	d.message(before.ProtoReflect(), after.ProtoReflect(), "")

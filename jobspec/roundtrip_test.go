@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/text/unicode/norm"
@@ -331,8 +332,32 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 	}
 	if s := group.Scaling; s != nil {
 		s.Min, s.Max = 0, 1000000
+		g.autoscaling(job, group)
 		if runsOnEveryNode(job.Type) {
 			group.Scaling = nil
+		}
+	}
+}
+
+func (g generator) autoscaling(job *berthv1.Job, group *berthv1.Group) {
+	s := group.Scaling
+	if job.Type != berthv1.Job_service || job.Gang || group.Gang {
+		s.Targets, s.Schedules = nil, nil
+	}
+	for i, t := range s.Targets {
+		s.Targets[i] = []*berthv1.ScalingTarget{
+			{Metric: "prometheus", Query: "q" + t.Query, PerInstance: rapid.Float64Range(1e-6, 1e15).Draw(g.t, "per_instance")},
+			{Metric: "cpu", Percent: max(t.Percent, 1)},
+		}[i]
+	}
+	for _, schedule := range s.Schedules {
+		schedule.Cron, schedule.TimeZone, schedule.Duration, schedule.Max = "@daily", "Europe/Berlin", durationpb.New(time.Hour), new(uint32(1000000))
+	}
+	for _, d := range []**durationpb.Duration{&s.Stabilization, &s.Warmup, &s.IdleAfter, &s.StopAfter} {
+		if len(s.Targets) < 2 {
+			*d = nil
+		} else if *d != nil {
+			*d = durationpb.New(time.Minute)
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -39,11 +38,7 @@ func (c *checker) launch(job *berthv1.Job) {
 				"cron expression %q: %s", syntax.Clip(expression), err)
 		}
 	}
-	if zone := s.GetTimeZone(); zone != "" {
-		if _, err := time.LoadLocation(zone); err != nil || zone == "Local" {
-			c.add("schedule.time_zone", `use an IANA name, such as "Europe/Berlin" or "UTC"`, "unknown time_zone %q", syntax.Clip(zone))
-		}
-	}
+	c.timeZone(s.GetTimeZone(), "schedule.time_zone")
 	for _, key := range p.GetOptional() {
 		if slices.Contains(p.GetRequired(), key) {
 			c.add("parameters.optional", "", "%q is both required and optional", syntax.Clip(key))
@@ -60,13 +55,15 @@ func (c *checker) groupPolicies(job *berthv1.Job, g *berthv1.Group, path string)
 		count = 1
 	}
 	if s := g.GetScaling(); s != nil {
-		switch {
+		switch lowest, highest := s.Range(); {
 		case runsOnEveryNode(job.GetType()):
 			c.add(path+".scaling", "", "a %s job runs once on every node that fits and cannot be scaled", job.GetType())
 		case s.GetMin() > s.GetMax():
 			c.add(path+".scaling.min", "", "scaling min %d is greater than max %d", s.GetMin(), s.GetMax())
-		case g.Count != nil && (count < s.GetMin() || count > s.GetMax()):
-			c.add(path+".count", "", "count %d is outside the scaling range %d to %d", count, s.GetMin(), s.GetMax())
+		case g.Count != nil && (count < lowest || count > highest):
+			c.add(path+".count", "", "count %d is outside the scaling range %d to %d", count, lowest, highest)
+		default:
+			c.autoscaling(job, g, path+".scaling")
 		}
 	}
 	if g.GetStateful() == nil {

@@ -111,7 +111,7 @@ func (c *checker) perInstance(job *berthv1.Job, g *berthv1.Group, v *berthv1.Vol
 		c.add(at+".size_mib", `set size, such as "10GiB"`, "the volume has no size")
 	case !berthv1.ValidVolumeName(source + "-999"):
 		c.add(at, "set a shorter source", "%q is too long for the names of the instances' volumes", syntax.Clip(source))
-	case max(g.GetCount(), g.GetScaling().GetMax()) > maxInstanceVolumes:
+	case max(g.GetCount(), highestCount(g)) > maxInstanceVolumes:
 		c.add(at, "", "a group with per_instance volumes can have at most %d instances", maxInstanceVolumes)
 	case shared:
 		c.add(at, "set another source", "another group also creates the volumes %s-INDEX", source)

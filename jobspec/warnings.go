@@ -60,6 +60,7 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(s
 		warn(`%s: align has no effect with the topology policy "none"`, where)
 	}
 	policyWarnings(g, where, warn)
+	scalingWarnings(job, g, where, warn)
 	volumeWarnings(job, g, where, warn)
 	trainingWarnings(job, g, where, warn)
 	if d := g.GetOnDisconnect(); g.GetStateful() == nil && d != nil && (d.Replace == nil || d.GetReplace()) {

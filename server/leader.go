@@ -64,6 +64,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"telemetry":           untilCancelled(s.telemetry.Lead),
+		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
 		"vm-backups":          untilCancelled(s.api.RunBackups),
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {

@@ -133,7 +133,7 @@ func (s *Server) newAPI() (err error) {
 	s.api, err = api.New(api.Config{
 		Auth:  s.cfg.Auth,
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
-		Keyring: s.keyring, ExportKeys: s.exportKeys,
+		Keyring: s.keyring, ExportKeys: s.exportKeys, Telemetry: s.telemetry,
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,

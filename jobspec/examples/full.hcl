@@ -155,10 +155,31 @@ job "example" {
       max_unavailable = "50%" # or a number
     }
 
-    # Limits of the count, for berth job scale.
+    # Limits of the count. With a target or a schedule, the autoscaler sets the count.
     scaling {
       min = 1
       max = 10
+
+      stabilization = "5m"  # the count drops only to the largest one needed in this time
+      warmup        = "30s" # a new instance's use does not raise the count
+      idle_after    = "5m"  # while min is 0: time without requests until standby
+      stop_after    = "1h"  # further time until the standby instances stop
+
+      target "cpu" { percent = 70 } # of the request; also "memory" and "gpu"
+      target "requests" { per_instance = 50 } # per second, through load balancers
+      # target "prometheus" {
+      #   query        = "sum(queue_length)"
+      #   per_instance = 100
+      #   source       = "default" # a metrics_source resource
+      # }
+
+      schedule "night" {
+        cron      = "0 22 * * *"
+        duration  = "8h"
+        time_zone = "Europe/Berlin"
+        min       = 0
+        max       = 4
+      }
     }
 
     # Stateful groups have at most one instance per index.

@@ -19,6 +19,7 @@ type admissionStep func(ctx context.Context, view *state.View, job *berthv1.Job)
 var admission = []admissionStep{
 	refusing(checkNamespace),
 	refusing(checkResourceRefs),
+	refusing(checkMetricsSources),
 	refusing(checkAttachments),
 	checkPhysicalAttachments,
 	refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) }),

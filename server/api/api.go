@@ -31,8 +31,10 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/autoscale"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/internal/usage"
 	"github.com/berthd/berth/server/internal/volumes"
@@ -84,6 +86,9 @@ type Config struct {
 	// ExportKeys returns the server's key file. It is required if Keyring has a cluster secret.
 	ExportKeys func() []byte
 
+	// Telemetry holds the leader's measurements. If it is nil, all usage is unknown.
+	Telemetry *telemetry.Store
+
 	// Images stores image contents. If it is nil, images are not supported.
 	Images *images.Store
 
@@ -116,6 +121,8 @@ type API struct {
 	metal      *metal.Controller
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
+	telemetry  *telemetry.Store
+	autoscaler *autoscale.Autoscaler
 	exportKeys func() []byte
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
@@ -164,6 +171,7 @@ func New(c Config) (*API, error) {
 		a.cluster = &trust.Service{Store: c.Store}
 	}
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
+	a.initAutoscaler(c.Telemetry)
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}

@@ -107,7 +107,7 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 			err = cmp.Or(checkResourceRefs(view, to), checkDrivers(view, to))
 		}
 		if err == nil {
-			to, err = applyLimits(ctx, view, to)
+			to, err = applyLimits(ctx, view, withAutoscaledCounts(to, stored))
 		}
 		if err == nil {
 			err = s.a.checkProtectedRevert(ctx, to, stored)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -124,6 +125,7 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 			Evaluation: newestEvaluation(view, job),
 			Deployment: newestDeployment(view, job),
 		}
+		status.Scaling, status.Recommendations = s.a.autoscaler.Decisions(job), s.a.autoscaler.Recommend(job, time.Now())
 		s.a.addChildren(view, status)
 		return status, nil
 	})

@@ -22,6 +22,10 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 	if len(q.GetReason()) > maxReason {
 		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes; the limit is %d", len(q.GetReason()), maxReason)
 	}
+	stored := s.a.store.View().Job(namespaceOf(q), q.GetJob())
+	if g := scaledGroup(stored, q.GetGroup()); g.Autoscaled() && !stored.GetStopped() {
+		return s.scaleAutoscaled(ctx, q, g.GetName())
+	}
 	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored, err := findJob(view, namespaceOf(q), q.GetJob())
 		if err != nil {
@@ -71,7 +75,7 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 
 // keepCounts preserves the current count of each group that has a scaling block and no explicit
 // count, so that berth job run does not undo berth job scale. The count is clamped to the scaling
-// bounds.
+// bounds. An autoscaled group keeps its count in any case.
 func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 	var kept *berthv1.Job
 	for i, g := range sent.GetGroups() {
@@ -90,20 +94,21 @@ func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 		kept.Groups[i].Count = proto.Uint32(min(max(count, g.GetScaling().GetMin()), g.GetScaling().GetMax()))
 	}
 	if kept != nil {
-		return kept
+		job = kept
 	}
-	return job
+	return withAutoscaledCounts(job, stored)
 }
 
 func (s jobService) ListScalingEvents(ctx context.Context, q *berthv1.ListScalingEventsRequest) (*berthv1.ListScalingEventsResponse, error) {
 	ns := namespaceOf(q)
 	topics := []state.Topic{{Table: state.TableJobs, Key: state.JobKey(ns, q.GetJob())}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListScalingEventsResponse, error) {
-		if _, err := findJob(view, ns, q.GetJob()); err != nil {
+		job, err := findJob(view, ns, q.GetJob())
+		if err != nil {
 			return nil, err
 		}
 		events := slices.Collect(view.ScalingEvents(ns, q.GetJob()))
 		slices.SortStableFunc(events, func(a, b *berthv1.ScalingEvent) int { return cmp.Compare(b.GetCreateRevision(), a.GetCreateRevision()) })
-		return &berthv1.ListScalingEventsResponse{Events: events}, nil
+		return &berthv1.ListScalingEventsResponse{Events: events, Decisions: s.a.autoscaler.Decisions(job)}, nil
 	})
 }

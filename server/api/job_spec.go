@@ -34,11 +34,13 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	job.Version = stored.GetVersion() + 1
 	if stored != nil && !stored.GetStopped() && !stored.Failed() && sameSpec(job, stored) {
 		job.Version = stored.GetVersion()
+	} else {
+		job.InheritCounts(stored)
 	}
 	resp := &berthv1.PlanJobResponse{
 		SpecRevision:  stored.GetSpecRevision(),
 		Changes:       job.GetVersion() != stored.GetVersion(),
-		Warnings:      jobspec.Warnings(job),
+		Warnings:      append(jobspec.Warnings(job), ignoredCounts(q.GetJob(), stored)...),
 		NextScheduled: nextRuns(job),
 	}
 	if resp.GetChanges() {
@@ -126,6 +128,9 @@ func clearServerSet(job *berthv1.Job) {
 	m := job.ProtoReflect()
 	for _, field := range serverSet {
 		m.Clear(field)
+	}
+	for _, g := range job.GetGroups() {
+		g.StandbyCount = nil
 	}
 }
 

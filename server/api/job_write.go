@@ -28,13 +28,13 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 		return nil, err
 	}
 	job = limitDefaultPriority(ctx, s.a.store.View(), job, q.GetJob())
-	var diskWarnings []string
+	var warnings []string
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored := view.Job(job.GetNamespace(), job.GetName())
 		if id := q.GetRestoreDiskId(); id != "" {
 			return withRestore(ctx, view, job, stored, id)
 		}
-		diskWarnings = inheritedDiskWarnings(view, stored)
+		warnings = append(inheritedDiskWarnings(view, stored), ignoredCounts(q.GetJob(), stored)...)
 		admitted, err := admit(ctx, view, job)
 		if err != nil {
 			return registration{}, err
@@ -44,7 +44,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	if err != nil {
 		return nil, err
 	}
-	resp.Warnings = slices.Concat(jobspec.Warnings(job), diskWarnings, resp.GetWarnings())
+	resp.Warnings = slices.Concat(jobspec.Warnings(job), warnings, resp.GetWarnings())
 	return resp, nil
 }
 

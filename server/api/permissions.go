@@ -121,9 +121,11 @@ var permissions = map[string]rule{
 	"NodeService/SetNodeTaints":      inCluster(acl.NodeWrite),
 	"NodeService/RemoveNode":         inCluster(acl.NodeWrite),
 
-	"UsageService/GetFleetUsage":     inCluster(acl.ClusterRead),
-	"UsageService/ListNodeSummaries": inCluster(acl.ClusterRead),
-	"UsageService/GetAllocStats":     onAlloc(acl.Read),
+	"UsageService/GetFleetUsage":       inCluster(acl.ClusterRead),
+	"UsageService/ListNodeSummaries":   inCluster(acl.ClusterRead),
+	"UsageService/GetNodeUsageHistory": inCluster(acl.ClusterRead),
+	"UsageService/GetJobUsageHistory":  inNamespace(acl.Read),
+	"UsageService/GetAllocStats":       onAlloc(acl.Read),
 
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),
 	"DeviceService/PartitionDevice": inCluster(acl.NodeWrite),

@@ -43,8 +43,13 @@ func checkInstanceVolumes(view *state.View, l *berthv1.Limits, job *berthv1.Job)
 	namespace, limit, missing := job.GetNamespace(), resource.MaxCount(l, "volume"), map[string]bool{}
 	addMissing := func(job *berthv1.Job) {
 		for _, g := range job.GetGroups() {
+			count := scheduler.GroupCount(g)
+			if g.Autoscaled() { // no caller's limits apply when the autoscaler adds instances
+				_, highest := g.GetScaling().Range()
+				count = int(highest)
+			}
 			for _, request := range g.GetVolumes() {
-				for i := 0; request.GetPerInstance() != nil && i < scheduler.GroupCount(g) && len(missing) <= int(*limit); i++ {
+				for i := 0; request.GetPerInstance() != nil && i < count && len(missing) <= int(*limit); i++ {
 					if name := volumerules.GrantOf(request, namespace, uint32(i)).GetName(); volumerules.Find(view, namespace, name) == nil {
 						missing[name] = true
 					}

@@ -97,6 +97,7 @@ func (a *applier) putVersion(job, stored *berthv1.Job) {
 		case !stored.GetStopped() && last != nil && (j.GetLastScheduled() == nil || newer(last, j.GetLastScheduled())):
 			j.LastScheduled = last
 		}
+		j.InheritCounts(stored) // here, because the autoscaler may have acted since the version was proposed
 		j.Stopped, j.Purge, j.Stable = false, false, false
 		j.ModifyRevision, j.SpecRevision = a.Revision(), a.Revision()
 		j.SubmitTime = a.timestamp

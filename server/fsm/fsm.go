@@ -193,6 +193,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.registerJob(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:
 		return a.applyJobStop(f.JobStopped)
+	case *berthv1.LogEntry_GroupScaled:
+		return a.scaleGroup(f.GroupScaled)
 	case *berthv1.LogEntry_NodeRegistered:
 		return a.registerAgent(f.NodeRegistered)
 	case *berthv1.LogEntry_NodesChanged:
@@ -229,11 +231,6 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.changeVolume(f.VolumeChanged)
 	case *berthv1.LogEntry_PoolVolumeChanged:
 		return a.changePoolVolume(f.PoolVolumeChanged)
-	case *berthv1.LogEntry_ImageRegistered:
-		return a.registerImage(f.ImageRegistered)
-	case *berthv1.LogEntry_ImageDeleted:
-		a.deleteImage(f.ImageDeleted)
-		return nil
 	case *berthv1.LogEntry_GangsDropped:
 		a.dropGangs(f.GangsDropped)
 		return nil
@@ -241,7 +238,7 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	return a.applySecurity(entry)
 }
 
-// applySecurity applies the entries for credentials, keys, variables, machines and resources.
+// applySecurity applies the entries for credentials, keys, variables, images, machines and resources.
 func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_AccessChanged:
@@ -252,6 +249,11 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 		return a.changeMachine(f.MachineChanged)
 	case *berthv1.LogEntry_ResourceChanged:
 		return a.changeResource(f.ResourceChanged)
+	case *berthv1.LogEntry_ImageRegistered:
+		return a.registerImage(f.ImageRegistered)
+	case *berthv1.LogEntry_ImageDeleted:
+		a.deleteImage(f.ImageDeleted)
+		return nil
 	case *berthv1.LogEntry_KeyringSet:
 		return a.setKeyring(f.KeyringSet)
 	case *berthv1.LogEntry_VariableSet:

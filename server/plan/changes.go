@@ -333,7 +333,11 @@ func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
 		l.occupancy.invalidateAll()
 		l.markEvictable(j)
 	}
-	if before.GetSpecRevision() != after.GetSpecRevision() || before.GetPurge() != after.GetPurge() {
+	scaled := before.GetSpecRevision() == after.GetSpecRevision() && !before.SameCounts(after)
+	if scaled {
+		l.markEvictable(j) // its disruption budget may have grown
+	}
+	if scaled || before.GetSpecRevision() != after.GetSpecRevision() || before.GetPurge() != after.GetPurge() {
 		if j.work != nil {
 			j.work.drop()
 		}

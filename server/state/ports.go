@@ -187,7 +187,7 @@ func (t *tables) reserves(job *berthv1.Job, p *berthv1.NetworkPort) bool {
 
 // syncJobPorts deletes the ports that a changed job no longer reserves. Either job may be nil.
 func (tx *Tx) syncJobPorts(before, after *berthv1.Job) {
-	if before.GetVersion() == after.GetVersion() && before.GetPurge() == after.GetPurge() && (before == nil) == (after == nil) {
+	if before.GetVersion() == after.GetVersion() && before.GetPurge() == after.GetPurge() && (before == nil) == (after == nil) && before.SameCounts(after) {
 		return
 	}
 	tx.indexDeclared(before, after)

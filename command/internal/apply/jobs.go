@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
@@ -25,7 +27,7 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 	}
 	job, health := s.GetJob(), s.GetHealth()
 	o := &Object{
-		ID: id, Spec: job, Stored: job, Status: cmp.Or(health.GetState(), job.GetStatus().String()), Reason: health.GetReason(),
+		ID: id, Spec: declared(job), Stored: job, Status: cmp.Or(health.GetState(), job.GetStatus().String()), Reason: health.GetReason(),
 		Columns: []string{job.GetType().String(), fmt.Sprintf("%d/%d", health.GetReady(), health.GetDesired())},
 	}
 	deployment, eval := s.GetDeployment(), s.GetEvaluation()
@@ -48,6 +50,21 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete || health == nil && job.GetStatus() != berthv1.Job_pending
 	}
 	return o, nil
+}
+
+// declared returns a job without the counts that the autoscaler owns, so that scaling does not change
+// an export.
+func declared(job *berthv1.Job) *berthv1.Job {
+	if !slices.ContainsFunc(job.GetGroups(), (*berthv1.Group).Autoscaled) {
+		return job
+	}
+	job = proto.CloneOf(job)
+	for _, g := range job.GetGroups() {
+		if g.Autoscaled() {
+			g.Count, g.StandbyCount = nil, nil
+		}
+	}
+	return job
 }
 
 // list omits the children of scheduled and parameterized jobs, which no file declares.

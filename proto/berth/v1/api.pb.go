@@ -1908,8 +1908,10 @@ func (x *ListScalingEventsRequest) GetConsistent() bool {
 
 // ListScalingEventsResponse holds the latest 20 events of each group.
 type ListScalingEventsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Events        []*ScalingEvent        `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Events []*ScalingEvent        `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	// Current decisions for the autoscaled groups. Only the leader has them.
+	Decisions     []*ScalingDecision `protobuf:"bytes,2,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1947,6 +1949,13 @@ func (*ListScalingEventsResponse) Descriptor() ([]byte, []int) {
 func (x *ListScalingEventsResponse) GetEvents() []*ScalingEvent {
 	if x != nil {
 		return x.Events
+	}
+	return nil
+}
+
+func (x *ListScalingEventsResponse) GetDecisions() []*ScalingDecision {
+	if x != nil {
+		return x.Decisions
 	}
 	return nil
 }
@@ -2420,9 +2429,13 @@ type JobStatus struct {
 	// The job ran to completion, and an instance failed permanently.
 	Failed bool `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`
 	// Whether the job works, and if not, why.
-	Health        *JobHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Health *JobHealth `protobuf:"bytes,15,opt,name=health,proto3" json:"health,omitempty"`
+	// Current decisions for the autoscaled groups. Only the leader has them.
+	Scaling []*ScalingDecision `protobuf:"bytes,20,rep,name=scaling,proto3" json:"scaling,omitempty"`
+	// Sizes for the groups that the leader has measured for at least 30 minutes.
+	Recommendations []*SizeRecommendation `protobuf:"bytes,21,rep,name=recommendations,proto3" json:"recommendations,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JobStatus) Reset() {
@@ -2528,6 +2541,20 @@ func (x *JobStatus) GetFailed() bool {
 func (x *JobStatus) GetHealth() *JobHealth {
 	if x != nil {
 		return x.Health
+	}
+	return nil
+}
+
+func (x *JobStatus) GetScaling() []*ScalingDecision {
+	if x != nil {
+		return x.Scaling
+	}
+	return nil
+}
+
+func (x *JobStatus) GetRecommendations() []*SizeRecommendation {
+	if x != nil {
+		return x.Recommendations
 	}
 	return nil
 }
@@ -6237,7 +6264,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6400,9 +6427,10 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"K\n" +
+	"consistent\"\x84\x01\n" +
 	"\x19ListScalingEventsResponse\x12.\n" +
-	"\x06events\x18\x01 \x03(\v2\x16.berth.v1.ScalingEventR\x06events\"D\n" +
+	"\x06events\x18\x01 \x03(\v2\x16.berth.v1.ScalingEventR\x06events\x127\n" +
+	"\tdecisions\x18\x02 \x03(\v2\x19.berth.v1.ScalingDecisionR\tdecisions\"D\n" +
 	"\x12EvaluateJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\":\n" +
@@ -6436,7 +6464,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xfd\x03\n" +
+	"consistent\"\xfa\x04\n" +
 	"\tJobStatus\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12.\n" +
 	"\x06groups\x18\x02 \x03(\v2\x16.berth.v1.GroupSummaryR\x06groups\x124\n" +
@@ -6453,7 +6481,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\bchildren\x18\t \x03(\v2\x14.berth.v1.JobSummaryR\bchildren\x12\x16\n" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12+\n" +
-	"\x06health\x18\x0f \x01(\v2\x13.berth.v1.JobHealthR\x06health\"\xf4\x02\n" +
+	"\x06health\x18\x0f \x01(\v2\x13.berth.v1.JobHealthR\x06health\x123\n" +
+	"\ascaling\x18\x14 \x03(\v2\x19.berth.v1.ScalingDecisionR\ascaling\x12F\n" +
+	"\x0frecommendations\x18\x15 \x03(\v2\x1c.berth.v1.SizeRecommendationR\x0frecommendations\"\xf4\x02\n" +
 	"\x11ListAllocsRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x17\n" +
@@ -6922,55 +6952,57 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*GroupOutcome)(nil),                // 95: berth.v1.GroupOutcome
 	(*Problem)(nil),                     // 96: berth.v1.Problem
 	(*ScalingEvent)(nil),                // 97: berth.v1.ScalingEvent
-	(*Evaluation)(nil),                  // 98: berth.v1.Evaluation
-	(*Deployment)(nil),                  // 99: berth.v1.Deployment
-	(*Alloc)(nil),                       // 100: berth.v1.Alloc
-	(*Node)(nil),                        // 101: berth.v1.Node
-	(Node_Eligibility)(0),               // 102: berth.v1.Node.Eligibility
-	(*Taint)(nil),                       // 103: berth.v1.Taint
-	(*Namespace)(nil),                   // 104: berth.v1.Namespace
-	(*Quota)(nil),                       // 105: berth.v1.Quota
-	(*SchedulerConfig)(nil),             // 106: berth.v1.SchedulerConfig
-	(*Reservation)(nil),                 // 107: berth.v1.Reservation
-	(*ServiceInstance)(nil),             // 108: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 109: berth.v1.Variable
-	(*Image)(nil),                       // 110: berth.v1.Image
-	(*Volume)(nil),                      // 111: berth.v1.Volume
-	(*Machine)(nil),                     // 112: berth.v1.Machine
-	(*Resource)(nil),                    // 113: berth.v1.Resource
-	(*RestartAllocRequest)(nil),         // 114: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),          // 115: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                 // 116: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                   // 117: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                 // 118: berth.v1.AttachFrame
-	(*ControlAllocRequest)(nil),         // 119: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 120: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 121: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 122: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 123: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 124: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),            // 125: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 126: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),         // 127: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),             // 128: berth.v1.ReadFileRequest
-	(*GetQueueRequest)(nil),             // 129: berth.v1.GetQueueRequest
-	(*PlanRebalanceRequest)(nil),        // 130: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 131: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 132: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 133: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 134: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 135: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 136: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 137: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 138: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 139: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 140: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 141: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 142: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 143: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 144: berth.v1.NodeUsage
-	(*Queue)(nil),                       // 145: berth.v1.Queue
-	(*RebalancePlan)(nil),               // 146: berth.v1.RebalancePlan
+	(*ScalingDecision)(nil),             // 98: berth.v1.ScalingDecision
+	(*Evaluation)(nil),                  // 99: berth.v1.Evaluation
+	(*Deployment)(nil),                  // 100: berth.v1.Deployment
+	(*SizeRecommendation)(nil),          // 101: berth.v1.SizeRecommendation
+	(*Alloc)(nil),                       // 102: berth.v1.Alloc
+	(*Node)(nil),                        // 103: berth.v1.Node
+	(Node_Eligibility)(0),               // 104: berth.v1.Node.Eligibility
+	(*Taint)(nil),                       // 105: berth.v1.Taint
+	(*Namespace)(nil),                   // 106: berth.v1.Namespace
+	(*Quota)(nil),                       // 107: berth.v1.Quota
+	(*SchedulerConfig)(nil),             // 108: berth.v1.SchedulerConfig
+	(*Reservation)(nil),                 // 109: berth.v1.Reservation
+	(*ServiceInstance)(nil),             // 110: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 111: berth.v1.Variable
+	(*Image)(nil),                       // 112: berth.v1.Image
+	(*Volume)(nil),                      // 113: berth.v1.Volume
+	(*Machine)(nil),                     // 114: berth.v1.Machine
+	(*Resource)(nil),                    // 115: berth.v1.Resource
+	(*RestartAllocRequest)(nil),         // 116: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),          // 117: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                 // 118: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                   // 119: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                 // 120: berth.v1.AttachFrame
+	(*ControlAllocRequest)(nil),         // 121: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 122: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 123: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 124: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 125: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 126: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),            // 127: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 128: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),         // 129: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),             // 130: berth.v1.ReadFileRequest
+	(*GetQueueRequest)(nil),             // 131: berth.v1.GetQueueRequest
+	(*PlanRebalanceRequest)(nil),        // 132: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 133: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 134: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 135: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 136: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 137: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 138: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 139: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 140: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 141: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 142: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 143: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 144: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 145: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 146: berth.v1.NodeUsage
+	(*Queue)(nil),                       // 147: berth.v1.Queue
+	(*RebalancePlan)(nil),               // 148: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -6995,192 +7027,195 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	88,  // 19: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
 	89,  // 20: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
 	97,  // 21: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
-	89,  // 22: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
-	29,  // 23: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
-	94,  // 24: berth.v1.JobVersion.job:type_name -> berth.v1.Job
-	10,  // 25: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
-	89,  // 26: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 27: berth.v1.JobStatus.job:type_name -> berth.v1.Job
-	4,   // 28: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
-	98,  // 29: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
-	99,  // 30: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
-	92,  // 31: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
-	3,   // 32: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
-	93,  // 33: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
-	89,  // 34: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
-	100, // 35: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
-	89,  // 36: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 37: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
-	101, // 38: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
-	89,  // 39: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
-	102, // 40: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
-	103, // 41: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
-	89,  // 42: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
-	89,  // 43: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
-	98,  // 44: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
-	89,  // 45: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 46: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
-	104, // 47: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
-	89,  // 48: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
-	105, // 49: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
-	105, // 50: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
-	104, // 51: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	62,  // 52: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	89,  // 53: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	106, // 54: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 55: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 56: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 57: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 58: berth.v1.Event.job:type_name -> berth.v1.Job
-	100, // 59: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	101, // 60: berth.v1.Event.node:type_name -> berth.v1.Node
-	98,  // 61: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	104, // 62: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	107, // 63: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	108, // 64: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	99,  // 65: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	109, // 66: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	110, // 67: berth.v1.Event.image:type_name -> berth.v1.Image
-	111, // 68: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	112, // 69: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	113, // 70: berth.v1.Event.resource:type_name -> berth.v1.Resource
-	1,   // 71: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 72: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 73: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 74: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 75: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 76: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 77: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 78: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 79: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 80: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 81: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 82: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 83: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 84: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 85: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 86: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 87: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 88: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 89: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 90: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	35,  // 91: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	114, // 92: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	115, // 93: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	116, // 94: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	117, // 95: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	118, // 96: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	119, // 97: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	120, // 98: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	121, // 99: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	122, // 100: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	123, // 101: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	124, // 102: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	125, // 103: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	126, // 104: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	127, // 105: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	128, // 106: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 107: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 108: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 109: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 110: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 111: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 112: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	47,  // 113: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 114: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 115: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	129, // 116: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 117: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 118: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 119: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 120: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 121: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 122: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 123: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 124: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 125: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 126: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 127: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 128: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	130, // 129: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 130: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 131: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 132: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 133: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 134: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 135: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 136: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 137: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 138: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 139: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 140: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 141: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 142: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 143: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 144: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 145: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 146: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 147: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 148: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 149: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	98,  // 150: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 151: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 152: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 153: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	100, // 154: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 155: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 156: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	100, // 157: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	131, // 158: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	132, // 159: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	133, // 160: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	117, // 161: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	118, // 162: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	134, // 163: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	135, // 164: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	136, // 165: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	137, // 166: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	138, // 167: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	139, // 168: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	140, // 169: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	141, // 170: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	142, // 171: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	143, // 172: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 173: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	101, // 174: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	144, // 175: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 176: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	101, // 177: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	101, // 178: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 179: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 180: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	98,  // 181: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	145, // 182: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 183: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	104, // 184: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 185: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	104, // 186: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 187: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 188: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 189: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 190: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 191: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 192: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	106, // 193: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	106, // 194: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	146, // 195: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 196: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 197: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 198: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 199: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 200: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 201: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 202: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	137, // [137:203] is the sub-list for method output_type
-	71,  // [71:137] is the sub-list for method input_type
-	71,  // [71:71] is the sub-list for extension type_name
-	71,  // [71:71] is the sub-list for extension extendee
-	0,   // [0:71] is the sub-list for field type_name
+	98,  // 22: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
+	89,  // 23: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
+	29,  // 24: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
+	94,  // 25: berth.v1.JobVersion.job:type_name -> berth.v1.Job
+	10,  // 26: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
+	89,  // 27: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
+	94,  // 28: berth.v1.JobStatus.job:type_name -> berth.v1.Job
+	4,   // 29: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
+	99,  // 30: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
+	100, // 31: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
+	92,  // 32: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
+	3,   // 33: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
+	93,  // 34: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
+	98,  // 35: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
+	101, // 36: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
+	89,  // 37: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
+	102, // 38: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
+	89,  // 39: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 40: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
+	103, // 41: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
+	89,  // 42: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
+	104, // 43: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
+	105, // 44: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
+	89,  // 45: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
+	89,  // 46: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
+	99,  // 47: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
+	89,  // 48: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 49: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
+	106, // 50: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
+	89,  // 51: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
+	107, // 52: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
+	107, // 53: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
+	106, // 54: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
+	62,  // 55: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	89,  // 56: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	108, // 57: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	76,  // 58: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	89,  // 59: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	92,  // 60: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	94,  // 61: berth.v1.Event.job:type_name -> berth.v1.Job
+	102, // 62: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	103, // 63: berth.v1.Event.node:type_name -> berth.v1.Node
+	99,  // 64: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	106, // 65: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	109, // 66: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	110, // 67: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	100, // 68: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	111, // 69: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	112, // 70: berth.v1.Event.image:type_name -> berth.v1.Image
+	113, // 71: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	114, // 72: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	115, // 73: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	1,   // 74: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 75: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 76: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 77: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 78: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 79: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 80: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 81: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 82: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 83: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 84: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 85: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 86: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 87: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 88: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 89: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 90: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 91: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 92: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 93: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	35,  // 94: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	116, // 95: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	117, // 96: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	118, // 97: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	119, // 98: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	120, // 99: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	121, // 100: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	122, // 101: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	123, // 102: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	124, // 103: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	125, // 104: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	126, // 105: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	127, // 106: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	128, // 107: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	129, // 108: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	130, // 109: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 110: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 111: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 112: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 113: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 114: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 115: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	47,  // 116: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 117: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 118: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	131, // 119: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 120: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 121: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 122: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 123: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 124: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 125: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 126: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 127: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 128: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 129: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 130: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 131: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	132, // 132: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 133: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 134: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 135: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 136: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 137: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 138: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 139: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 140: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 141: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 142: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 143: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 144: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 145: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 146: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 147: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 148: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 149: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 150: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 151: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 152: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 153: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 154: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 155: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 156: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 157: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 158: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 159: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 160: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	133, // 161: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	134, // 162: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	135, // 163: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	119, // 164: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	120, // 165: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	136, // 166: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	137, // 167: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	138, // 168: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	139, // 169: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	140, // 170: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	141, // 171: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	142, // 172: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	143, // 173: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	144, // 174: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	145, // 175: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 176: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 177: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	146, // 178: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 179: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 180: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 181: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	48,  // 182: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 183: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 184: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	147, // 185: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 186: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 187: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 188: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 189: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 190: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 191: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 192: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 193: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 194: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 195: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	108, // 196: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	108, // 197: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	148, // 198: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 199: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 200: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 201: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 202: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 203: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 204: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 205: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	140, // [140:206] is the sub-list for method output_type
+	74,  // [74:140] is the sub-list for method input_type
+	74,  // [74:74] is the sub-list for extension type_name
+	74,  // [74:74] is the sub-list for extension extendee
+	0,   // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -7202,8 +7237,10 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_queue_proto_init()
 	file_berth_v1_rebalance_proto_init()
 	file_berth_v1_resource_proto_init()
+	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
 	file_berth_v1_api_proto_msgTypes[85].OneofWrappers = []any{

@@ -65,7 +65,7 @@ type JobServiceClient interface {
 	ParseJob(ctx context.Context, in *ParseJobRequest, opts ...grpc.CallOption) (*Job, error)
 	// StopJob stops a job.
 	StopJob(ctx context.Context, in *StopJobRequest, opts ...grpc.CallOption) (*StopJobResponse, error)
-	// ScaleJob changes the count of a group.
+	// ScaleJob changes the count of a group. For an autoscaled group, it creates no job version.
 	ScaleJob(ctx context.Context, in *ScaleJobRequest, opts ...grpc.CallOption) (*RegisterJobResponse, error)
 	// RevertJob resubmits the spec of an earlier version.
 	RevertJob(ctx context.Context, in *RevertJobRequest, opts ...grpc.CallOption) (*RegisterJobResponse, error)
@@ -274,7 +274,7 @@ type JobServiceServer interface {
 	ParseJob(context.Context, *ParseJobRequest) (*Job, error)
 	// StopJob stops a job.
 	StopJob(context.Context, *StopJobRequest) (*StopJobResponse, error)
-	// ScaleJob changes the count of a group.
+	// ScaleJob changes the count of a group. For an autoscaled group, it creates no job version.
 	ScaleJob(context.Context, *ScaleJobRequest) (*RegisterJobResponse, error)
 	// RevertJob resubmits the spec of an earlier version.
 	RevertJob(context.Context, *RevertJobRequest) (*RegisterJobResponse, error)

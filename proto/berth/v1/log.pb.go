@@ -66,6 +66,7 @@ type LogEntry struct {
 	//	*LogEntry_ResourceChanged
 	//	*LogEntry_DefaultQuotaSet
 	//	*LogEntry_PoolVolumeChanged
+	//	*LogEntry_GroupScaled
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -410,6 +411,15 @@ func (x *LogEntry) GetPoolVolumeChanged() *PoolVolumeChanged {
 	return nil
 }
 
+func (x *LogEntry) GetGroupScaled() *GroupScaled {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_GroupScaled); ok {
+			return x.GroupScaled
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -544,6 +554,10 @@ type LogEntry_PoolVolumeChanged struct {
 	PoolVolumeChanged *PoolVolumeChanged `protobuf:"bytes,132,opt,name=pool_volume_changed,json=poolVolumeChanged,proto3,oneof"`
 }
 
+type LogEntry_GroupScaled struct {
+	GroupScaled *GroupScaled `protobuf:"bytes,140,opt,name=group_scaled,json=groupScaled,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -607,6 +621,8 @@ func (*LogEntry_ResourceChanged) isLogEntry_Fact() {}
 func (*LogEntry_DefaultQuotaSet) isLogEntry_Fact() {}
 
 func (*LogEntry_PoolVolumeChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_GroupScaled) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
@@ -817,6 +833,69 @@ func (x *JobRegistered) GetPlan() *Plan {
 	return nil
 }
 
+// GroupScaled changes the count and standby_count of an autoscaled group, without a job version.
+type GroupScaled struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Names the group and its new counts. The entry conflicts unless previous is the stored count.
+	Event *ScalingEvent `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
+	// The entry conflicts unless this is the job's spec_revision.
+	SpecRevision  uint64      `protobuf:"varint,2,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
+	Evaluation    *Evaluation `protobuf:"bytes,3,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupScaled) Reset() {
+	*x = GroupScaled{}
+	mi := &file_berth_v1_log_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupScaled) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupScaled) ProtoMessage() {}
+
+func (x *GroupScaled) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_log_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupScaled.ProtoReflect.Descriptor instead.
+func (*GroupScaled) Descriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GroupScaled) GetEvent() *ScalingEvent {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+func (x *GroupScaled) GetSpecRevision() uint64 {
+	if x != nil {
+		return x.SpecRevision
+	}
+	return 0
+}
+
+func (x *GroupScaled) GetEvaluation() *Evaluation {
+	if x != nil {
+		return x.Evaluation
+	}
+	return nil
+}
+
 // ScheduleRun launches or skips one scheduled run of a job. It is ignored unless its time is later
 // than the parent's last_scheduled.
 type ScheduleRun struct {
@@ -839,7 +918,7 @@ type ScheduleRun struct {
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +930,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +943,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ScheduleRun) GetNamespace() string {
@@ -935,7 +1014,7 @@ type DeploymentChanged struct {
 
 func (x *DeploymentChanged) Reset() {
 	*x = DeploymentChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1026,7 @@ func (x *DeploymentChanged) String() string {
 func (*DeploymentChanged) ProtoMessage() {}
 
 func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1039,7 @@ func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeploymentChanged.ProtoReflect.Descriptor instead.
 func (*DeploymentChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeploymentChanged) GetDeploymentId() string {
@@ -995,7 +1074,7 @@ type AllocHealthSet struct {
 
 func (x *AllocHealthSet) Reset() {
 	*x = AllocHealthSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1086,7 @@ func (x *AllocHealthSet) String() string {
 func (*AllocHealthSet) ProtoMessage() {}
 
 func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1099,7 @@ func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocHealthSet.ProtoReflect.Descriptor instead.
 func (*AllocHealthSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AllocHealthSet) GetAllocIds() []string {
@@ -1050,7 +1129,7 @@ type VariableDeleted struct {
 
 func (x *VariableDeleted) Reset() {
 	*x = VariableDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1062,7 +1141,7 @@ func (x *VariableDeleted) String() string {
 func (*VariableDeleted) ProtoMessage() {}
 
 func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1075,7 +1154,7 @@ func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableDeleted.ProtoReflect.Descriptor instead.
 func (*VariableDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VariableDeleted) GetNamespace() string {
@@ -1118,7 +1197,7 @@ type VariableSet struct {
 
 func (x *VariableSet) Reset() {
 	*x = VariableSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1209,7 @@ func (x *VariableSet) String() string {
 func (*VariableSet) ProtoMessage() {}
 
 func (x *VariableSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1222,7 @@ func (x *VariableSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableSet.ProtoReflect.Descriptor instead.
 func (*VariableSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *VariableSet) GetVariable() *Variable {
@@ -1185,7 +1264,7 @@ type JobStopped struct {
 
 func (x *JobStopped) Reset() {
 	*x = JobStopped{}
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1276,7 @@ func (x *JobStopped) String() string {
 func (*JobStopped) ProtoMessage() {}
 
 func (x *JobStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1289,7 @@ func (x *JobStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStopped.ProtoReflect.Descriptor instead.
 func (*JobStopped) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JobStopped) GetNamespace() string {
@@ -1274,7 +1353,7 @@ type NodeRegistered struct {
 
 func (x *NodeRegistered) Reset() {
 	*x = NodeRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1286,7 +1365,7 @@ func (x *NodeRegistered) String() string {
 func (*NodeRegistered) ProtoMessage() {}
 
 func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,7 +1378,7 @@ func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRegistered.ProtoReflect.Descriptor instead.
 func (*NodeRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodeRegistered) GetNode() *Node {
@@ -1332,7 +1411,7 @@ type NodesChanged struct {
 
 func (x *NodesChanged) Reset() {
 	*x = NodesChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1423,7 @@ func (x *NodesChanged) String() string {
 func (*NodesChanged) ProtoMessage() {}
 
 func (x *NodesChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1436,7 @@ func (x *NodesChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesChanged.ProtoReflect.Descriptor instead.
 func (*NodesChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodesChanged) GetNodeIds() []string {
@@ -1436,7 +1515,7 @@ type AllocsReported struct {
 
 func (x *AllocsReported) Reset() {
 	*x = AllocsReported{}
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1527,7 @@ func (x *AllocsReported) String() string {
 func (*AllocsReported) ProtoMessage() {}
 
 func (x *AllocsReported) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1540,7 @@ func (x *AllocsReported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocsReported.ProtoReflect.Descriptor instead.
 func (*AllocsReported) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AllocsReported) GetUpdates() []*AllocStatusUpdate {
@@ -1488,7 +1567,7 @@ type EvaluationsCreated struct {
 
 func (x *EvaluationsCreated) Reset() {
 	*x = EvaluationsCreated{}
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1579,7 @@ func (x *EvaluationsCreated) String() string {
 func (*EvaluationsCreated) ProtoMessage() {}
 
 func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1592,7 @@ func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationsCreated.ProtoReflect.Descriptor instead.
 func (*EvaluationsCreated) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
@@ -1533,7 +1612,7 @@ type NamespaceDeleted struct {
 
 func (x *NamespaceDeleted) Reset() {
 	*x = NamespaceDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1624,7 @@ func (x *NamespaceDeleted) String() string {
 func (*NamespaceDeleted) ProtoMessage() {}
 
 func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1637,7 @@ func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDeleted.ProtoReflect.Descriptor instead.
 func (*NamespaceDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NamespaceDeleted) GetName() string {
@@ -1578,7 +1657,7 @@ type ReservationDeleted struct {
 
 func (x *ReservationDeleted) Reset() {
 	*x = ReservationDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1590,7 +1669,7 @@ func (x *ReservationDeleted) String() string {
 func (*ReservationDeleted) ProtoMessage() {}
 
 func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1603,7 +1682,7 @@ func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationDeleted.ProtoReflect.Descriptor instead.
 func (*ReservationDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReservationDeleted) GetName() string {
@@ -1626,7 +1705,7 @@ type Collected struct {
 
 func (x *Collected) Reset() {
 	*x = Collected{}
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1717,7 @@ func (x *Collected) String() string {
 func (*Collected) ProtoMessage() {}
 
 func (x *Collected) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1730,7 @@ func (x *Collected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collected.ProtoReflect.Descriptor instead.
 func (*Collected) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Collected) GetAllocIds() []string {
@@ -1698,7 +1777,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1789,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1802,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobRef) GetNamespace() string {
@@ -1771,7 +1850,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +1862,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +1875,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -1869,7 +1948,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1881,7 +1960,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1894,7 +1973,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -2357,7 +2436,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2369,7 +2448,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2382,7 +2461,7 @@ func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEnd.ProtoReflect.Descriptor instead.
 func (*SnapshotEnd) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SnapshotEnd) GetRecords() uint64 {
@@ -2403,7 +2482,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x86\x12\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2441,7 +2520,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
 	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChanged\x12N\n" +
 	"\x11default_quota_set\x18\x83\x01 \x01(\v2\x19.berth.v1.DefaultQuotaSetB\x04\xf0\xe0\x18\x03H\x00R\x0fdefaultQuotaSet\x12T\n" +
-	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChangedB\x06\n" +
+	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChanged\x12A\n" +
+	"\fgroup_scaled\x18\x8c\x01 \x01(\v2\x15.berth.v1.GroupScaledB\x04\xf0\xe0\x18\x03H\x00R\vgroupScaledB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2461,7 +2541,13 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"evaluation\x12!\n" +
 	"\funique_token\x18\x05 \x01(\bR\vuniqueToken\x120\n" +
 	"\ascaling\x18\x06 \x01(\v2\x16.berth.v1.ScalingEventR\ascaling\x12\"\n" +
-	"\x04plan\x18\a \x01(\v2\x0e.berth.v1.PlanR\x04plan\"\xc7\x02\n" +
+	"\x04plan\x18\a \x01(\v2\x0e.berth.v1.PlanR\x04plan\"\x96\x01\n" +
+	"\vGroupScaled\x12,\n" +
+	"\x05event\x18\x01 \x01(\v2\x16.berth.v1.ScalingEventR\x05event\x12#\n" +
+	"\rspec_revision\x18\x02 \x01(\x04R\fspecRevision\x124\n" +
+	"\n" +
+	"evaluation\x18\x03 \x01(\v2\x14.berth.v1.EvaluationR\n" +
+	"evaluation\"\xc7\x02\n" +
 	"\vScheduleRun\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12.\n" +
@@ -2597,162 +2683,166 @@ func file_berth_v1_log_proto_rawDescGZIP() []byte {
 	return file_berth_v1_log_proto_rawDescData
 }
 
-var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_log_proto_goTypes = []any{
 	(*LogEntry)(nil),              // 0: berth.v1.LogEntry
 	(*ClusterCreated)(nil),        // 1: berth.v1.ClusterCreated
 	(*FeatureLevelRaised)(nil),    // 2: berth.v1.FeatureLevelRaised
 	(*JobRegistered)(nil),         // 3: berth.v1.JobRegistered
-	(*ScheduleRun)(nil),           // 4: berth.v1.ScheduleRun
-	(*DeploymentChanged)(nil),     // 5: berth.v1.DeploymentChanged
-	(*AllocHealthSet)(nil),        // 6: berth.v1.AllocHealthSet
-	(*VariableDeleted)(nil),       // 7: berth.v1.VariableDeleted
-	(*VariableSet)(nil),           // 8: berth.v1.VariableSet
-	(*JobStopped)(nil),            // 9: berth.v1.JobStopped
-	(*NodeRegistered)(nil),        // 10: berth.v1.NodeRegistered
-	(*NodesChanged)(nil),          // 11: berth.v1.NodesChanged
-	(*AllocsReported)(nil),        // 12: berth.v1.AllocsReported
-	(*EvaluationsCreated)(nil),    // 13: berth.v1.EvaluationsCreated
-	(*NamespaceDeleted)(nil),      // 14: berth.v1.NamespaceDeleted
-	(*ReservationDeleted)(nil),    // 15: berth.v1.ReservationDeleted
-	(*Collected)(nil),             // 16: berth.v1.Collected
-	(*JobRef)(nil),                // 17: berth.v1.JobRef
-	(*SnapshotHeader)(nil),        // 18: berth.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 19: berth.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),           // 20: berth.v1.SnapshotEnd
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*TrustChanged)(nil),          // 22: berth.v1.TrustChanged
-	(*Plan)(nil),                  // 23: berth.v1.Plan
-	(*Namespace)(nil),             // 24: berth.v1.Namespace
-	(*SchedulerConfig)(nil),       // 25: berth.v1.SchedulerConfig
-	(*Reservation)(nil),           // 26: berth.v1.Reservation
-	(*GangsDropped)(nil),          // 27: berth.v1.GangsDropped
-	(*Keyring)(nil),               // 28: berth.v1.Keyring
-	(*Variable)(nil),              // 29: berth.v1.Variable
-	(*ImageRegistered)(nil),       // 30: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 31: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),         // 32: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),         // 33: berth.v1.AccessChanged
-	(*MachineChanged)(nil),        // 34: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),       // 35: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),       // 36: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),     // 37: berth.v1.PoolVolumeChanged
-	(*Job)(nil),                   // 38: berth.v1.Job
-	(*Evaluation)(nil),            // 39: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 40: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 41: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 42: berth.v1.Alloc.Health
-	(*Node)(nil),                  // 43: berth.v1.Node
-	(Node_Status)(0),              // 44: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 45: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 46: berth.v1.Taint
-	(*Drain)(nil),                 // 47: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 48: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 49: berth.v1.Alloc
-	(*Authority)(nil),             // 50: berth.v1.Authority
-	(*JoinToken)(nil),             // 51: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 52: berth.v1.NodeCertificate
-	(*Conductors)(nil),            // 53: berth.v1.Conductors
-	(*StagedGang)(nil),            // 54: berth.v1.StagedGang
-	(*Deployment)(nil),            // 55: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 56: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 57: berth.v1.Image
-	(*Volume)(nil),                // 58: berth.v1.Volume
-	(*Token)(nil),                 // 59: berth.v1.Token
-	(*Policy)(nil),                // 60: berth.v1.Policy
-	(*Machine)(nil),               // 61: berth.v1.Machine
-	(*FencingPolicy)(nil),         // 62: berth.v1.FencingPolicy
-	(*Resource)(nil),              // 63: berth.v1.Resource
-	(*NetworkPort)(nil),           // 64: berth.v1.NetworkPort
+	(*GroupScaled)(nil),           // 4: berth.v1.GroupScaled
+	(*ScheduleRun)(nil),           // 5: berth.v1.ScheduleRun
+	(*DeploymentChanged)(nil),     // 6: berth.v1.DeploymentChanged
+	(*AllocHealthSet)(nil),        // 7: berth.v1.AllocHealthSet
+	(*VariableDeleted)(nil),       // 8: berth.v1.VariableDeleted
+	(*VariableSet)(nil),           // 9: berth.v1.VariableSet
+	(*JobStopped)(nil),            // 10: berth.v1.JobStopped
+	(*NodeRegistered)(nil),        // 11: berth.v1.NodeRegistered
+	(*NodesChanged)(nil),          // 12: berth.v1.NodesChanged
+	(*AllocsReported)(nil),        // 13: berth.v1.AllocsReported
+	(*EvaluationsCreated)(nil),    // 14: berth.v1.EvaluationsCreated
+	(*NamespaceDeleted)(nil),      // 15: berth.v1.NamespaceDeleted
+	(*ReservationDeleted)(nil),    // 16: berth.v1.ReservationDeleted
+	(*Collected)(nil),             // 17: berth.v1.Collected
+	(*JobRef)(nil),                // 18: berth.v1.JobRef
+	(*SnapshotHeader)(nil),        // 19: berth.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 20: berth.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),           // 21: berth.v1.SnapshotEnd
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*TrustChanged)(nil),          // 23: berth.v1.TrustChanged
+	(*Plan)(nil),                  // 24: berth.v1.Plan
+	(*Namespace)(nil),             // 25: berth.v1.Namespace
+	(*SchedulerConfig)(nil),       // 26: berth.v1.SchedulerConfig
+	(*Reservation)(nil),           // 27: berth.v1.Reservation
+	(*GangsDropped)(nil),          // 28: berth.v1.GangsDropped
+	(*Keyring)(nil),               // 29: berth.v1.Keyring
+	(*Variable)(nil),              // 30: berth.v1.Variable
+	(*ImageRegistered)(nil),       // 31: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),          // 32: berth.v1.ImageDeleted
+	(*VolumeChanged)(nil),         // 33: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),         // 34: berth.v1.AccessChanged
+	(*MachineChanged)(nil),        // 35: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),       // 36: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),       // 37: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),     // 38: berth.v1.PoolVolumeChanged
+	(*Job)(nil),                   // 39: berth.v1.Job
+	(*Evaluation)(nil),            // 40: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 41: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 42: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 43: berth.v1.Alloc.Health
+	(*Node)(nil),                  // 44: berth.v1.Node
+	(Node_Status)(0),              // 45: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 46: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 47: berth.v1.Taint
+	(*Drain)(nil),                 // 48: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 49: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 50: berth.v1.Alloc
+	(*Authority)(nil),             // 51: berth.v1.Authority
+	(*JoinToken)(nil),             // 52: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 53: berth.v1.NodeCertificate
+	(*Conductors)(nil),            // 54: berth.v1.Conductors
+	(*StagedGang)(nil),            // 55: berth.v1.StagedGang
+	(*Deployment)(nil),            // 56: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 57: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 58: berth.v1.Image
+	(*Volume)(nil),                // 59: berth.v1.Volume
+	(*Token)(nil),                 // 60: berth.v1.Token
+	(*Policy)(nil),                // 61: berth.v1.Policy
+	(*Machine)(nil),               // 62: berth.v1.Machine
+	(*FencingPolicy)(nil),         // 63: berth.v1.FencingPolicy
+	(*Resource)(nil),              // 64: berth.v1.Resource
+	(*NetworkPort)(nil),           // 65: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
-	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
 	2,  // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
-	22, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
+	23, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
 	3,  // 4: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	9,  // 5: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	10, // 6: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	11, // 7: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	12, // 8: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	23, // 9: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	13, // 10: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	24, // 11: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	14, // 12: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	25, // 13: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	26, // 14: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	15, // 15: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	16, // 16: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	27, // 17: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	5,  // 18: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	6,  // 19: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	8,  // 20: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	7,  // 21: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	28, // 22: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
-	29, // 23: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
-	4,  // 24: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	30, // 25: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	31, // 26: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	32, // 27: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	33, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	34, // 29: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	35, // 30: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	36, // 31: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	37, // 32: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	35, // 33: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	38, // 34: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	39, // 35: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	40, // 36: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	23, // 37: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 38: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	38, // 39: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	39, // 40: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	39, // 41: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	41, // 42: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	42, // 43: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	29, // 44: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	39, // 45: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	43, // 46: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	44, // 47: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	45, // 48: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	46, // 49: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	47, // 50: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	48, // 51: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	39, // 52: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 53: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 54: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	24, // 55: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	25, // 56: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	38, // 57: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	38, // 58: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	43, // 59: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	39, // 60: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	49, // 61: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	26, // 62: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	50, // 63: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	51, // 64: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	52, // 65: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	53, // 66: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	54, // 67: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	55, // 68: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	56, // 69: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	29, // 70: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	28, // 71: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	40, // 72: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	57, // 73: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	58, // 74: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	59, // 75: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	60, // 76: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	61, // 77: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	62, // 78: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	63, // 79: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	64, // 80: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	20, // 81: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	82, // [82:82] is the sub-list for method output_type
-	82, // [82:82] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	10, // 5: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	11, // 6: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	12, // 7: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	13, // 8: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	24, // 9: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	14, // 10: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	25, // 11: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	15, // 12: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	26, // 13: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	27, // 14: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	16, // 15: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	17, // 16: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	28, // 17: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	6,  // 18: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	7,  // 19: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	9,  // 20: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	8,  // 21: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	29, // 22: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	30, // 23: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	5,  // 24: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	31, // 25: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	32, // 26: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	33, // 27: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	34, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	35, // 29: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	36, // 30: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	37, // 31: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	38, // 32: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	4,  // 33: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	36, // 34: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	39, // 35: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	40, // 36: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	41, // 37: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	24, // 38: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	41, // 39: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	40, // 40: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	22, // 41: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	39, // 42: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	40, // 43: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	40, // 44: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	42, // 45: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	43, // 46: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	30, // 47: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	40, // 48: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	44, // 49: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	45, // 50: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	46, // 51: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	47, // 52: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	48, // 53: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	49, // 54: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	40, // 55: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	18, // 56: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	19, // 57: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	25, // 58: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	26, // 59: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	39, // 60: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	39, // 61: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	44, // 62: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	40, // 63: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	50, // 64: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	27, // 65: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	51, // 66: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	52, // 67: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	53, // 68: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	54, // 69: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	55, // 70: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	56, // 71: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	57, // 72: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	30, // 73: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	29, // 74: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	41, // 75: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	58, // 76: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	59, // 77: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	60, // 78: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	61, // 79: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	62, // 80: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	63, // 81: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	64, // 82: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	65, // 83: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	21, // 84: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	85, // [85:85] is the sub-list for method output_type
+	85, // [85:85] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2810,9 +2900,10 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ResourceChanged)(nil),
 		(*LogEntry_DefaultQuotaSet)(nil),
 		(*LogEntry_PoolVolumeChanged)(nil),
+		(*LogEntry_GroupScaled)(nil),
 	}
-	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
-	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{
+	file_berth_v1_log_proto_msgTypes[12].OneofWrappers = []any{}
+	file_berth_v1_log_proto_msgTypes[20].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_SchedulerConfig)(nil),
@@ -2849,7 +2940,7 @@ func file_berth_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_log_proto_rawDesc), len(file_berth_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

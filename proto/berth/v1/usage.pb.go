@@ -891,6 +891,552 @@ func (x *TaskStats) GetPids() uint64 {
 	return 0
 }
 
+// GetNodeUsageHistoryRequest names a node.
+type GetNodeUsageHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID, unique ID prefix or name of the node.
+	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// How far back to go, at most 24h. Default: 1h.
+	Window        *durationpb.Duration `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetNodeUsageHistoryRequest) Reset() {
+	*x = GetNodeUsageHistoryRequest{}
+	mi := &file_berth_v1_usage_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetNodeUsageHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetNodeUsageHistoryRequest) ProtoMessage() {}
+
+func (x *GetNodeUsageHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetNodeUsageHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetNodeUsageHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GetNodeUsageHistoryRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *GetNodeUsageHistoryRequest) GetWindow() *durationpb.Duration {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+// GetJobUsageHistoryRequest names a job.
+type GetJobUsageHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// How far back to go, at most 24h. Default: 1h.
+	Window *durationpb.Duration `protobuf:"bytes,2,opt,name=window,proto3" json:"window,omitempty"`
+	// Namespace. Empty: "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetJobUsageHistoryRequest) Reset() {
+	*x = GetJobUsageHistoryRequest{}
+	mi := &file_berth_v1_usage_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetJobUsageHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetJobUsageHistoryRequest) ProtoMessage() {}
+
+func (x *GetJobUsageHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetJobUsageHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetJobUsageHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GetJobUsageHistoryRequest) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *GetJobUsageHistoryRequest) GetWindow() *durationpb.Duration {
+	if x != nil {
+		return x.Window
+	}
+	return nil
+}
+
+func (x *GetJobUsageHistoryRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// UsageHistory holds time series. A step without measurements has no point.
+type UsageHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1m for a window of up to 1h, otherwise 30m.
+	Step *durationpb.Duration `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
+	// One series for the node, or one per group.
+	Usage []*UsageSeries `protobuf:"bytes,2,rep,name=usage,proto3" json:"usage,omitempty"`
+	// One series per service that a load balancer routes to.
+	Traffic       []*TrafficSeries `protobuf:"bytes,3,rep,name=traffic,proto3" json:"traffic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageHistory) Reset() {
+	*x = UsageHistory{}
+	mi := &file_berth_v1_usage_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageHistory) ProtoMessage() {}
+
+func (x *UsageHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageHistory.ProtoReflect.Descriptor instead.
+func (*UsageHistory) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *UsageHistory) GetStep() *durationpb.Duration {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *UsageHistory) GetUsage() []*UsageSeries {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+func (x *UsageHistory) GetTraffic() []*TrafficSeries {
+	if x != nil {
+		return x.Traffic
+	}
+	return nil
+}
+
+// UsageSeries is the measured use of a node or a group, oldest first.
+type UsageSeries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Points        []*UsagePoint          `protobuf:"bytes,2,rep,name=points,proto3" json:"points,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageSeries) Reset() {
+	*x = UsageSeries{}
+	mi := &file_berth_v1_usage_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageSeries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageSeries) ProtoMessage() {}
+
+func (x *UsageSeries) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageSeries.ProtoReflect.Descriptor instead.
+func (*UsageSeries) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *UsageSeries) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UsageSeries) GetPoints() []*UsagePoint {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+// UsagePoint holds means over one step. A group's use is the sum over its instances, without those
+// on standby.
+type UsagePoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Start of the step.
+	Time      *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	CpuMilli  float64                `protobuf:"fixed64,2,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
+	MemoryMib float64                `protobuf:"fixed64,3,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	// Mean utilisation of a group's GPUs. Absent: unknown.
+	GpuPercent *float64 `protobuf:"fixed64,4,opt,name=gpu_percent,json=gpuPercent,proto3,oneof" json:"gpu_percent,omitempty"`
+	// Measured instances of a group.
+	Instances     float64 `protobuf:"fixed64,5,opt,name=instances,proto3" json:"instances,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsagePoint) Reset() {
+	*x = UsagePoint{}
+	mi := &file_berth_v1_usage_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsagePoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsagePoint) ProtoMessage() {}
+
+func (x *UsagePoint) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsagePoint.ProtoReflect.Descriptor instead.
+func (*UsagePoint) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *UsagePoint) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *UsagePoint) GetCpuMilli() float64 {
+	if x != nil {
+		return x.CpuMilli
+	}
+	return 0
+}
+
+func (x *UsagePoint) GetMemoryMib() float64 {
+	if x != nil {
+		return x.MemoryMib
+	}
+	return 0
+}
+
+func (x *UsagePoint) GetGpuPercent() float64 {
+	if x != nil && x.GpuPercent != nil {
+		return *x.GpuPercent
+	}
+	return 0
+}
+
+func (x *UsagePoint) GetInstances() float64 {
+	if x != nil {
+		return x.Instances
+	}
+	return 0
+}
+
+// TrafficSeries is the traffic to a service through all load balancers, oldest first.
+type TrafficSeries struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Points        []*TrafficPoint        `protobuf:"bytes,2,rep,name=points,proto3" json:"points,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficSeries) Reset() {
+	*x = TrafficSeries{}
+	mi := &file_berth_v1_usage_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficSeries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficSeries) ProtoMessage() {}
+
+func (x *TrafficSeries) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficSeries.ProtoReflect.Descriptor instead.
+func (*TrafficSeries) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *TrafficSeries) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *TrafficSeries) GetPoints() []*TrafficPoint {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+// TrafficPoint holds means over one step.
+type TrafficPoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Start of the step.
+	Time              *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	RequestsPerSecond float64                `protobuf:"fixed64,2,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	ErrorsPerSecond   float64                `protobuf:"fixed64,3,opt,name=errors_per_second,json=errorsPerSecond,proto3" json:"errors_per_second,omitempty"`
+	// Absent: no request finished.
+	Latency       *durationpb.Duration `protobuf:"bytes,4,opt,name=latency,proto3" json:"latency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrafficPoint) Reset() {
+	*x = TrafficPoint{}
+	mi := &file_berth_v1_usage_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrafficPoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrafficPoint) ProtoMessage() {}
+
+func (x *TrafficPoint) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrafficPoint.ProtoReflect.Descriptor instead.
+func (*TrafficPoint) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *TrafficPoint) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *TrafficPoint) GetRequestsPerSecond() float64 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *TrafficPoint) GetErrorsPerSecond() float64 {
+	if x != nil {
+		return x.ErrorsPerSecond
+	}
+	return 0
+}
+
+func (x *TrafficPoint) GetLatency() *durationpb.Duration {
+	if x != nil {
+		return x.Latency
+	}
+	return nil
+}
+
+// SizeRecommendation compares the request of one instance of a group with its measured use.
+type SizeRecommendation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// Time that the measurements cover.
+	Period *durationpb.Duration `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
+	// Requests of the tasks that keep running.
+	RequestedCpuMilli  uint32 `protobuf:"varint,3,opt,name=requested_cpu_milli,json=requestedCpuMilli,proto3" json:"requested_cpu_milli,omitempty"`
+	RequestedMemoryMib uint64 `protobuf:"varint,4,opt,name=requested_memory_mib,json=requestedMemoryMib,proto3" json:"requested_memory_mib,omitempty"`
+	// Mean over the instances in the busiest step of the history.
+	UsedCpuMilli uint32 `protobuf:"varint,5,opt,name=used_cpu_milli,json=usedCpuMilli,proto3" json:"used_cpu_milli,omitempty"`
+	// Highest sample of any instance.
+	UsedMemoryMib uint64 `protobuf:"varint,6,opt,name=used_memory_mib,json=usedMemoryMib,proto3" json:"used_memory_mib,omitempty"`
+	// The use plus 20%. 0 if a scaling target holds the use at a share of the request.
+	CpuMilli      uint32 `protobuf:"varint,7,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
+	MemoryMib     uint64 `protobuf:"varint,8,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SizeRecommendation) Reset() {
+	*x = SizeRecommendation{}
+	mi := &file_berth_v1_usage_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SizeRecommendation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SizeRecommendation) ProtoMessage() {}
+
+func (x *SizeRecommendation) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_usage_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SizeRecommendation.ProtoReflect.Descriptor instead.
+func (*SizeRecommendation) Descriptor() ([]byte, []int) {
+	return file_berth_v1_usage_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SizeRecommendation) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *SizeRecommendation) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *SizeRecommendation) GetRequestedCpuMilli() uint32 {
+	if x != nil {
+		return x.RequestedCpuMilli
+	}
+	return 0
+}
+
+func (x *SizeRecommendation) GetRequestedMemoryMib() uint64 {
+	if x != nil {
+		return x.RequestedMemoryMib
+	}
+	return 0
+}
+
+func (x *SizeRecommendation) GetUsedCpuMilli() uint32 {
+	if x != nil {
+		return x.UsedCpuMilli
+	}
+	return 0
+}
+
+func (x *SizeRecommendation) GetUsedMemoryMib() uint64 {
+	if x != nil {
+		return x.UsedMemoryMib
+	}
+	return 0
+}
+
+func (x *SizeRecommendation) GetCpuMilli() uint32 {
+	if x != nil {
+		return x.CpuMilli
+	}
+	return 0
+}
+
+func (x *SizeRecommendation) GetMemoryMib() uint64 {
+	if x != nil {
+		return x.MemoryMib
+	}
+	return 0
+}
+
 var File_berth_v1_usage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_usage_proto_rawDesc = "" +
@@ -974,11 +1520,55 @@ const file_berth_v1_usage_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\bcpu_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\acpuTime\x12!\n" +
 	"\fmemory_bytes\x18\x04 \x01(\x04R\vmemoryBytes\x12\x12\n" +
-	"\x04pids\x18\x05 \x01(\x04R\x04pids2\xcb\x02\n" +
+	"\x04pids\x18\x05 \x01(\x04R\x04pids\"h\n" +
+	"\x1aGetNodeUsageHistoryRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x121\n" +
+	"\x06window\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06window\"~\n" +
+	"\x19GetJobUsageHistoryRequest\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x121\n" +
+	"\x06window\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06window\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\x9d\x01\n" +
+	"\fUsageHistory\x12-\n" +
+	"\x04step\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04step\x12+\n" +
+	"\x05usage\x18\x02 \x03(\v2\x15.berth.v1.UsageSeriesR\x05usage\x121\n" +
+	"\atraffic\x18\x03 \x03(\v2\x17.berth.v1.TrafficSeriesR\atraffic\"O\n" +
+	"\vUsageSeries\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
+	"\x06points\x18\x02 \x03(\v2\x14.berth.v1.UsagePointR\x06points\"\xcc\x01\n" +
+	"\n" +
+	"UsagePoint\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
+	"\tcpu_milli\x18\x02 \x01(\x01R\bcpuMilli\x12\x1d\n" +
+	"\n" +
+	"memory_mib\x18\x03 \x01(\x01R\tmemoryMib\x12$\n" +
+	"\vgpu_percent\x18\x04 \x01(\x01H\x00R\n" +
+	"gpuPercent\x88\x01\x01\x12\x1c\n" +
+	"\tinstances\x18\x05 \x01(\x01R\tinstancesB\x0e\n" +
+	"\f_gpu_percent\"Y\n" +
+	"\rTrafficSeries\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12.\n" +
+	"\x06points\x18\x02 \x03(\v2\x16.berth.v1.TrafficPointR\x06points\"\xcf\x01\n" +
+	"\fTrafficPoint\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12.\n" +
+	"\x13requests_per_second\x18\x02 \x01(\x01R\x11requestsPerSecond\x12*\n" +
+	"\x11errors_per_second\x18\x03 \x01(\x01R\x0ferrorsPerSecond\x123\n" +
+	"\alatency\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\alatency\"\xc9\x02\n" +
+	"\x12SizeRecommendation\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x121\n" +
+	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12.\n" +
+	"\x13requested_cpu_milli\x18\x03 \x01(\rR\x11requestedCpuMilli\x120\n" +
+	"\x14requested_memory_mib\x18\x04 \x01(\x04R\x12requestedMemoryMib\x12$\n" +
+	"\x0eused_cpu_milli\x18\x05 \x01(\rR\fusedCpuMilli\x12&\n" +
+	"\x0fused_memory_mib\x18\x06 \x01(\x04R\rusedMemoryMib\x12\x1b\n" +
+	"\tcpu_milli\x18\a \x01(\rR\bcpuMilli\x12\x1d\n" +
+	"\n" +
+	"memory_mib\x18\b \x01(\x04R\tmemoryMib2\xc4\x04\n" +
 	"\fUsageService\x12X\n" +
 	"\rGetFleetUsage\x12\x1e.berth.v1.GetFleetUsageRequest\x1a\x14.berth.v1.FleetUsage\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/fleet\x12u\n" +
 	"\x11ListNodeSummaries\x12\".berth.v1.ListNodeSummariesRequest\x1a#.berth.v1.ListNodeSummariesResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/fleet/nodes\x12j\n" +
-	"\rGetAllocStats\x12\x1e.berth.v1.GetAllocStatsRequest\x1a\x14.berth.v1.AllocStats\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/statsB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\rGetAllocStats\x12\x1e.berth.v1.GetAllocStatsRequest\x1a\x14.berth.v1.AllocStats\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/stats\x12~\n" +
+	"\x13GetNodeUsageHistory\x12$.berth.v1.GetNodeUsageHistoryRequest\x1a\x16.berth.v1.UsageHistory\")\x82\xd3\xe4\x93\x02#\x12!/v1/nodes/{node_id}/usage/history\x12w\n" +
+	"\x12GetJobUsageHistory\x12#.berth.v1.GetJobUsageHistoryRequest\x1a\x16.berth.v1.UsageHistory\"$\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/jobs/{job}/usage/historyB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_usage_proto_rawDescOnce sync.Once
@@ -992,56 +1582,79 @@ func file_berth_v1_usage_proto_rawDescGZIP() []byte {
 	return file_berth_v1_usage_proto_rawDescData
 }
 
-var file_berth_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_berth_v1_usage_proto_goTypes = []any{
-	(*ResourceTotals)(nil),            // 0: berth.v1.ResourceTotals
-	(*GetFleetUsageRequest)(nil),      // 1: berth.v1.GetFleetUsageRequest
-	(*FleetUsage)(nil),                // 2: berth.v1.FleetUsage
-	(*NodeRange)(nil),                 // 3: berth.v1.NodeRange
-	(*FailingJob)(nil),                // 4: berth.v1.FailingJob
-	(*ListNodeSummariesRequest)(nil),  // 5: berth.v1.ListNodeSummariesRequest
-	(*ListNodeSummariesResponse)(nil), // 6: berth.v1.ListNodeSummariesResponse
-	(*NodeSummary)(nil),               // 7: berth.v1.NodeSummary
-	(*GetAllocStatsRequest)(nil),      // 8: berth.v1.GetAllocStatsRequest
-	(*AllocStats)(nil),                // 9: berth.v1.AllocStats
-	(*TaskStats)(nil),                 // 10: berth.v1.TaskStats
-	nil,                               // 11: berth.v1.FleetUsage.NodesEntry
-	nil,                               // 12: berth.v1.FleetUsage.JobsEntry
-	(*UnhealthyJob)(nil),              // 13: berth.v1.UnhealthyJob
-	(Node_Status)(0),                  // 14: berth.v1.Node.Status
-	(Node_Eligibility)(0),             // 15: berth.v1.Node.Eligibility
-	(*timestamppb.Timestamp)(nil),     // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 17: google.protobuf.Duration
+	(*ResourceTotals)(nil),             // 0: berth.v1.ResourceTotals
+	(*GetFleetUsageRequest)(nil),       // 1: berth.v1.GetFleetUsageRequest
+	(*FleetUsage)(nil),                 // 2: berth.v1.FleetUsage
+	(*NodeRange)(nil),                  // 3: berth.v1.NodeRange
+	(*FailingJob)(nil),                 // 4: berth.v1.FailingJob
+	(*ListNodeSummariesRequest)(nil),   // 5: berth.v1.ListNodeSummariesRequest
+	(*ListNodeSummariesResponse)(nil),  // 6: berth.v1.ListNodeSummariesResponse
+	(*NodeSummary)(nil),                // 7: berth.v1.NodeSummary
+	(*GetAllocStatsRequest)(nil),       // 8: berth.v1.GetAllocStatsRequest
+	(*AllocStats)(nil),                 // 9: berth.v1.AllocStats
+	(*TaskStats)(nil),                  // 10: berth.v1.TaskStats
+	(*GetNodeUsageHistoryRequest)(nil), // 11: berth.v1.GetNodeUsageHistoryRequest
+	(*GetJobUsageHistoryRequest)(nil),  // 12: berth.v1.GetJobUsageHistoryRequest
+	(*UsageHistory)(nil),               // 13: berth.v1.UsageHistory
+	(*UsageSeries)(nil),                // 14: berth.v1.UsageSeries
+	(*UsagePoint)(nil),                 // 15: berth.v1.UsagePoint
+	(*TrafficSeries)(nil),              // 16: berth.v1.TrafficSeries
+	(*TrafficPoint)(nil),               // 17: berth.v1.TrafficPoint
+	(*SizeRecommendation)(nil),         // 18: berth.v1.SizeRecommendation
+	nil,                                // 19: berth.v1.FleetUsage.NodesEntry
+	nil,                                // 20: berth.v1.FleetUsage.JobsEntry
+	(*UnhealthyJob)(nil),               // 21: berth.v1.UnhealthyJob
+	(Node_Status)(0),                   // 22: berth.v1.Node.Status
+	(Node_Eligibility)(0),              // 23: berth.v1.Node.Eligibility
+	(*timestamppb.Timestamp)(nil),      // 24: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),        // 25: google.protobuf.Duration
 }
 var file_berth_v1_usage_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.FleetUsage.capacity:type_name -> berth.v1.ResourceTotals
 	0,  // 1: berth.v1.FleetUsage.allocated:type_name -> berth.v1.ResourceTotals
-	11, // 2: berth.v1.FleetUsage.nodes:type_name -> berth.v1.FleetUsage.NodesEntry
+	19, // 2: berth.v1.FleetUsage.nodes:type_name -> berth.v1.FleetUsage.NodesEntry
 	3,  // 3: berth.v1.FleetUsage.ranges:type_name -> berth.v1.NodeRange
 	4,  // 4: berth.v1.FleetUsage.failing_jobs:type_name -> berth.v1.FailingJob
-	12, // 5: berth.v1.FleetUsage.jobs:type_name -> berth.v1.FleetUsage.JobsEntry
-	13, // 6: berth.v1.FleetUsage.unhealthy_jobs:type_name -> berth.v1.UnhealthyJob
+	20, // 5: berth.v1.FleetUsage.jobs:type_name -> berth.v1.FleetUsage.JobsEntry
+	21, // 6: berth.v1.FleetUsage.unhealthy_jobs:type_name -> berth.v1.UnhealthyJob
 	0,  // 7: berth.v1.NodeRange.capacity:type_name -> berth.v1.ResourceTotals
 	0,  // 8: berth.v1.NodeRange.allocated:type_name -> berth.v1.ResourceTotals
 	7,  // 9: berth.v1.ListNodeSummariesResponse.nodes:type_name -> berth.v1.NodeSummary
-	14, // 10: berth.v1.NodeSummary.status:type_name -> berth.v1.Node.Status
-	15, // 11: berth.v1.NodeSummary.eligibility:type_name -> berth.v1.Node.Eligibility
+	22, // 10: berth.v1.NodeSummary.status:type_name -> berth.v1.Node.Status
+	23, // 11: berth.v1.NodeSummary.eligibility:type_name -> berth.v1.Node.Eligibility
 	0,  // 12: berth.v1.NodeSummary.capacity:type_name -> berth.v1.ResourceTotals
 	0,  // 13: berth.v1.NodeSummary.allocated:type_name -> berth.v1.ResourceTotals
 	10, // 14: berth.v1.AllocStats.tasks:type_name -> berth.v1.TaskStats
-	16, // 15: berth.v1.TaskStats.time:type_name -> google.protobuf.Timestamp
-	17, // 16: berth.v1.TaskStats.cpu_time:type_name -> google.protobuf.Duration
-	1,  // 17: berth.v1.UsageService.GetFleetUsage:input_type -> berth.v1.GetFleetUsageRequest
-	5,  // 18: berth.v1.UsageService.ListNodeSummaries:input_type -> berth.v1.ListNodeSummariesRequest
-	8,  // 19: berth.v1.UsageService.GetAllocStats:input_type -> berth.v1.GetAllocStatsRequest
-	2,  // 20: berth.v1.UsageService.GetFleetUsage:output_type -> berth.v1.FleetUsage
-	6,  // 21: berth.v1.UsageService.ListNodeSummaries:output_type -> berth.v1.ListNodeSummariesResponse
-	9,  // 22: berth.v1.UsageService.GetAllocStats:output_type -> berth.v1.AllocStats
-	20, // [20:23] is the sub-list for method output_type
-	17, // [17:20] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	24, // 15: berth.v1.TaskStats.time:type_name -> google.protobuf.Timestamp
+	25, // 16: berth.v1.TaskStats.cpu_time:type_name -> google.protobuf.Duration
+	25, // 17: berth.v1.GetNodeUsageHistoryRequest.window:type_name -> google.protobuf.Duration
+	25, // 18: berth.v1.GetJobUsageHistoryRequest.window:type_name -> google.protobuf.Duration
+	25, // 19: berth.v1.UsageHistory.step:type_name -> google.protobuf.Duration
+	14, // 20: berth.v1.UsageHistory.usage:type_name -> berth.v1.UsageSeries
+	16, // 21: berth.v1.UsageHistory.traffic:type_name -> berth.v1.TrafficSeries
+	15, // 22: berth.v1.UsageSeries.points:type_name -> berth.v1.UsagePoint
+	24, // 23: berth.v1.UsagePoint.time:type_name -> google.protobuf.Timestamp
+	17, // 24: berth.v1.TrafficSeries.points:type_name -> berth.v1.TrafficPoint
+	24, // 25: berth.v1.TrafficPoint.time:type_name -> google.protobuf.Timestamp
+	25, // 26: berth.v1.TrafficPoint.latency:type_name -> google.protobuf.Duration
+	25, // 27: berth.v1.SizeRecommendation.period:type_name -> google.protobuf.Duration
+	1,  // 28: berth.v1.UsageService.GetFleetUsage:input_type -> berth.v1.GetFleetUsageRequest
+	5,  // 29: berth.v1.UsageService.ListNodeSummaries:input_type -> berth.v1.ListNodeSummariesRequest
+	8,  // 30: berth.v1.UsageService.GetAllocStats:input_type -> berth.v1.GetAllocStatsRequest
+	11, // 31: berth.v1.UsageService.GetNodeUsageHistory:input_type -> berth.v1.GetNodeUsageHistoryRequest
+	12, // 32: berth.v1.UsageService.GetJobUsageHistory:input_type -> berth.v1.GetJobUsageHistoryRequest
+	2,  // 33: berth.v1.UsageService.GetFleetUsage:output_type -> berth.v1.FleetUsage
+	6,  // 34: berth.v1.UsageService.ListNodeSummaries:output_type -> berth.v1.ListNodeSummariesResponse
+	9,  // 35: berth.v1.UsageService.GetAllocStats:output_type -> berth.v1.AllocStats
+	13, // 36: berth.v1.UsageService.GetNodeUsageHistory:output_type -> berth.v1.UsageHistory
+	13, // 37: berth.v1.UsageService.GetJobUsageHistory:output_type -> berth.v1.UsageHistory
+	33, // [33:38] is the sub-list for method output_type
+	28, // [28:33] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_usage_proto_init() }
@@ -1051,13 +1664,14 @@ func file_berth_v1_usage_proto_init() {
 	}
 	file_berth_v1_job_health_proto_init()
 	file_berth_v1_node_proto_init()
+	file_berth_v1_usage_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_usage_proto_rawDesc), len(file_berth_v1_usage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

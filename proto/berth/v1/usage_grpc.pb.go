@@ -19,9 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	UsageService_GetFleetUsage_FullMethodName     = "/berth.v1.UsageService/GetFleetUsage"
-	UsageService_ListNodeSummaries_FullMethodName = "/berth.v1.UsageService/ListNodeSummaries"
-	UsageService_GetAllocStats_FullMethodName     = "/berth.v1.UsageService/GetAllocStats"
+	UsageService_GetFleetUsage_FullMethodName       = "/berth.v1.UsageService/GetFleetUsage"
+	UsageService_ListNodeSummaries_FullMethodName   = "/berth.v1.UsageService/ListNodeSummaries"
+	UsageService_GetAllocStats_FullMethodName       = "/berth.v1.UsageService/GetAllocStats"
+	UsageService_GetNodeUsageHistory_FullMethodName = "/berth.v1.UsageService/GetNodeUsageHistory"
+	UsageService_GetJobUsageHistory_FullMethodName  = "/berth.v1.UsageService/GetJobUsageHistory"
 )
 
 // UsageServiceClient is the client API for UsageService service.
@@ -36,6 +38,11 @@ type UsageServiceClient interface {
 	ListNodeSummaries(ctx context.Context, in *ListNodeSummariesRequest, opts ...grpc.CallOption) (*ListNodeSummariesResponse, error)
 	// GetAllocStats measures the running tasks of an allocation.
 	GetAllocStats(ctx context.Context, in *GetAllocStatsRequest, opts ...grpc.CallOption) (*AllocStats, error)
+	// GetNodeUsageHistory returns the measured use of a node since the leader was elected.
+	GetNodeUsageHistory(ctx context.Context, in *GetNodeUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error)
+	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services,
+	// since the leader was elected.
+	GetJobUsageHistory(ctx context.Context, in *GetJobUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error)
 }
 
 type usageServiceClient struct {
@@ -76,6 +83,26 @@ func (c *usageServiceClient) GetAllocStats(ctx context.Context, in *GetAllocStat
 	return out, nil
 }
 
+func (c *usageServiceClient) GetNodeUsageHistory(ctx context.Context, in *GetNodeUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UsageHistory)
+	err := c.cc.Invoke(ctx, UsageService_GetNodeUsageHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *usageServiceClient) GetJobUsageHistory(ctx context.Context, in *GetJobUsageHistoryRequest, opts ...grpc.CallOption) (*UsageHistory, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UsageHistory)
+	err := c.cc.Invoke(ctx, UsageService_GetJobUsageHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // UsageServiceServer is the server API for UsageService service.
 // All implementations must embed UnimplementedUsageServiceServer
 // for forward compatibility.
@@ -88,6 +115,11 @@ type UsageServiceServer interface {
 	ListNodeSummaries(context.Context, *ListNodeSummariesRequest) (*ListNodeSummariesResponse, error)
 	// GetAllocStats measures the running tasks of an allocation.
 	GetAllocStats(context.Context, *GetAllocStatsRequest) (*AllocStats, error)
+	// GetNodeUsageHistory returns the measured use of a node since the leader was elected.
+	GetNodeUsageHistory(context.Context, *GetNodeUsageHistoryRequest) (*UsageHistory, error)
+	// GetJobUsageHistory returns the measured use of a job's groups, and the traffic to its services,
+	// since the leader was elected.
+	GetJobUsageHistory(context.Context, *GetJobUsageHistoryRequest) (*UsageHistory, error)
 	mustEmbedUnimplementedUsageServiceServer()
 }
 
@@ -106,6 +138,12 @@ func (UnimplementedUsageServiceServer) ListNodeSummaries(context.Context, *ListN
 }
 func (UnimplementedUsageServiceServer) GetAllocStats(context.Context, *GetAllocStatsRequest) (*AllocStats, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetAllocStats not implemented")
+}
+func (UnimplementedUsageServiceServer) GetNodeUsageHistory(context.Context, *GetNodeUsageHistoryRequest) (*UsageHistory, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetNodeUsageHistory not implemented")
+}
+func (UnimplementedUsageServiceServer) GetJobUsageHistory(context.Context, *GetJobUsageHistoryRequest) (*UsageHistory, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetJobUsageHistory not implemented")
 }
 func (UnimplementedUsageServiceServer) mustEmbedUnimplementedUsageServiceServer() {}
 func (UnimplementedUsageServiceServer) testEmbeddedByValue()                      {}
@@ -182,6 +220,42 @@ func _UsageService_GetAllocStats_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _UsageService_GetNodeUsageHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetNodeUsageHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UsageServiceServer).GetNodeUsageHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: UsageService_GetNodeUsageHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UsageServiceServer).GetNodeUsageHistory(ctx, req.(*GetNodeUsageHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _UsageService_GetJobUsageHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetJobUsageHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UsageServiceServer).GetJobUsageHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: UsageService_GetJobUsageHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UsageServiceServer).GetJobUsageHistory(ctx, req.(*GetJobUsageHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // UsageService_ServiceDesc is the grpc.ServiceDesc for UsageService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -200,6 +274,14 @@ var UsageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetAllocStats",
 			Handler:    _UsageService_GetAllocStats_Handler,
+		},
+		{
+			MethodName: "GetNodeUsageHistory",
+			Handler:    _UsageService_GetNodeUsageHistory_Handler,
+		},
+		{
+			MethodName: "GetJobUsageHistory",
+			Handler:    _UsageService_GetJobUsageHistory_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

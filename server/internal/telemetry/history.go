@@ -62,6 +62,7 @@ func (r *ring) at(number int64, limit int) *bucket {
 
 // history is a time series of at most 3 KiB.
 type history struct {
+	jobCreated  uint64 // create_revision of a group's job
 	first, last time.Time
 	rings       [len(tiers)]ring
 }

@@ -103,7 +103,7 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 		if period := r.GetPeriod().AsDuration(); period > 0 && period <= maxPeriod {
 			s.recordNode(r, now, period)
 			for _, sample := range r.GetAllocs() {
-				s.recordAlloc(view.AllocRow(sample.GetAllocId()), r.GetNodeId(), sample, now, period)
+				s.recordAlloc(view, r.GetNodeId(), sample, now, period)
 			}
 		}
 		demand = append(demand, s.recordTraffic(view, r, now)...)
@@ -130,7 +130,8 @@ func (s *Store) recordNode(r *berthv1.UsageReport, now time.Time, period time.Du
 	h.add(now, period, bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}})
 }
 
-func (s *Store) recordAlloc(row state.AllocRow, node string, a *berthv1.AllocSample, now time.Time, period time.Duration) {
+func (s *Store) recordAlloc(view *state.View, node string, a *berthv1.AllocSample, now time.Time, period time.Duration) {
+	row := view.AllocRow(a.GetAllocId())
 	if !row.Exists() || row.NodeID() != node || row.Ended() {
 		return
 	}
@@ -143,18 +144,21 @@ func (s *Store) recordAlloc(row state.AllocRow, node string, a *berthv1.AllocSam
 		sample.GPUPercent = int16(min(a.GetGpuPercent(), 100))
 		b.sums[sumGPU], b.sums[sumGPUReporters] = float32(sample.GPUPercent), 1
 	}
+	_, seen := s.allocs[row.ID()]
 	s.allocs[row.ID()] = sample
 	if sample.Standby {
 		return
 	}
 	key := Group{row.Namespace(), row.Job(), row.Group()}
 	h := s.groups[key]
-	if h == nil {
-		if len(s.groups) >= maxGroups {
-			return
+	if h == nil && len(s.groups) >= maxGroups {
+		return
+	}
+	if h == nil || !seen { // a job does not inherit the history of a purged job with its name
+		if created := view.Job(key.Namespace, key.Job).GetCreateRevision(); h == nil || h.jobCreated != created {
+			h = &history{jobCreated: created}
+			s.groups[key] = h
 		}
-		h = &history{}
-		s.groups[key] = h
 	}
 	h.add(now, period, b)
 }

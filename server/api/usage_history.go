@@ -1,0 +1,39 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/telemetry"
+)
+
+func (s usageService) GetNodeUsageHistory(_ context.Context, q *berthv1.GetNodeUsageHistoryRequest) (*berthv1.UsageHistory, error) {
+	window, invalidWindow := historyWindow(q.GetWindow())
+	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	if err = cmp.Or(invalidWindow, err); err != nil {
+		return nil, err
+	}
+	return s.a.telemetry.NodeHistory(node, time.Now(), window), nil
+}
+
+func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsageHistoryRequest) (*berthv1.UsageHistory, error) {
+	window, invalidWindow := historyWindow(q.GetWindow())
+	job, err := findJob(s.a.store.View(), namespaceOf(q), q.GetJob())
+	if err = cmp.Or(invalidWindow, err); err != nil {
+		return nil, err
+	}
+	return s.a.telemetry.JobHistory(job, time.Now(), window), nil
+}
+
+func historyWindow(d *durationpb.Duration) (time.Duration, error) {
+	window := cmp.Or(d.AsDuration(), time.Hour)
+	if window < 0 || window > telemetry.Retention {
+		return 0, problem.New(problem.Invalid, "window", "invalid window %s", window).WithRemedy("use a positive duration of at most 24h")
+	}
+	return window, nil
+}

@@ -1,0 +1,127 @@
+package autoscale
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	promapi "github.com/prometheus/client_golang/api"
+	promv1 "github.com/prometheus/client_golang/api/prometheus/v1"
+	"github.com/prometheus/common/model"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	queryTimeout = 5 * time.Second
+	// maxResponse limits the bytes of a response's body, and separately of its header.
+	maxResponse = 64 << 10
+)
+
+// SourceFor returns a metrics source, or an error unless it exists and the namespace may query it.
+func SourceFor(view *state.View, namespace, name string) (*berthv1.MetricsSource, error) {
+	source := resource.MetricsSource.Spec(view.Resource(resource.MetricsSource.Ref("", name)))
+	if source == nil || len(source.GetNamespaces()) > 0 && !slices.Contains(source.GetNamespaces(), namespace) {
+		return nil, problem.New(problem.NotFound, "scaling.targets[prometheus].source", "namespace %q has no access to a metrics_source %q", namespace, name).
+			WithRemedy("ask an operator to create it, or to add the namespace to it")
+	}
+	return source, nil
+}
+
+// credentials returns the items of a source's variable.
+func (a *Autoscaler) credentials(view *state.View, source *berthv1.MetricsSource) (map[string]string, error) {
+	if source.GetCredentials() == "" {
+		return nil, nil
+	}
+	namespace, name, _ := strings.Cut(source.GetCredentials(), "/")
+	v, err := a.cfg.Decrypt(view, view.Variable(namespace, name))
+	if v == nil && err == nil {
+		err = fmt.Errorf("variable %s, which holds the source's credentials, does not exist", source.GetCredentials())
+	}
+	return v.GetItems(), err
+}
+
+// sourceTransport authenticates requests and limits responses.
+type sourceTransport struct {
+	next        http.RoundTripper
+	credentials map[string]string
+}
+
+func (t sourceTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	if token := strings.TrimSpace(t.credentials["token"]); token != "" {
+		r.Header.Set("Authorization", "Bearer "+token)
+	} else if user := t.credentials["username"]; user != "" {
+		r.SetBasicAuth(user, t.credentials["password"])
+	}
+	resp, err := t.next.RoundTrip(r)
+	if err == nil {
+		resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
+	}
+	return resp, err
+}
+
+// queryNumber runs an instant query. It returns an error unless the result is one finite number that
+// is not negative.
+func queryNumber(ctx context.Context, url string, credentials map[string]string, query string) (float64, error) {
+	transport := &http.Transport{MaxResponseHeaderBytes: maxResponse, DisableKeepAlives: true}
+	if ca := credentials["ca"]; ca != "" {
+		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
+		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(ca)) {
+			return 0, errors.New("the item ca of the source's credentials holds no PEM certificate")
+		}
+	}
+	client, err := promapi.NewClient(promapi.Config{Address: url, Client: &http.Client{
+		Transport: sourceTransport{transport, credentials},
+		// A redirect would send the credentials to a URL that no operator has declared.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}})
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	result, warnings, err := promv1.NewAPI(client).Query(ctx, query, time.Time{}, promv1.WithTimeout(queryTimeout))
+	switch tooLarge := (*http.MaxBytesError)(nil); {
+	case errors.As(err, &tooLarge):
+		return 0, fmt.Errorf("the result exceeds %d KiB; aggregate it, as with sum()", maxResponse>>10)
+	case err != nil:
+		return 0, fmt.Errorf("the query failed: %w", err)
+	case len(warnings) > 0: // such as a partial response
+		return 0, fmt.Errorf("the result may be incomplete: %s", warnings[0])
+	}
+	return numberOf(result)
+}
+
+func numberOf(result model.Value) (float64, error) {
+	var value float64
+	switch r := result.(type) {
+	case *model.Scalar:
+		value = float64(r.Value)
+	case model.Vector:
+		if len(r) == 0 {
+			return 0, errors.New(`the query returned no data; append "or vector(0)" if that means no load`)
+		} else if len(r) > 1 {
+			return 0, fmt.Errorf("the query returned %d series; aggregate them, as with sum()", len(r))
+		} else if r[0] == nil || r[0].Histogram != nil {
+			return 0, errors.New("the query returned a histogram instead of a number")
+		}
+		value = float64(r[0].Value)
+	default:
+		return 0, errors.New("the query returned neither a scalar nor an instant vector")
+	}
+	if math.IsNaN(value) || math.IsInf(value, 0) || value < 0 {
+		return 0, fmt.Errorf("the query returned %v", value)
+	}
+	return value, nil
+}
