@@ -1145,8 +1145,10 @@ type Scaling struct {
 	// Smallest count.
 	Min uint32 `protobuf:"varint,1,opt,name=min,proto3" json:"min,omitempty"`
 	// Largest count.
-	Max       uint32             `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
-	Targets   []*ScalingTarget   `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
+	Max uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
+	// Measurements that decide the count.
+	Targets []*ScalingTarget `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
+	// Recurring periods with other bounds.
 	Schedules []*ScalingSchedule `protobuf:"bytes,4,rep,name=schedules,proto3" json:"schedules,omitempty"`
 	// The count drops only to the largest one that was needed within this time. Default: 5m.
 	Stabilization *durationpb.Duration `protobuf:"bytes,5,opt,name=stabilization,proto3" json:"stabilization,omitempty"`
@@ -1155,7 +1157,9 @@ type Scaling struct {
 	// With min = 0: further time without requests after which the standby instances stop. Default: 1h.
 	StopAfter *durationpb.Duration `protobuf:"bytes,7,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
 	// Number of started instances to keep out of service, in addition to the count.
-	Standby       uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby uint32 `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Time after an instance starts in which its use does not raise the count. Default: 30s.
+	Warmup        *durationpb.Duration `protobuf:"bytes,9,opt,name=warmup,proto3" json:"warmup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1246,6 +1250,13 @@ func (x *Scaling) GetStandby() uint32 {
 	return 0
 }
 
+func (x *Scaling) GetWarmup() *durationpb.Duration {
+	if x != nil {
+		return x.Warmup
+	}
+	return nil
+}
+
 // ScalingEvent records a change of a group's count. The latest 20 are kept per job.
 type ScalingEvent struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1255,10 +1266,15 @@ type ScalingEvent struct {
 	Previous  uint32                 `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"`
 	Count     uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	// Human-readable reason or requester.
-	Reason         string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
-	Time           *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
-	JobVersion     uint64                 `protobuf:"varint,8,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	Reason     string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Time       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
+	JobVersion uint64                 `protobuf:"varint,8,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
+	// The autoscaler made the change, based on inputs.
+	Automatic bool            `protobuf:"varint,9,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	Inputs    []*ScalingInput `protobuf:"bytes,10,rep,name=inputs,proto3" json:"inputs,omitempty"`
+	// The group's new standby_count.
+	StandbyCount   *uint32 `protobuf:"varint,11,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`
+	CreateRevision uint64  `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1345,6 +1361,27 @@ func (x *ScalingEvent) GetTime() *timestamppb.Timestamp {
 func (x *ScalingEvent) GetJobVersion() uint64 {
 	if x != nil {
 		return x.JobVersion
+	}
+	return 0
+}
+
+func (x *ScalingEvent) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
+func (x *ScalingEvent) GetInputs() []*ScalingInput {
+	if x != nil {
+		return x.Inputs
+	}
+	return nil
+}
+
+func (x *ScalingEvent) GetStandbyCount() uint32 {
+	if x != nil && x.StandbyCount != nil {
+		return *x.StandbyCount
 	}
 	return 0
 }
@@ -1591,7 +1628,7 @@ type Group struct {
 	Services []*Service `protobuf:"bytes,19,rep,name=services,proto3" json:"services,omitempty"`
 	// Gives instances a stable identity.
 	Stateful *Stateful `protobuf:"bytes,20,opt,name=stateful,proto3" json:"stateful,omitempty"`
-	// Bounds of the count.
+	// Bounds of the count, and autoscaling.
 	Scaling *Scaling `protobuf:"bytes,21,opt,name=scaling,proto3" json:"scaling,omitempty"`
 	// Delay between deregistering an instance's services and stopping it.
 	ShutdownDelay *durationpb.Duration `protobuf:"bytes,22,opt,name=shutdown_delay,json=shutdownDelay,proto3" json:"shutdown_delay,omitempty"`
@@ -3599,7 +3636,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\vauto_revert\x18\n" +
 	" \x01(\bR\n" +
 	"autoRevert\x127\n" +
-	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\"\xb9\x03\n" +
+	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\"\xf2\x03\n" +
 	"\aScaling\x12\x10\n" +
 	"\x03min\x18\x01 \x01(\rR\x03min\x12\x1c\n" +
 	"\x03max\x18\x02 \x01(\rB\n" +
@@ -3614,7 +3651,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"idle_after\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\tidleAfter\x12>\n" +
 	"\n" +
 	"stop_after\x18\a \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\tstopAfter\x12%\n" +
-	"\astandby\x18\b \x01(\rB\v\xea\xe0\x18\x03H\x90N\xf0\xe0\x18\x03R\astandby\"\x98\x02\n" +
+	"\astandby\x18\b \x01(\rB\v\xea\xe0\x18\x03H\x90N\xf0\xe0\x18\x03R\astandby\x127\n" +
+	"\x06warmup\x18\t \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x03R\x06warmup\"\xb4\x03\n" +
 	"\fScalingEvent\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
@@ -3624,8 +3662,13 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12.\n" +
 	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1f\n" +
 	"\vjob_version\x18\b \x01(\x04R\n" +
-	"jobVersion\x12'\n" +
-	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\"\x9a\x01\n" +
+	"jobVersion\x12\"\n" +
+	"\tautomatic\x18\t \x01(\bB\x04\xf0\xe0\x18\x03R\tautomatic\x124\n" +
+	"\x06inputs\x18\n" +
+	" \x03(\v2\x16.berth.v1.ScalingInputB\x04\xf0\xe0\x18\x03R\x06inputs\x12.\n" +
+	"\rstandby_count\x18\v \x01(\rB\x04\xf0\xe0\x18\x03H\x00R\fstandbyCount\x88\x01\x01\x12'\n" +
+	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevisionB\x10\n" +
+	"\x0e_standby_count\"\x9a\x01\n" +
 	"\bStateful\x128\n" +
 	"\x05order\x18\x01 \x01(\tB\"\xea\xe0\x18\x1e2\aordered2\bparallel:\t\"ordered\"R\x05order\x12\x1f\n" +
 	"\vsticky_disk\x18\x02 \x01(\bR\n" +
@@ -3951,12 +3994,13 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*CanaryTraffic)(nil),         // 47: berth.v1.CanaryTraffic
 	(*ScalingTarget)(nil),         // 48: berth.v1.ScalingTarget
 	(*ScalingSchedule)(nil),       // 49: berth.v1.ScalingSchedule
-	(*TopologyPolicy)(nil),        // 50: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 51: berth.v1.Service
-	(*BackupPolicy)(nil),          // 52: berth.v1.BackupPolicy
-	(*VolumeSpec)(nil),            // 53: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 54: google.protobuf.Struct
-	(*Resources)(nil),             // 55: berth.v1.Resources
+	(*ScalingInput)(nil),          // 50: berth.v1.ScalingInput
+	(*TopologyPolicy)(nil),        // 51: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 52: berth.v1.Service
+	(*BackupPolicy)(nil),          // 53: berth.v1.BackupPolicy
+	(*VolumeSpec)(nil),            // 54: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 55: google.protobuf.Struct
+	(*Resources)(nil),             // 56: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -3992,67 +4036,69 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	45, // 30: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
 	45, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
 	45, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	46, // 33: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	45, // 34: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	34, // 35: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	50, // 36: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	41, // 37: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	42, // 38: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	43, // 39: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	25, // 40: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	26, // 41: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	27, // 42: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	28, // 43: berth.v1.Group.network:type_name -> berth.v1.Network
-	20, // 44: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	35, // 45: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	44, // 46: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19, // 47: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,  // 48: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	51, // 49: berth.v1.Group.services:type_name -> berth.v1.Service
-	12, // 50: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10, // 51: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	45, // 52: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17, // 53: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16, // 54: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,  // 55: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	52, // 56: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	53, // 57: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	54, // 58: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	36, // 59: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	55, // 60: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	41, // 61: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	45, // 62: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	25, // 63: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	32, // 64: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	37, // 65: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	22, // 66: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	45, // 67: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	23, // 68: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	24, // 69: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 70: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	21, // 71: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	45, // 72: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	38, // 73: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	39, // 74: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	45, // 75: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	45, // 76: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	45, // 77: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	45, // 78: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	45, // 79: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 80: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	45, // 81: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	45, // 82: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 83: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	45, // 84: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	31, // 85: berth.v1.Network.ports:type_name -> berth.v1.Port
-	30, // 86: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	40, // 87: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	29, // 88: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	45, // 33: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	46, // 34: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	50, // 35: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	45, // 36: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	34, // 37: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	51, // 38: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	41, // 39: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	42, // 40: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	43, // 41: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	25, // 42: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	26, // 43: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	27, // 44: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	28, // 45: berth.v1.Group.network:type_name -> berth.v1.Network
+	20, // 46: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	35, // 47: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	44, // 48: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19, // 49: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,  // 50: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	52, // 51: berth.v1.Group.services:type_name -> berth.v1.Service
+	12, // 52: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10, // 53: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	45, // 54: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17, // 55: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16, // 56: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,  // 57: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	53, // 58: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	54, // 59: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	55, // 60: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	36, // 61: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	56, // 62: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	41, // 63: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	45, // 64: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	25, // 65: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	32, // 66: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	37, // 67: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	22, // 68: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	45, // 69: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	23, // 70: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	24, // 71: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 72: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	21, // 73: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	45, // 74: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	38, // 75: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	39, // 76: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	45, // 77: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	45, // 78: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	45, // 79: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	45, // 80: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	45, // 81: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 82: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	45, // 83: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	45, // 84: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	45, // 85: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	45, // 86: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	31, // 87: berth.v1.Network.ports:type_name -> berth.v1.Port
+	30, // 88: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	40, // 89: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	29, // 90: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	91, // [91:91] is the sub-list for method output_type
+	91, // [91:91] is the sub-list for method input_type
+	91, // [91:91] is the sub-list for extension type_name
+	91, // [91:91] is the sub-list for extension extendee
+	0,  // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4069,6 +4115,7 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_job_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[6].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[9].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[13].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[23].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[24].OneofWrappers = []any{}

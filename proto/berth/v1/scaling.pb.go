@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -27,8 +28,9 @@ const (
 // ScalingTarget is a measurement that the autoscaler holds at a value. With several targets, the
 // largest count wins.
 type ScalingTarget struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Metric string                 `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Kind of measurement.
+	Metric string `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
 	// cpu, memory and gpu: average use as a percentage of the request.
 	Percent uint32 `protobuf:"varint,2,opt,name=percent,proto3" json:"percent,omitempty"`
 	// requests: requests per second through load balancers that one instance should serve.
@@ -107,16 +109,21 @@ func (x *ScalingTarget) GetSource() string {
 	return ""
 }
 
-// ScalingSchedule replaces a group's bounds for a recurring period.
+// ScalingSchedule replaces a group's bounds for a recurring period. If periods overlap, the first
+// schedule applies.
 type ScalingSchedule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Name, unique in the group.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Start of the period, as in a job's schedule.
-	Cron     string               `protobuf:"bytes,2,opt,name=cron,proto3" json:"cron,omitempty"`
+	Cron string `protobuf:"bytes,2,opt,name=cron,proto3" json:"cron,omitempty"`
+	// Length of the period, from 1m to 744h.
 	Duration *durationpb.Duration `protobuf:"bytes,3,opt,name=duration,proto3" json:"duration,omitempty"`
 	// Time zone of cron, such as "Europe/Berlin".
-	TimeZone      string  `protobuf:"bytes,4,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
-	Min           *uint32 `protobuf:"varint,5,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	TimeZone string `protobuf:"bytes,4,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	// Smallest count in the period. Default: the scaling block's.
+	Min *uint32 `protobuf:"varint,5,opt,name=min,proto3,oneof" json:"min,omitempty"`
+	// Largest count in the period. Default: the scaling block's.
 	Max           *uint32 `protobuf:"varint,6,opt,name=max,proto3,oneof" json:"max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -194,6 +201,235 @@ func (x *ScalingSchedule) GetMax() uint32 {
 	return 0
 }
 
+// ScalingInput is the measurement of one target.
+type ScalingInput struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Metric string                 `protobuf:"bytes,1,opt,name=metric,proto3" json:"metric,omitempty"`
+	// cpu, memory and gpu: mean percentage over the measured instances. Otherwise the total. Absent:
+	// unknown.
+	Value *float64 `protobuf:"fixed64,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	// The target's percent or per_instance.
+	Target float64 `protobuf:"fixed64,3,opt,name=target,proto3" json:"target,omitempty"`
+	// Instances that the measured load needs.
+	Needed float64 `protobuf:"fixed64,4,opt,name=needed,proto3" json:"needed,omitempty"`
+	// Instances that are starting or are canaries. Their use does not raise the count.
+	Starting uint32 `protobuf:"varint,5,opt,name=starting,proto3" json:"starting,omitempty"`
+	// Why the measurement is missing or incomplete. The count then does not drop.
+	Missing       string `protobuf:"bytes,6,opt,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScalingInput) Reset() {
+	*x = ScalingInput{}
+	mi := &file_berth_v1_scaling_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScalingInput) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScalingInput) ProtoMessage() {}
+
+func (x *ScalingInput) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_scaling_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScalingInput.ProtoReflect.Descriptor instead.
+func (*ScalingInput) Descriptor() ([]byte, []int) {
+	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ScalingInput) GetMetric() string {
+	if x != nil {
+		return x.Metric
+	}
+	return ""
+}
+
+func (x *ScalingInput) GetValue() float64 {
+	if x != nil && x.Value != nil {
+		return *x.Value
+	}
+	return 0
+}
+
+func (x *ScalingInput) GetTarget() float64 {
+	if x != nil {
+		return x.Target
+	}
+	return 0
+}
+
+func (x *ScalingInput) GetNeeded() float64 {
+	if x != nil {
+		return x.Needed
+	}
+	return 0
+}
+
+func (x *ScalingInput) GetStarting() uint32 {
+	if x != nil {
+		return x.Starting
+	}
+	return 0
+}
+
+func (x *ScalingInput) GetMissing() string {
+	if x != nil {
+		return x.Missing
+	}
+	return ""
+}
+
+// ScalingDecision is the autoscaler's latest decision for a group.
+type ScalingDecision struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Group   string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Time    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	Count   uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Standby uint32                 `protobuf:"varint,4,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Bounds in effect, and the schedule that set them.
+	Min      uint32 `protobuf:"varint,5,opt,name=min,proto3" json:"min,omitempty"`
+	Max      uint32 `protobuf:"varint,6,opt,name=max,proto3" json:"max,omitempty"`
+	Schedule string `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	// Human-readable reason for changing or holding the count.
+	Reason string          `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
+	Inputs []*ScalingInput `protobuf:"bytes,9,rep,name=inputs,proto3" json:"inputs,omitempty"`
+	// The load needs more instances than max allows.
+	AtMax bool `protobuf:"varint,10,opt,name=at_max,json=atMax,proto3" json:"at_max,omitempty"`
+	// A measurement is missing or incomplete.
+	MetricsMissing bool `protobuf:"varint,11,opt,name=metrics_missing,json=metricsMissing,proto3" json:"metrics_missing,omitempty"`
+	// Why the last change was refused, as by the namespace's limits.
+	Refused       string `protobuf:"bytes,12,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScalingDecision) Reset() {
+	*x = ScalingDecision{}
+	mi := &file_berth_v1_scaling_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScalingDecision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScalingDecision) ProtoMessage() {}
+
+func (x *ScalingDecision) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_scaling_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScalingDecision.ProtoReflect.Descriptor instead.
+func (*ScalingDecision) Descriptor() ([]byte, []int) {
+	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ScalingDecision) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *ScalingDecision) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ScalingDecision) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ScalingDecision) GetStandby() uint32 {
+	if x != nil {
+		return x.Standby
+	}
+	return 0
+}
+
+func (x *ScalingDecision) GetMin() uint32 {
+	if x != nil {
+		return x.Min
+	}
+	return 0
+}
+
+func (x *ScalingDecision) GetMax() uint32 {
+	if x != nil {
+		return x.Max
+	}
+	return 0
+}
+
+func (x *ScalingDecision) GetSchedule() string {
+	if x != nil {
+		return x.Schedule
+	}
+	return ""
+}
+
+func (x *ScalingDecision) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ScalingDecision) GetInputs() []*ScalingInput {
+	if x != nil {
+		return x.Inputs
+	}
+	return nil
+}
+
+func (x *ScalingDecision) GetAtMax() bool {
+	if x != nil {
+		return x.AtMax
+	}
+	return false
+}
+
+func (x *ScalingDecision) GetMetricsMissing() bool {
+	if x != nil {
+		return x.MetricsMissing
+	}
+	return false
+}
+
+func (x *ScalingDecision) GetRefused() string {
+	if x != nil {
+		return x.Refused
+	}
+	return ""
+}
+
 // MetricsSource is a Prometheus server that scaling targets can query.
 type MetricsSource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -210,7 +446,7 @@ type MetricsSource struct {
 
 func (x *MetricsSource) Reset() {
 	*x = MetricsSource{}
-	mi := &file_berth_v1_scaling_proto_msgTypes[2]
+	mi := &file_berth_v1_scaling_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -222,7 +458,7 @@ func (x *MetricsSource) String() string {
 func (*MetricsSource) ProtoMessage() {}
 
 func (x *MetricsSource) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_scaling_proto_msgTypes[2]
+	mi := &file_berth_v1_scaling_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -235,7 +471,7 @@ func (x *MetricsSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSource.ProtoReflect.Descriptor instead.
 func (*MetricsSource) Descriptor() ([]byte, []int) {
-	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *MetricsSource) GetUrl() string {
@@ -279,7 +515,7 @@ type CanaryTraffic struct {
 
 func (x *CanaryTraffic) Reset() {
 	*x = CanaryTraffic{}
-	mi := &file_berth_v1_scaling_proto_msgTypes[3]
+	mi := &file_berth_v1_scaling_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -291,7 +527,7 @@ func (x *CanaryTraffic) String() string {
 func (*CanaryTraffic) ProtoMessage() {}
 
 func (x *CanaryTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_scaling_proto_msgTypes[3]
+	mi := &file_berth_v1_scaling_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -304,7 +540,7 @@ func (x *CanaryTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CanaryTraffic.ProtoReflect.Descriptor instead.
 func (*CanaryTraffic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_scaling_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CanaryTraffic) GetSteps() []uint32 {
@@ -346,23 +582,45 @@ var File_berth_v1_scaling_proto protoreflect.FileDescriptor
 
 const file_berth_v1_scaling_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/scaling.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xcd\x01\n" +
+	"\x16berth/v1/scaling.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcd\x01\n" +
 	"\rScalingTarget\x12H\n" +
 	"\x06metric\x18\x01 \x01(\tB0\xea\xe0\x18,\x18\x01 \x012\x03cpu2\x06memory2\x03gpu2\brequests2\n" +
 	"prometheusR\x06metric\x12!\n" +
 	"\apercent\x18\x02 \x01(\rB\a\xea\xe0\x18\x03H\xe8\aR\apercent\x12!\n" +
 	"\fper_instance\x18\x03 \x01(\x01R\vperInstance\x12\x14\n" +
 	"\x05query\x18\x04 \x01(\tR\x05query\x12\x16\n" +
-	"\x06source\x18\x05 \x01(\tR\x06source\"\xf2\x01\n" +
+	"\x06source\x18\x05 \x01(\tR\x06source\"\x86\x02\n" +
 	"\x0fScalingSchedule\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1a\n" +
 	"\x04cron\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04cron\x12=\n" +
 	"\bduration\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\x06\xea\xe0\x18\x02 \x01R\bduration\x12(\n" +
-	"\ttime_zone\x18\x04 \x01(\tB\v\xea\xe0\x18\a:\x05\"UTC\"R\btimeZone\x12\x15\n" +
-	"\x03min\x18\x05 \x01(\rH\x00R\x03min\x88\x01\x01\x12\x15\n" +
-	"\x03max\x18\x06 \x01(\rH\x01R\x03max\x88\x01\x01B\x06\n" +
+	"\ttime_zone\x18\x04 \x01(\tB\v\xea\xe0\x18\a:\x05\"UTC\"R\btimeZone\x12\x1f\n" +
+	"\x03min\x18\x05 \x01(\rB\b\xea\xe0\x18\x04H\xc0\x84=H\x00R\x03min\x88\x01\x01\x12\x1f\n" +
+	"\x03max\x18\x06 \x01(\rB\b\xea\xe0\x18\x04H\xc0\x84=H\x01R\x03max\x88\x01\x01B\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"k\n" +
+	"\x04_max\"\xb1\x01\n" +
+	"\fScalingInput\x12\x16\n" +
+	"\x06metric\x18\x01 \x01(\tR\x06metric\x12\x19\n" +
+	"\x05value\x18\x02 \x01(\x01H\x00R\x05value\x88\x01\x01\x12\x16\n" +
+	"\x06target\x18\x03 \x01(\x01R\x06target\x12\x16\n" +
+	"\x06needed\x18\x04 \x01(\x01R\x06needed\x12\x1a\n" +
+	"\bstarting\x18\x05 \x01(\rR\bstarting\x12\x18\n" +
+	"\amissing\x18\x06 \x01(\tR\amissingB\b\n" +
+	"\x06_value\"\xe9\x02\n" +
+	"\x0fScalingDecision\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x18\n" +
+	"\astandby\x18\x04 \x01(\rR\astandby\x12\x10\n" +
+	"\x03min\x18\x05 \x01(\rR\x03min\x12\x10\n" +
+	"\x03max\x18\x06 \x01(\rR\x03max\x12\x1a\n" +
+	"\bschedule\x18\a \x01(\tR\bschedule\x12\x16\n" +
+	"\x06reason\x18\b \x01(\tR\x06reason\x12.\n" +
+	"\x06inputs\x18\t \x03(\v2\x16.berth.v1.ScalingInputR\x06inputs\x12\x15\n" +
+	"\x06at_max\x18\n" +
+	" \x01(\bR\x05atMax\x12'\n" +
+	"\x0fmetrics_missing\x18\v \x01(\bR\x0emetricsMissing\x12\x18\n" +
+	"\arefused\x18\f \x01(\tR\arefused\"k\n" +
 	"\rMetricsSource\x12\x18\n" +
 	"\x03url\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03url\x12 \n" +
 	"\vcredentials\x18\x02 \x01(\tR\vcredentials\x12\x1e\n" +
@@ -391,22 +649,27 @@ func file_berth_v1_scaling_proto_rawDescGZIP() []byte {
 	return file_berth_v1_scaling_proto_rawDescData
 }
 
-var file_berth_v1_scaling_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_berth_v1_scaling_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_berth_v1_scaling_proto_goTypes = []any{
-	(*ScalingTarget)(nil),       // 0: berth.v1.ScalingTarget
-	(*ScalingSchedule)(nil),     // 1: berth.v1.ScalingSchedule
-	(*MetricsSource)(nil),       // 2: berth.v1.MetricsSource
-	(*CanaryTraffic)(nil),       // 3: berth.v1.CanaryTraffic
-	(*durationpb.Duration)(nil), // 4: google.protobuf.Duration
+	(*ScalingTarget)(nil),         // 0: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 1: berth.v1.ScalingSchedule
+	(*ScalingInput)(nil),          // 2: berth.v1.ScalingInput
+	(*ScalingDecision)(nil),       // 3: berth.v1.ScalingDecision
+	(*MetricsSource)(nil),         // 4: berth.v1.MetricsSource
+	(*CanaryTraffic)(nil),         // 5: berth.v1.CanaryTraffic
+	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
 }
 var file_berth_v1_scaling_proto_depIdxs = []int32{
-	4, // 0: berth.v1.ScalingSchedule.duration:type_name -> google.protobuf.Duration
-	4, // 1: berth.v1.CanaryTraffic.interval:type_name -> google.protobuf.Duration
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 0: berth.v1.ScalingSchedule.duration:type_name -> google.protobuf.Duration
+	7, // 1: berth.v1.ScalingDecision.time:type_name -> google.protobuf.Timestamp
+	2, // 2: berth.v1.ScalingDecision.inputs:type_name -> berth.v1.ScalingInput
+	6, // 3: berth.v1.CanaryTraffic.interval:type_name -> google.protobuf.Duration
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_scaling_proto_init() }
@@ -416,14 +679,15 @@ func file_berth_v1_scaling_proto_init() {
 	}
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_scaling_proto_msgTypes[1].OneofWrappers = []any{}
-	file_berth_v1_scaling_proto_msgTypes[3].OneofWrappers = []any{}
+	file_berth_v1_scaling_proto_msgTypes[2].OneofWrappers = []any{}
+	file_berth_v1_scaling_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_scaling_proto_rawDesc), len(file_berth_v1_scaling_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

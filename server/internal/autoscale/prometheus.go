@@ -91,7 +91,7 @@ func queryNumber(ctx context.Context, url string, credentials map[string]string,
 	}
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	result, warnings, err := promv1.NewAPI(client).Query(ctx, query, time.Time{}, promv1.WithTimeout(queryTimeout))
+	result, warnings, _, err := promv1.NewAPI(client).Query(ctx, query, time.Time{}, promv1.WithTimeout(queryTimeout))
 	switch tooLarge := (*http.MaxBytesError)(nil); {
 	case errors.As(err, &tooLarge):
 		return 0, fmt.Errorf("the result exceeds %d KiB; aggregate it, as with sum()", maxResponse>>10)
