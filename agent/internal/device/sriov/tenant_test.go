@@ -46,7 +46,9 @@ func TestVFNextToTenantNetworks(t *testing.T) {
 		check(err)
 		h.File(dir+"/net/"+name+"/ifindex", fmt.Sprint(link.Attrs().Index))
 	}
-	listVFs = func(netlink.Link) []netlink.VfInfo { return []netlink.VfInfo{{Mac: derivedMAC("", vf), Spoofchk: true}} }
+	listVFs = func(netlink.Link) []netlink.VfInfo {
+		return []netlink.VfInfo{{Mac: derivedMAC("", vf), Spoofchk: true}}
+	}
 	devices := h.Manager(New(h.Bus, []PF{{Name: pf, FirstAddress: netip.MustParsePrefix("198.18.0.10/24")}}))
 
 	o, names := ovntest.Start(t), dns.New(dns.Config{Log: slog.New(slog.DiscardHandler)})
