@@ -97,6 +97,20 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
 
+      - alert: BerthCertificateProblem
+        expr: berth_certificate_problem == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: A certificate of load balancer {{ $labels.namespace }}/{{ $labels.load_balancer }} is missing, invalid or not renewed. Run berth certificate list.
+
+      - alert: BerthCertificateExpiring
+        expr: berth_certificate_expiry_timestamp_seconds{source="secret"} - time() < 14 * 86400 or berth_certificate_expiry_timestamp_seconds - time() < 86400
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: The certificate {{ $labels.name }} of load balancer {{ $labels.namespace }}/{{ $labels.load_balancer }} expires soon.
+
       - alert: BerthStoragePoolUnhealthy
         expr: berth_storage_pool_healthy == 0
         for: 5m

@@ -288,7 +288,7 @@ func (r *reconciler) failure(g *group) string {
 		return fmt.Sprintf("%s[%d] is unhealthy", g.spec.GetName(), ro.unhealthy.GetIndex())
 	case ro.state.GetProgressBy() != nil && !r.Now.Before(ro.state.GetProgressBy().AsTime()):
 		if ro.analyzing {
-			return fmt.Sprintf("%s: no result %s after the interval of %s", g.spec.GetName(), timeout, ro.describeStep())
+			return fmt.Sprintf("%s: the progress deadline passed in %s", g.spec.GetName(), ro.describeStep())
 		}
 		if ro.canaries() > 0 && ro.state.GetPlaced() == 0 && ro.unhealthy == nil {
 			return fmt.Sprintf("no canary of %s could be placed for %s; canaries need capacity and quota in addition to the running instances", g.spec.GetName(), timeout)

@@ -95,12 +95,13 @@ func TestRolloutTranscripts(t *testing.T) {
 //
 //	case TITLE           resets the state to one node, "up"
 //	node NAME [full fixed]   as in resize_test.go
-//	job [type= stateful=ORDER count= env= memory= parallel= stagger= canary= promote= after= progress= health= auto_revert plain gang check= tag=]
+//	job [type= stateful=ORDER count= env= memory= parallel= stagger= canary= promote= after= progress= health= auto_revert plain gang check= tag= steps=]
 //	                     submits the next version
 //	healthy [INDEX...]   instances of the newest version become healthy (default: all; c0 is a canary)
 //	unhealthy, fails, dies   likewise: becomes unhealthy; its tasks fail; its node goes down
 //	go DURATION          advances the clock
 //	promote, pause, resume, fail    operator actions
+//	serve canary|stable [requests= errors= latency=]   reports finished requests (traffic_test.go)
 //	leader               discards everything but the replicated state
 //	look                 reconciles until nothing changes
 type scenario struct{ *world }
@@ -130,6 +131,7 @@ func (s *scenario) run(line string, out *strings.Builder) {
 	case "case":
 		s.world.run(line, out)
 		s.world.run("node up", out)
+		s.in.Requests = nil
 	case "node":
 		s.world.run(line, out)
 	case "job":
@@ -142,7 +144,10 @@ func (s *scenario) run(line string, out *strings.Builder) {
 		}
 	case "promote", "pause", "resume", "fail":
 		s.operator(parts[0])
+	case "serve":
+		s.serve(parts[1], o)
 	case "leader":
+		s.in.Requests = func([]string, time.Time) *berthv1.RequestCounts { return nil }
 		slices.Reverse(s.allocs)
 		for i, a := range s.allocs {
 			s.allocs[i] = proto.CloneOf(a)
@@ -169,7 +174,7 @@ func strategyOf(w *world, o map[string]string) *berthv1.Job {
 	if o["plain"] == "" {
 		g.Update = &berthv1.UpdateStrategy{MaxParallel: cmp.Or(o["parallel"], "1"), Canary: o["canary"], Promote: o["promote"], Health: cmp.Or(o["health"], "checks"),
 			AutoRevert: o["auto_revert"] != "", Stagger: durationpb.New(w.duration(o["stagger"])), PromoteAfter: durationpb.New(w.duration(o["after"])),
-			ProgressDeadline: durationpb.New(w.duration(cmp.Or(o["progress"], "10m")))}
+			ProgressDeadline: durationpb.New(w.duration(cmp.Or(o["progress"], "10m"))), Traffic: trafficOf(w, o)}
 	}
 	return &berthv1.Job{Name: "j", Namespace: "default", Groups: []*berthv1.Group{g}, Type: berthv1.Job_Type(berthv1.Job_Type_value[o["type"]])}
 }
@@ -258,6 +263,9 @@ func (s *scenario) evaluate(out *strings.Builder) {
 		if r.Revert != nil {
 			reverted := proto.CloneOf(r.Revert)
 			reverted.RevertedTo, reverted.Stable = r.Revert.GetVersion(), false
+			if s.in.Deployment.GroupNamed("g").GetTraffic() != nil {
+				fmt.Fprintf(out, "  failed  %s\n", s.in.Deployment.GetStatusReason())
+			}
 			fmt.Fprintf(out, "  submit  v%d as v%d\n", r.Revert.GetVersion(), s.in.Job.GetVersion()+1)
 			s.submit(reverted)
 			continue

@@ -173,6 +173,9 @@ func (ro *rollout) describeStep() string {
 	spec, step := ro.strategy.GetTraffic(), ro.state.GetTraffic()
 	canary, stable := step.GetCanary(), step.GetStable()
 	text := fmt.Sprintf("step %d of %d (%d%% of the requests): ", step.GetStep(), step.GetSteps(), step.GetPercent())
+	if step.GetSlow() && !step.GetWorse() {
+		text += "repeated because the canaries were too slow; "
+	}
 	rates := fmt.Sprintf("the canaries' error rate is %.1f%% (%d of %d), the stable version's %.1f%% (%d of %d)",
 		canary.ErrorPercent(), canary.GetErrors(), canary.GetRequests(), stable.ErrorPercent(), stable.GetErrors(), stable.GetRequests())
 	switch v := compareTraffic(spec, canary, stable); {
@@ -189,8 +192,6 @@ func (ro *rollout) describeStep() string {
 		return text + fmt.Sprintf("waiting for requests to the canaries (%d of %d)", canary.GetRequests(), minRequests(spec))
 	case v == tooFewRequests:
 		return text + fmt.Sprintf("waiting for requests to the stable instances (%d of %d)", stable.GetRequests(), minRequests(spec))
-	case step.GetSlow():
-		return text + "measuring again, because the canaries were too slow"
 	}
 	return text + "measuring for " + formatDuration(stepInterval(spec))
 }

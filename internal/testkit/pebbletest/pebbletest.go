@@ -1,0 +1,129 @@
+// Package pebbletest runs pebble, the test CA of Let's Encrypt, on loopback. Its private DNS server
+// resolves every name to 127.0.0.1.
+package pebbletest
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// CA is a running pebble.
+type CA struct {
+	// Directory is the URL of the ACME directory.
+	Directory string
+	// ServerCA verifies the directory's server, and Root the issued certificates. Both are in PEM form.
+	ServerCA, Root string
+}
+
+// Start runs a CA until the test ends, or skips the test. The CA sends HTTP-01 challenges to
+// challengePort, and issues certificates with the given lifetime.
+func Start(t testing.TB, challengePort int, lifetime time.Duration) *CA {
+	t.Helper()
+	for _, program := range []string{"pebble", "pebble-challtestsrv"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("needs %s (make components)", program)
+		}
+	}
+	dir, addresses := t.TempDir(), freeAddresses(t, 4)
+	api, management, dns, dnsManagement := addresses[0], addresses[1], addresses[2], addresses[3]
+	cert, key := selfSigned(t)
+	config, err := json.Marshal(map[string]any{"pebble": map[string]any{
+		"listenAddress": api, "managementListenAddress": management, "certificate": "cert.pem", "privateKey": "key.pem",
+		"httpPort": challengePort, "tlsPort": challengePort, "certificateValidityPeriod": int(lifetime.Seconds()),
+	}})
+	must(t, err)
+	for name, data := range map[string][]byte{"cert.pem": cert, "key.pem": key, "pebble.json": config} {
+		must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
+	}
+	run(t, dir, "pebble-challtestsrv", "-dns01", dns, "-management", dnsManagement, "-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", "")
+	run(t, dir, "pebble", "-config", "pebble.json", "-dnsserver", dns)
+	for _, address := range []string{dns, api, management} {
+		awaitListener(t, address)
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cert)
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}}
+	resp, err := client.Get("https://" + management + "/roots/0")
+	must(t, err)
+	defer resp.Body.Close()
+	root, err := io.ReadAll(resp.Body)
+	must(t, err)
+	return &CA{Directory: "https://" + api + "/dir", ServerCA: string(cert), Root: string(root)}
+}
+
+// Verify returns an error unless the CA issued a chain for a host. The chain may have expired.
+func (ca *CA) Verify(chain []*x509.Certificate, host string) error {
+	options := x509.VerifyOptions{DNSName: host, Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: chain[0].NotAfter}
+	options.Roots.AppendCertsFromPEM([]byte(ca.Root))
+	for _, c := range chain[1:] {
+		options.Intermediates.AddCert(c)
+	}
+	_, err := chain[0].Verify(options)
+	return err
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func freeAddresses(t testing.TB, n int) (addresses []string) {
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		defer l.Close()
+		addresses = append(addresses, l.Addr().String())
+	}
+	return addresses
+}
+
+func selfSigned(t testing.TB) (certPEM, keyPEM []byte) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	template := &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	must(t, err)
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	must(t, err)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
+}
+
+func run(t testing.TB, dir, program string, args ...string) {
+	cmd := exec.Command(program, args...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append(os.Environ(), "PEBBLE_VA_NOSLEEP=1"), t.Output(), t.Output()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	must(t, cmd.Start())
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+}
+
+func awaitListener(t testing.TB, address string) {
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package certificates
+
+import (
+	"crypto/ecdsa"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestParsePair(t *testing.T) {
+	root := newCert(t, "root", nil, nil)
+	issuer := newCert(t, "issuer", nil, root)
+	leaf := newCert(t, "shop.example.com", nil, issuer)
+	cert, chain, key := leaf.certPEM(), leaf.certPEM()+issuer.certPEM()+root.certPEM(), leaf.keyPEM()
+	sec1, _ := x509.MarshalECPrivateKey(leaf.key.(*ecdsa.PrivateKey))
+	rsaKey, _ := rsa.GenerateKey(rand.Reader, 2048)
+	shortKey, _ := rsa.GenerateKey(rand.Reader, 1024)
+	withRSA, short := newCert(t, "a", rsaKey, issuer), newCert(t, "a", shortKey, issuer)
+	with := func(edit func(*x509.Certificate)) string { return newCert(t, "a", leaf.key, issuer, edit).certPEM() }
+	oldIssuer := newCert(t, "issuer", issuer.key, root, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) })
+	newlines := func(with, text string) string { return strings.ReplaceAll(text, "\n", with) }
+	for name, c := range map[string]struct{ cert, key, want, problem string }{
+		"plain":             {cert: chain, key: key, want: chain},
+		"no chain":          {cert: cert, key: key, want: cert},
+		"Notepad":           {cert: "\ufeff" + newlines("\r\n", chain), key: "\ufeff" + newlines("\r\n", key), want: chain},
+		"indented":          {cert: newlines("\n    ", chain), key: newlines("\n\t", key), want: chain},
+		"one line":          {cert: newlines(" ", chain), key: newlines(`\n`, key), want: chain},
+		"cat of files":      {cert: strings.TrimSpace(cert) + strings.TrimSpace(issuer.certPEM()) + root.certPEM(), key: key, want: chain},
+		"reversed":          {cert: root.certPEM() + issuer.certPEM() + cert, key: key, want: chain},
+		"repeated leaf":     {cert: cert + chain, key: key, want: chain},
+		"one file":          {cert: "Bag Attributes\n  localKeyID: 01\n" + key + chain, want: chain},
+		"openssl ecparam":   {cert: cert, key: encode("EC PARAMETERS", []byte{6, 0}) + encode("EC PRIVATE KEY", sec1), want: cert},
+		"PKCS 1":            {cert: withRSA.certPEM(), key: encode("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey)), want: withRSA.certPEM()},
+		"other key":         {cert: cert, key: root.keyPEM(), problem: "does not match"},
+		"other chain":       {cert: cert + newCert(t, "issuer", nil, root).certPEM(), key: key, problem: "chain does not belong"},
+		"file name":         {cert: "cert.pem", key: key, problem: "cert=@FILE"},
+		"no key":            {cert: cert, problem: "key=@FILE"},
+		"truncated":         {cert: chain[:len(chain)-60], key: key, problem: "truncated"},
+		"damaged":           {cert: cert, key: key[:60] + "!" + key[60:], problem: "damaged"},
+		"passphrase":        {cert: cert, key: encode("ENCRYPTED PRIVATE KEY", sec1), problem: "passphrase"},
+		"legacy passphrase": {cert: cert, key: strings.Replace(key, "\n", "\nProc-Type: 4,ENCRYPTED\n", 1), problem: "passphrase"},
+		"request":           {cert: encode("CERTIFICATE REQUEST", sec1), key: key, problem: "certificate request"},
+		"short key":         {cert: short.certPEM(), key: short.keyPEM(), problem: "1024 bits"},
+		"expired":           {cert: with(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }), key: key, problem: "the certificate expired"},
+		"early":             {cert: with(func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) }), key: key, problem: "not valid before"},
+		"expired issuer":    {cert: cert + oldIssuer.certPEM(), key: key, problem: `issuer "CN=issuer" expired`},
+		"for clients":       {cert: with(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} }), key: key, problem: "serverAuth"},
+	} {
+		p, err := parsePair(c.cert, c.key)
+		if err == nil {
+			err = p.checkTime(time.Now())
+		}
+		if err != nil || c.problem != "" {
+			if err == nil || c.problem == "" || !strings.Contains(err.Error(), c.problem) {
+				t.Errorf("%s: got the error %v, want %q", name, err, c.problem)
+			}
+			continue
+		}
+		items, _ := p.items()
+		if _, err := tls.X509KeyPair([]byte(items[itemCert]), []byte(items[itemKey])); err != nil || items[itemCert] != c.want {
+			t.Errorf("%s: got %v and the chain\n%s", name, err, items[itemCert])
+		}
+	}
+}
+
+// Whatever parsePair accepts, package tls loads.
+func FuzzParsePair(f *testing.F) {
+	root := newCert(f, "root", nil, nil)
+	leaf := newCert(f, "a", nil, root)
+	f.Add(root.certPEM()+leaf.certPEM(), leaf.keyPEM())
+	f.Fuzz(func(t *testing.T, cert, key string) {
+		p, err := parsePair(cert, key)
+		if err != nil {
+			return
+		}
+		items, err := p.items()
+		if err == nil {
+			_, err = tls.X509KeyPair([]byte(items[itemCert]), []byte(items[itemKey]))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	})
+}
