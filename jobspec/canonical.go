@@ -30,6 +30,8 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.OVN.external":           true, // Berth runs OVN
 	"berth.v1.Task.identity":          true, // no identity token
 
+	"berth.v1.UpdateStrategy.traffic": true, // canaries get no traffic
+
 	"berth.v1.Listener.tls":   true, // plain text
 	"berth.v1.Route.redirect": true, // forward
 	"berth.v1.Route.rewrite":  true, // forward unchanged

@@ -135,7 +135,7 @@ func TestResourceLifecycle(t *testing.T) {
 		return err
 	}
 
-	put("gadget/a", `{}`).contains(t, 400, "use one of apply_set")
+	put("gadget/a", `{}`).contains(t, 400, "use one of acme_issuer")
 	put("widget/A", `{}`).contains(t, 400, "invalid widget name")
 	put("widget/a", `{"spec": {"colour": "red"}}`).contains(t, 400, `unknown field "colour"`)
 	put("widget/a", `{"spec": {"options": 7}}`).contains(t, 400, "spec.options")
