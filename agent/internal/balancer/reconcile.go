@@ -56,6 +56,9 @@ func (r *replica) reconcile(ctx context.Context) error {
 				return err
 			}
 		}
+		if ctx.Err() != nil {
+			return err
+		}
 		r.rejected = rejection{config.ID, err, time.Now()}
 	}
 	if !errors.Is(r.rejected.err, errWaiting) || time.Since(r.rejected.since) > waitGrace {
@@ -167,8 +170,8 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 	if info.ConfigID == config.ID {
 		r.newest.learn(config)
 		disabled, err := r.client.Sync(ctx, config)
-		if err == nil && disabled <= maxDisabled {
-			return nil
+		if err == nil && disabled <= maxDisabled || ctx.Err() != nil {
+			return err
 		} else if err != nil {
 			r.log.Warn("cannot change HAProxy's servers; reloading instead", "error", err)
 		}
