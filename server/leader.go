@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/balancer"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/dnszone"
 	"github.com/berthd/berth/server/internal/northbound"
@@ -60,6 +61,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"keyring":             untilCancelled(s.keyring.Run),
 		"ovn":                 untilCancelled(s.ovn.Lead),
 		"northbound":          untilCancelled(l.runNorthbound),
+		"load-balancers":      untilCancelled(l.runBalancers),
 		"machines":            untilCancelled(s.api.RunMachines),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
@@ -80,6 +82,14 @@ func (l *leader) runNorthbound(ctx context.Context) {
 	northbound.Run(ctx, northbound.Config{
 		Leader: controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "northbound")}, Endpoints: s.ovn.Endpoints,
 	})
+}
+
+func (l *leader) runBalancers(ctx context.Context) {
+	s := l.server
+	balancer.Controller(balancer.Config{
+		Leader:       controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "load-balancers")},
+		Certificates: s.certificates, Health: s.api.JobHealth,
+	}).Run(ctx)
 }
 
 // untilCancelled adapts a loop that returns no error.

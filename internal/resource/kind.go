@@ -72,6 +72,8 @@ type Kind[T proto.Message] struct {
 	Validate func(spec T) error
 	// Refs lists the resources that a spec refers to. It may be nil.
 	Refs func(spec T) []Ref
+	// Needs lists the capabilities that writing a spec requires in addition to Write. It may be nil.
+	Needs func(spec T) []Need
 	// Admit checks a valid new or changed spec against the caller and the other resources, of which
 	// those in Refs may be missing. It runs when the change is applied. It may be nil.
 	Admit   func(a Admission, spec T) error
@@ -82,6 +84,9 @@ type Kind[T proto.Message] struct {
 
 // Ref names a resource in the same namespace, or one with the scope Cluster.
 type Ref struct{ Kind, Name string }
+
+// Need is a capability in the resource's namespace that a field requires.
+type Need struct{ Capability, Field string }
 
 // Column is a column in tables of resources.
 type Column[T proto.Message] struct {
@@ -108,6 +113,8 @@ type Definition interface {
 	Describe() *berthv1.ResourceKind
 	// Check validates a spec and returns its references.
 	Check(spec proto.Message) ([]Ref, error)
+	// Requires calls Needs.
+	Requires(spec *structpb.Struct) []Need
 	// Admits calls Admit with the JSON form of a spec.
 	Admits(a Admission, spec *structpb.Struct) error
 	// Row returns the values of a resource's columns.
@@ -146,6 +153,14 @@ func (k *Kind[T]) Check(spec proto.Message) ([]Ref, error) {
 		return nil, nil
 	}
 	return k.Refs(spec.(T)), nil
+}
+
+// Requires implements Definition.
+func (k *Kind[T]) Requires(spec *structpb.Struct) []Need {
+	if k.Needs == nil {
+		return nil
+	}
+	return k.Needs(k.Spec(&berthv1.Resource{Spec: spec}))
 }
 
 // Row implements Definition.

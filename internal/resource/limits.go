@@ -122,8 +122,8 @@ func portRange(text string) (first, last uint64, ok bool) {
 	return first, last, lowErr == nil && highErr == nil && 0 < first && first <= last
 }
 
-// allowsPort reports whether the limits allow a static port.
-func allowsPort(l *berthv1.Limits, port uint32) bool {
+// AllowsPort reports whether the limits allow a static port.
+func AllowsPort(l *berthv1.Limits, port uint32) bool {
 	return len(l.GetStaticPorts()) == 0 || slices.ContainsFunc(l.GetStaticPorts(), func(text string) bool {
 		first, last, ok := portRange(text)
 		return ok && first <= uint64(port) && uint64(port) <= last

@@ -56,7 +56,7 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 		}
 		for _, p := range g.GetNetwork().GetPorts() {
 			for port := p.GetStatic(); port != 0 && port < p.GetStatic()+max(1, p.GetCount()); port++ {
-				if !allowsPort(l, port) {
+				if !AllowsPort(l, port) {
 					refuse(group+".network.ports["+p.GetName()+"].static", "does not allow static port %d (allowed: %s)", port, strings.Join(l.GetStaticPorts(), ", "))
 					break
 				}
@@ -120,6 +120,9 @@ func CountedJobs(jobs iter.Seq[*berthv1.Job]) iter.Seq[*berthv1.Job] {
 	return func(yield func(*berthv1.Job) bool) {
 		finished := map[string]int{}
 		for job := range jobs {
+			if job.GetOwner() != "" { // the owner counts instead
+				continue
+			}
 			if job.GetParent() != "" && job.GetStatus() == berthv1.Job_dead {
 				if finished[job.GetParent()]++; finished[job.GetParent()] <= uncountedRuns {
 					continue

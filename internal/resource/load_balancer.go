@@ -32,6 +32,7 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 		{Name: "http", Port: 8080, Routes: []*berthv1.Route{{Host: "shop.example.com", Service: "web"}}},
 	}},
 	Validate: validateLoadBalancer,
+	Needs:    loadBalancerNeeds,
 	Refs: func(lb *berthv1.LoadBalancer) []Ref {
 		return slices.Concat(refsTo("network", lb.GetNetwork()), refsTo("external_network", lb.GetExternalNetwork()), refsTo("address_pool", lb.GetAddressPool()),
 			refsTo("acme_issuer", IssuerOf(lb)))
@@ -40,6 +41,17 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 		{"services", func(lb *berthv1.LoadBalancer) string { return abridge(RoutedServices(lb)) }},
 	},
 	Details: []Detail{{"addresses", "addresses"}, {"urls", "urls"}},
+}
+
+// loadBalancerNeeds returns the capabilities to run the replicas, and to use the listeners' keys.
+func loadBalancerNeeds(lb *berthv1.LoadBalancer) []Need {
+	needs := []Need{{Capability: "submit"}}
+	for _, l := range lb.GetListeners() {
+		if len(l.GetTls().GetSecrets()) > 0 {
+			needs = append(needs, Need{"secret-read", "listeners[" + l.GetName() + "].tls.secrets"})
+		}
+	}
+	return needs
 }
 
 // LoadBalancerStatus returns the details of a load balancer's status. It is empty if r is nil.

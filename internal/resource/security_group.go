@@ -43,7 +43,7 @@ func validateRules(direction string, rules []*berthv1.SecurityRule) error {
 		}
 		if err := cmp.Or(
 			checkList(at+"ports", rule.GetPorts(), 32, `use "443/tcp", "8000-8999/udp", "icmp" or "proto:112"`, parses(tenantnet.ParsePorts)),
-			checkList(at+field, peers, 256, `use a CIDR, or "group:NAME", "service:NAME" or "network:NAME" of this namespace`, parses(tenantnet.ParsePeer)),
+			checkList(at+field, peers, 256, `use a CIDR, or "group:NAME", "service:NAME", "load_balancer:NAME" or "network:NAME" of this namespace`, parses(tenantnet.ParsePeer)),
 		); err != nil {
 			return err
 		}

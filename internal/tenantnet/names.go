@@ -3,6 +3,7 @@ package tenantnet
 import (
 	"cmp"
 	"fmt"
+	"hash/fnv"
 	"regexp"
 	"strings"
 )
@@ -13,4 +14,16 @@ var notInHostName = regexp.MustCompile(`[^a-z0-9]+`)
 func HostName(group string, index uint32) string {
 	label := strings.Trim(notInHostName.ReplaceAllString(strings.ToLower(group), "-"), "-")
 	return fmt.Sprintf("%.52s-%d", cmp.Or(label, "alloc"), index)
+}
+
+// LoadBalancerName returns the name of both the job and the service of a load balancer's replicas.
+// It is a DNS label.
+func LoadBalancerName(name string) string {
+	const maxLabel = 63
+	if label := "berth-lb-" + name; len(label) <= maxLabel && !strings.HasSuffix(name, "-") {
+		return label
+	}
+	hash := fnv.New64a()
+	hash.Write([]byte(name))
+	return fmt.Sprintf("berth-lb-%.37s-%016x", name, hash.Sum64())
 }

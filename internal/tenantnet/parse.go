@@ -101,7 +101,8 @@ type Peer struct {
 	Group, Service, Network string
 }
 
-// ParsePeer parses a CIDR, an address, "group:NAME", "service:NAME" or "network:NAME".
+// ParsePeer parses a CIDR, an address, "group:NAME", "service:NAME", "network:NAME" or
+// "load_balancer:NAME", which stands for the service of the replicas.
 func ParsePeer(text string) (p Peer, err error) {
 	kind, name, _ := strings.Cut(text, ":")
 	switch kind {
@@ -109,6 +110,8 @@ func ParsePeer(text string) (p Peer, err error) {
 		p.Group = name
 	case "service":
 		p.Service = name
+	case "load_balancer":
+		p.Service = LoadBalancerName(name)
 	case "network":
 		p.Network = name
 	default:

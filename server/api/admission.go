@@ -18,6 +18,9 @@ type admissionStep func(ctx context.Context, view *state.View, job *berthv1.Job)
 // caller's permissions for the job's content (authorizeJob) are checked on the result.
 var admission = []admissionStep{
 	refusing(checkNamespace),
+	refusing(func(view *state.View, job *berthv1.Job) error {
+		return resourcerules.CheckUnowned(view.Job(job.GetNamespace(), job.GetName()))
+	}),
 	refusing(checkResourceRefs),
 	refusing(checkMetricsSources),
 	refusing(checkAttachments),

@@ -101,8 +101,9 @@ func insideAlloc(needs, inherited acl.Capability) rule {
 		if err != nil || c.permissions.Allows(inherited, alloc.GetNamespace()) {
 			return err
 		}
-		group := jobOfAlloc(c.api.store.View(), alloc).GroupNamed(alloc.GetGroup())
-		if group == nil {
+		job := jobOfAlloc(c.api.store.View(), alloc)
+		group := job.GroupNamed(alloc.GetGroup())
+		if group == nil || job.GetOwner() != "" { // an owned job receives secrets that its spec does not show
 			return c.require(inherited, alloc.GetNamespace(), "")
 		}
 		return c.authorizeGroup(alloc.GetNamespace(), group, inherited)

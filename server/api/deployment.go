@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -73,6 +74,9 @@ func (s deploymentService) ChangeDeployment(ctx context.Context, q *berthv1.Chan
 	if err != nil {
 		return nil, err
 	}
+	if err := resourcerules.CheckUnowned(s.a.store.View().Job(d.GetNamespace(), d.GetJob())); err != nil {
+		return nil, err
+	}
 	if len(q.GetGroups()) > 0 && q.GetAction() != berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
 		return nil, problem.New(problem.Invalid, "groups", "only a promotion can select groups").WithRemedy("omit the groups")
 	}
@@ -100,6 +104,9 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored, err := findJob(view, ns, q.GetJob())
 		if err != nil {
+			return registration{}, err
+		}
+		if err := resourcerules.CheckUnowned(stored); err != nil {
 			return registration{}, err
 		}
 		to, err := revertTarget(view, stored, q.GetVersion())

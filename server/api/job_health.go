@@ -82,6 +82,12 @@ func (c *healthCache) put(key string, e healthEntry) {
 	}
 }
 
+// JobHealth returns a job's health. Callers must not modify it.
+func (a *API) JobHealth(view *state.View, job *berthv1.Job) *berthv1.JobHealth {
+	_, health := a.health.of(view, job)
+	return health
+}
+
 // shortenedWait is a blocking query with a shorter wait.
 type shortenedWait struct {
 	blocking

@@ -38,7 +38,8 @@ func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*
 	}
 	topics := []state.Topic{{Table: state.TableJobs}, {Table: state.TableAllocs}, {Table: state.TableEvaluations}}
 	return read(ctx, s.a, s.a.health.untilExpiry(q, ""), topics, func(view *state.View) (*berthv1.ListJobsResponse, error) {
-		jobs, next, err := p.page(ctx, s.a.summaries(view, jobsFromPageStart(view, namespaceOf(q), p)), summaryKey)
+		listed := filterSeq(jobsFromPageStart(view, namespaceOf(q), p), func(job *berthv1.Job) bool { return q.GetOwned() || job.GetOwner() == "" })
+		jobs, next, err := p.page(ctx, s.a.summaries(view, listed), summaryKey)
 		return &berthv1.ListJobsResponse{Jobs: jobs, NextPageToken: next}, err
 	})
 }

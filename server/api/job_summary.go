@@ -21,6 +21,7 @@ func (a *API) summaryOf(view *state.View, job *berthv1.Job) *berthv1.JobSummary 
 		SubmitTime:     job.GetSubmitTime(),
 		Groups:         groups,
 		Health:         health,
+		Owner:          job.GetOwner(),
 		Parent:         job.GetParent(),
 		Scheduled:      job.GetSchedule() != nil,
 		NextScheduled:  nextScheduled(job),

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -72,6 +73,9 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			return nil, err
 		}
 		job, stored := r.job, r.stored
+		if err := resourcerules.CheckUnowned(stored); err != nil {
+			return nil, err
+		}
 		if r.scaling == nil {
 			if err := authorizeJob(ctx, job); err != nil {
 				return nil, err
@@ -145,6 +149,9 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 	view := s.a.store.View()
 	stored, err := findJob(view, ns, q.GetJob())
 	if err != nil {
+		return nil, err
+	}
+	if err := resourcerules.CheckUnowned(stored); err != nil && !stored.GetPurge() { // a purged job may have outlived its owner
 		return nil, err
 	}
 	if q.GetCheck() && stored.GetSpecRevision() != q.GetCheckRevision() {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/balancer"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/state"
@@ -108,7 +109,7 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	if err != nil {
 		return nil, err
 	}
-	if err := authorizeSecrets(ctx, ref, set); err != nil {
+	if err := authorizeSpec(ctx, kind, ref, set.GetSpec()); err != nil {
 		return nil, err
 	}
 	view := s.a.store.View()
@@ -136,6 +137,12 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	}
 	stored := withColumns(kind, view.Resource(ref))
 	resp := &berthv1.SetResourceResponse{Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec())}
+	if ref.GetKind() == resource.LoadBalancer.Name && !resp.GetUnchanged() {
+		r := &berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant()}
+		if err := balancer.Admit(view, r, resource.LoadBalancer.Spec(r)); err != nil {
+			return nil, err
+		}
+	}
 	switch {
 	case resp.GetUnchanged():
 	case q.GetDryRun():

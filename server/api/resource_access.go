@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -59,6 +60,16 @@ func onResource(write bool) rule {
 		}
 		return c.errDenied("", needs, where)
 	}}
+}
+
+// authorizeSpec checks the capabilities that the content of a spec requires.
+func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.ResourceRef, spec *structpb.Struct) error {
+	for _, need := range kind.Requires(spec) {
+		if c := acl.Named(need.Capability); !permissionsOf(ctx).Allows(c, ref.GetNamespace()) {
+			return callFrom(ctx).require(c, ref.GetNamespace(), need.Field)
+		}
+	}
+	return nil
 }
 
 // mayRead reports whether the caller may see a resource, or a job that uses one.

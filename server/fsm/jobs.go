@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/depends"
+	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/internal/volumerules"
 )
 
@@ -47,6 +48,9 @@ func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
 	stored := a.Job(job.GetNamespace(), job.GetName())
 	if cmd.GetCheck() && stored.GetSpecRevision() != cmd.GetCheckRevision() {
 		return revisionConflict("job "+job.GetName(), cmd.GetCheckRevision(), stored.GetSpecRevision())
+	}
+	if stored != nil && stored.GetOwner() != job.GetOwner() {
+		return problem.New(problem.Conflict, "job "+job.GetName(), "the job's owner cannot change")
 	}
 	if job.GetVersion() != stored.GetVersion()+1 {
 		return problem.New(problem.Conflict, "job "+job.GetName(), "version %d was submitted while %d is stored", job.GetVersion(), stored.GetVersion()).
@@ -201,6 +205,9 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetName())
 	}
 	for job := range a.Jobs(cmd.GetName(), "") {
+		if err := resourcerules.CheckUnowned(job); err != nil && !job.GetPurge() {
+			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has %s", job.GetOwner()).WithRemedy("%s", problem.From(err).Remedy)
+		}
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has jobs, including %q", job.GetName()).
 			WithRemedy("run berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
 	}

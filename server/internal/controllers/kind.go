@@ -3,6 +3,7 @@ package controllers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -46,6 +47,11 @@ type ForKind[T proto.Message] struct {
 	Cleanup func(ctx context.Context, r *berthv1.Resource, spec T) error
 }
 
+// Waiting is an error that only sets the status reason. A source must requeue the resource.
+type Waiting string
+
+func (w Waiting) Error() string { return string(w) }
+
 // Controller returns the controller for one term. The caller may add sources before running it.
 func (k ForKind[T]) Controller(l Leader) *controller.Controller[controller.Key] {
 	if !slices.Contains(k.Kind.Controllers, k.Name) {
@@ -73,7 +79,9 @@ func (k ForKind[T]) reconcile(ctx context.Context, l Leader, key controller.Key)
 		}
 	}, "controller", k.Name, slog.Any("", key))
 	if err = cmp.Or(panicked, err); err != nil {
-		status = nextStatus(r, err)
+		if status = nextStatus(r, err); errors.As(err, new(Waiting)) {
+			err = nil
+		}
 	} else if deleting {
 		return 0, l.change(ctx, r, &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Finalized{Finalized: k.Name}})
 	}

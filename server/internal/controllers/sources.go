@@ -90,3 +90,19 @@ func (f Feed[K]) catchUp(seen *uint64, add func(K)) bool {
 func (f Feed[K]) selects(table state.Table) bool {
 	return slices.Contains(f.Tables, table) || table == state.TableJobs && slices.Contains(f.Tables, state.TableSchedules)
 }
+
+// FeedOf returns a Feed whose keys are the resources of a kind. It follows the tables only once such
+// a resource exists, so that a cluster without one does not pay for busy tables.
+func FeedOf(store *state.Store, kind string, tables []state.Table, changed func(*state.Change, func(controller.Key))) controller.Source[controller.Key] {
+	all := func(view *state.View, add func(controller.Key)) {
+		for r := range view.Resources(kind, "") {
+			add(controller.Key{Namespace: r.GetNamespace(), Name: r.GetName()})
+		}
+	}
+	return func(ctx context.Context, add func(controller.Key)) {
+		waiting, found := context.WithCancel(ctx)
+		defer found()
+		Resources(store, kind)(waiting, func(controller.Key) { found() })
+		Feed[controller.Key]{Store: store, Tables: tables, All: all, Changed: changed}.Run(ctx, add)
+	}
+}

@@ -5,6 +5,7 @@ package resourcerules
 import (
 	"iter"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -57,6 +58,16 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 		return problem.New(problem.Conflict, "finalized", "%s %q is not being deleted", ref.GetKind(), ref.GetName())
 	}
 	return nil
+}
+
+// CheckUnowned returns an error if a job, which may be nil, belongs to a resource.
+func CheckUnowned(job *berthv1.Job) error {
+	kind, name, owned := strings.Cut(job.GetOwner(), "/")
+	if !owned {
+		return nil
+	}
+	return problem.New(problem.Conflict, "job", "job %q belongs to %s %q", job.GetName(), kind, name).
+		WithRemedy("change that resource, or remove it with berth delete -namespace %s %s %s", job.GetNamespace(), kind, name)
 }
 
 // NotFound returns the error for a missing resource.

@@ -1,0 +1,111 @@
+package balancer
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// service is a routed service as the jobs declare it. Unlike its instances, that is known before the
+// first one starts and after it has scaled to zero.
+type service struct {
+	name string
+	// declared is set if a job that is not stopped has the service.
+	declared, hasPort, hasInstances bool
+	// networks are those on which a group has an address. "" is the nodes' network.
+	networks []string
+}
+
+func servicesOf(view *state.View, namespace string, spec *berthv1.LoadBalancer) (services []service) {
+	names := resource.RoutedServices(spec)
+	for _, name := range names {
+		services = append(services, service{name: name})
+	}
+	for job := range view.Jobs(namespace, "") {
+		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
+			continue
+		}
+		for _, g := range job.GetGroups() {
+			for _, declared := range g.GetServices() {
+				if i, ok := slices.BinarySearch(names, declared.GetName()); ok {
+					services[i].add(g, declared)
+				}
+			}
+		}
+	}
+	return services
+}
+
+func (s *service) add(g *berthv1.Group, declared *berthv1.Service) {
+	s.declared, s.hasPort = true, s.hasPort || declared.GetPort() != ""
+	s.hasInstances = s.hasInstances || g.Count == nil || g.GetCount() > 0
+	if len(g.GetNetwork().GetAttachments()) == 0 {
+		s.networks = append(s.networks, "")
+	}
+	for _, a := range g.GetNetwork().GetAttachments() {
+		s.networks = append(s.networks, a.GetNetwork())
+	}
+}
+
+// network returns the tenant network of the replicas, or "". Moving changes the load balancer's
+// address, so it moves only if none of its services remains on the current network.
+func (b *balancer) network() string {
+	if b.spec.GetNetwork() != "" || b.spec.GetAddressPool() != "" {
+		return b.spec.GetNetwork()
+	}
+	reaches := func(network string) (n int) {
+		for _, s := range b.services {
+			if slices.Contains(s.networks, network) {
+				n++
+			}
+		}
+		return n
+	}
+	var networks []string
+	for _, s := range b.services {
+		networks = append(networks, s.networks...)
+	}
+	if current := b.details.GetNetwork(); len(networks) == 0 || b.job != nil && reaches(current) > 0 {
+		return current
+	}
+	return slices.MaxFunc(networks, func(x, y string) int { return cmp.Compare(reaches(x), reaches(y)) })
+}
+
+// serviceProblem describes a service that the replicas cannot reach, or returns "".
+func (b *balancer) serviceProblem() string {
+	for _, s := range b.services {
+		switch network := b.details.GetNetwork(); {
+		case !s.declared:
+		case !s.hasPort:
+			return fmt.Sprintf("service %q has no port; set port in its service block", s.name)
+		case !slices.Contains(s.networks, network):
+			return fmt.Sprintf("service %q is on %s, but the load balancer is on %s; set network, or use one load balancer for each",
+				s.name, describeNetwork(s.networks[0]), describeNetwork(network))
+		}
+	}
+	return ""
+}
+
+func describeNetwork(name string) string {
+	if name == "" {
+		return "the nodes' network"
+	}
+	return fmt.Sprintf("network %q", name)
+}
+
+// serviceNotes describes the services that have nothing to forward to.
+func (b *balancer) serviceNotes() (notes []string) {
+	const maxNotes = 10
+	for _, s := range b.services {
+		if !s.declared {
+			notes = append(notes, fmt.Sprintf("service %q does not exist yet", s.name))
+		} else if !s.hasInstances {
+			notes = append(notes, fmt.Sprintf("service %q is scaled to zero", s.name))
+		}
+	}
+	return notes[:min(len(notes), maxNotes)]
+}
