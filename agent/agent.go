@@ -9,6 +9,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
+	"github.com/berthd/berth/agent/internal/announce"
 	"github.com/berthd/berth/agent/internal/balancer"
 	"github.com/berthd/berth/agent/internal/chassis"
 	"github.com/berthd/berth/agent/internal/hook/network"
@@ -51,6 +53,7 @@ type Agent struct {
 	balancers *balancer.Manager
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
+	announcer *announce.Announcer
 	pools     *manager.Manager
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
@@ -103,6 +106,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a.chassis = a.newChassis()
+	a.announcer = announce.New(announce.Config{Dir: filepath.Join(cfg.DataDir, "announce"), NodeID: st.NodeID(), Log: cfg.Logger, OnChange: a.republish})
 	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()
 		return nil, err
@@ -186,6 +190,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	wg.Go(func() { a.watchNetwork(runCtx) })
 	wg.Go(func() { a.chassis.Run(runCtx) })
+	wg.Go(func() { a.announcer.Controller(a.resources).Run(runCtx) })
 	wg.Go(func() { a.runTenantNetworks(runCtx) })
 	if a.cfg.MetricsAddress != "" {
 		wg.Go(func() { a.serveMetrics(runCtx) })
@@ -278,7 +283,7 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	if err := m.StopAll(ctx, "the agent is stopping its workloads"); err != nil {
 		return err
 	}
-	return a.pools.Stop(ctx)
+	return errors.Join(a.announcer.Stop(), a.pools.Stop(ctx))
 }
 
 // detectReboot detects whether the host has rebooted since the agent last ran.

@@ -84,7 +84,7 @@ func (a *Agent) readNetwork(m *runner.Manager) {
 	ports := a.hostPorts.update(time.Now(), append(used, a.ownPorts()...), append(granted, m.GrantedPorts()...))
 	var addresses []string
 	if a.cfg.Root == "/" { // any other root describes another host
-		addresses = a.network.HostAddresses()
+		addresses = slices.DeleteFunc(a.network.HostAddresses(), a.announcer.Added)
 	}
 	if a.publishNetwork(addresses, ports) {
 		m.AddressChanged()
@@ -98,12 +98,12 @@ func (a *Agent) publishNetwork(addresses []string, ports []*berthv1.HostPort) bo
 	old := a.node.Load()
 	address := a.cfg.Address
 	if address == "" {
-		address = routeAddress()
+		address = a.routeAddress()
 	}
 	if address == "" && slices.Contains(addresses, old.GetAddress()) { // only the default route is gone
 		address = old.GetAddress()
 	} else if address == "" {
-		address = defaultAddress(old.GetHardware().GetNics())
+		address = a.defaultAddress(old.GetHardware().GetNics())
 	}
 	if address == old.GetAddress() && slices.Equal(addresses, old.GetHostAddresses()) && slices.EqualFunc(ports, old.GetHostPorts(), sameHostPort) {
 		return false

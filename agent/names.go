@@ -51,5 +51,6 @@ func (a *Agent) serveNames(ctx context.Context) (stop func()) {
 // noteContact receives the time of the last server contact, or the zero time while connected.
 func (a *Agent) noteContact(lost time.Time) {
 	a.catalog.Disconnected(lost)
+	a.announcer.SetConnected(lost.IsZero())
 	a.runner.Disconnected(lost)
 }

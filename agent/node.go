@@ -55,6 +55,9 @@ func (a *Agent) watch(ctx context.Context, responded bool) {
 func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	reading := a.inventory.Read(ctx)
 	a.devices.addTo(reading)
+	for _, nic := range reading.Hardware.GetNics() {
+		nic.Addresses = slices.DeleteFunc(nic.Addresses, a.announcer.Added)
+	}
 	infos, responded := a.probe(ctx)
 	storages := a.storages.attributes(ctx)
 	a.volumes.Probe(ctx)
@@ -139,6 +142,9 @@ func changedFields(old, n *berthv1.Node) []string {
 	if old.GetAddress() != n.GetAddress() || !slices.Equal(old.GetHostAddresses(), n.GetHostAddresses()) {
 		fields = append(fields, "addresses")
 	}
+	if !maps.Equal(old.GetAnnouncements(), n.GetAnnouncements()) {
+		fields = append(fields, "announcements")
+	}
 	if !slices.EqualFunc(old.GetHostPorts(), n.GetHostPorts(), sameHostPort) {
 		fields = append(fields, "host ports")
 	}
@@ -165,7 +171,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 		n.Arch = runtime.GOARCH
 	}
 	if n.Address == "" {
-		n.Address = defaultAddress(n.GetHardware().GetNics())
+		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
 	reserve(n.Hardware, a.cfg.Reserved)
 	for _, d := range infos {
@@ -183,7 +189,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 
 // addAgentState adds the agent's settings and conditions to the node.
 func (a *Agent) addAgentState(n *berthv1.Node) {
-	n.RetainedDisks = a.retained
+	n.RetainedDisks, n.Announcements = a.retained, a.announcer.Report()
 	n.Volumes, n.StoragePools = a.volumes.List(), a.pools.Pools()
 	settings := a.reloadable.Load()
 	n.Meta, n.Taints = settings.meta, a.withPressureTaint(settings.taints)
@@ -275,7 +281,7 @@ func probeOne(ctx context.Context, d drivers.Driver) (*berthv1.DriverInfo, error
 }
 
 // routeAddress returns the source address of the default route, or "". It sends no packets.
-func routeAddress() string {
+func (a *Agent) routeAddress() string {
 	for _, target := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
 		conn, err := net.Dial("udp", target)
 		if err != nil {
@@ -283,7 +289,7 @@ func routeAddress() string {
 		}
 		ip := conn.LocalAddr().(*net.UDPAddr).IP
 		conn.Close()
-		if !ip.IsLoopback() && !ip.IsUnspecified() {
+		if !ip.IsLoopback() && !ip.IsUnspecified() && !a.announcer.Added(ip.String()) {
 			return ip.String()
 		}
 	}
@@ -292,8 +298,8 @@ func routeAddress() string {
 
 // defaultAddress returns the source address of the default route. It falls back to the first
 // address of a NIC that is up, and then to loopback.
-func defaultAddress(nics []*berthv1.Nic) string {
-	if address := routeAddress(); address != "" {
+func (a *Agent) defaultAddress(nics []*berthv1.Nic) string {
+	if address := a.routeAddress(); address != "" {
 		return address
 	}
 	for _, nic := range nics {

@@ -12,12 +12,14 @@ import (
 	"github.com/berthd/berth/command/internal/apply"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 )
 
 const (
 	applyPollInterval = 250 * time.Millisecond
-	// applySettleTime is how long a changed job must stay ready. A task that crashes is ready at first.
+	// applySettleTime is how long a changed job must stay ready. A task that crashes is ready at first,
+	// and so is a load balancer whose replicas have yet to reject its configuration.
 	applySettleTime = 2 * time.Second
 )
 
@@ -210,11 +212,11 @@ func (r *applyRun) await(ctx context.Context, changes []*apply.Change) error {
 			if !o.Ready || readySince[c.ID].IsZero() {
 				readySince[c.ID] = time.Now()
 			}
-			settling := c.Kind == "job" && c.Writes()
+			settling := c.Writes() && (c.Kind == "job" || c.Kind == resource.LoadBalancer.Name)
 			done := o.Ready && (!settling || time.Since(readySince[c.ID]) >= applySettleTime)
 			if status := o.Status + o.Reason; status != shown[c.ID] && (!o.Ready || done && (settling || shown[c.ID] != "")) {
 				shown[c.ID] = status
-				r.line(c.ID, o.Status, o.Reason)
+				r.line(c.ID, o.Status, cmp.Or(o.Reason, o.Summary))
 			}
 			if o.Failed || !o.Ready && time.Now().After(deadline) {
 				return problem.New(problem.Unavailable, "", "%s is not ready: %s", c.ID, cmp.Or(o.Reason, o.Status)).

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/command/internal/apply"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -22,7 +23,7 @@ func (a *app) getCommand() *cobra.Command {
 	var all bool
 	var cmd *cobra.Command
 	cmd = a.Leaf("get [KIND] [NAME...]", "List objects, or export them for berth apply",
-		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export omits secret values and stopped jobs.",
+		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export omits secret values, stopped jobs and the jobs that resources own.",
 		func(ctx context.Context, args []string) error {
 			cluster, err := a.cluster()
 			switch {
@@ -44,6 +45,9 @@ func (a *app) getCommand() *cobra.Command {
 				return err
 			}
 			if format == "" || format == "text" {
+				if len(args) == 2 && objects[0].Kind == resource.LoadBalancer.Name {
+					return a.showLoadBalancer(ctx, objects[0].Stored.(*berthv1.Resource), objects[0].Status)
+				}
 				return a.printObjects(objects, columns, args[0] == "all")
 			}
 			if len(args) == 1 {

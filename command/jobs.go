@@ -25,28 +25,29 @@ func (a *app) jobCommands() *cobra.Command {
 
 func (a *app) jobStatus() *cobra.Command {
 	var o cli.Output
-	var long bool
+	var long, owned bool
 	cmd := a.Leaf("status [JOB]", "Show a job and its allocations",
 		"Shows the job's health, groups and allocations, and why any instances are not placed. Without JOB, lists the jobs in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
-				return a.listJobs(ctx, &o)
+				return a.listJobs(ctx, &o, owned)
 			}
 			return a.showJob(ctx, &o, args[0], long)
 		})
 	o.Register(cmd)
 	cli.RegisterLong(cmd, &long)
+	cmd.Flags().BoolVar(&owned, "owned", false, "also list the jobs that resources own, such as the replicas of load balancers")
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return cmd
 }
 
-func (a *app) listJobs(ctx context.Context, o *cli.Output) error {
+func (a *app) listJobs(ctx context.Context, o *cli.Output, owned bool) error {
 	c, err := a.API()
 	if err != nil {
 		return err
 	}
 	jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
-		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token})
+		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Owned: owned})
 		return r.GetJobs(), r.GetNextPageToken(), err
 	})
 	if err != nil {
@@ -60,7 +61,8 @@ func (a *app) listJobs(ctx context.Context, o *cli.Output) error {
 		t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "TYPE", Drop: 5},
 			ui.Column{Title: "STATUS", Drop: 4}, ui.Column{Title: "RUNNING", Right: true, Drop: 6},
 			ui.Column{Title: "HEALTH", Drop: 1}, ui.Column{Title: "READY", Right: true, Drop: 2}, ui.Column{Title: "WAITING", Right: true, Drop: 7},
-			ui.Column{Title: "VERSION", Right: true, Drop: 8}, ui.Column{Title: "SUBMITTED", Drop: 9}, ui.Column{Title: "REASON", Shrink: 24, Drop: 3})
+			ui.Column{Title: "VERSION", Right: true, Drop: 8}, ui.Column{Title: "SUBMITTED", Drop: 9}, ui.Column{Title: "OWNER", Drop: 3},
+			ui.Column{Title: "REASON", Shrink: 24, Drop: 3})
 		for _, j := range jobs {
 			var sum berthv1.GroupSummary
 			for _, g := range j.GetGroups() {
@@ -69,7 +71,7 @@ func (a *app) listJobs(ctx context.Context, o *cli.Output) error {
 			h := j.GetHealth() // older servers report none, and the empty columns are dropped
 			t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
 				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), formatReady(h), nonZero(sum.GetQueued()),
-				j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), h.GetReason())
+				j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason())
 		}
 		return a.Table(t)
 	})

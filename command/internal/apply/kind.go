@@ -37,6 +37,8 @@ type Object struct {
 	Spec proto.Message
 	// Status is one word. Reason explains it, and may be empty.
 	Status, Reason string
+	// Summary describes a ready object, such as where to reach it.
+	Summary string
 	// Ready and Failed end a wait.
 	Ready, Failed bool
 	// Columns are the values for Kind.Columns.

@@ -128,7 +128,13 @@ func (c *Cluster) Read(files []jobspec.File, opts jobspec.Options) ([]*Change, e
 	if len(found) > 0 {
 		return nil, join(found)
 	}
-	slices.SortStableFunc(changes, func(a, b *Change) int { return slices.Index(c.Kinds, a.kind) - slices.Index(c.Kinds, b.kind) })
+	rank := func(change *Change) int {
+		if change.Kind == resource.LoadBalancer.Name { // it takes its network from the jobs
+			return len(c.Kinds)
+		}
+		return slices.Index(c.Kinds, change.kind)
+	}
+	slices.SortStableFunc(changes, func(a, b *Change) int { return rank(a) - rank(b) })
 	return order(changes, byID)
 }
 

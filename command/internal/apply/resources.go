@@ -2,7 +2,9 @@ package apply
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/resource"
@@ -37,8 +39,23 @@ func (h resources) object(r *berthv1.Resource) *Object {
 		o.Status = "deleting"
 	} else if !o.Ready {
 		o.Status = "pending"
+	} else if r.GetKind() == resource.LoadBalancer.Name {
+		o.Summary = summarize(resource.LoadBalancerStatus(r))
 	}
 	return o
+}
+
+// summarize returns a load balancer's first URLs, the addresses that they do not show, and its notes.
+func summarize(s *berthv1.LoadBalancerStatus) string {
+	const shown = 3
+	text := strings.Join(s.GetUrls()[:min(len(s.GetUrls()), shown)], " ")
+	if more := len(s.GetUrls()) - shown; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	if addresses := s.GetAddresses(); len(addresses) > 1 || len(addresses) == 1 && !strings.Contains(text, addresses[0]) {
+		text += " (" + strings.Join(addresses, ", ") + ")"
+	}
+	return strings.Join(append([]string{text}, s.GetNotes()...), "; ")
 }
 
 func (h resources) get(ctx context.Context, id ID) (*Object, error) {

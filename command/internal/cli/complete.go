@@ -43,7 +43,7 @@ func (a *App) Complete(list completer) cobra.CompletionFunc {
 // CompleteJobs completes job names.
 func (a *App) CompleteJobs(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	return a.Complete(func(ctx context.Context, c *client.Client, prefix string) ([]string, error) {
-		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{Prefix: prefix, PageSize: CompleteCount, Stale: true})
+		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{Prefix: prefix, Owned: prefix != "", PageSize: CompleteCount, Stale: true})
 		var names []string
 		for _, j := range r.GetJobs() {
 			names = append(names, j.GetName()+"\t"+j.GetType().String()+", "+JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed()))

@@ -865,8 +865,8 @@ type SecurityRule struct {
 	// Destination ports and protocols: "443/tcp", "8000-8999/udp", "5060/sctp", "icmp", "tcp" or a
 	// protocol number such as "proto:112". Default: all.
 	Ports []string `protobuf:"bytes,1,rep,name=ports,proto3" json:"ports,omitempty"`
-	// Sources of an ingress rule: a CIDR, an address, "group:NAME", "service:NAME" or
-	// "network:NAME". Default: all.
+	// Sources of an ingress rule: a CIDR, an address, "group:NAME", "service:NAME",
+	// "load_balancer:NAME" or "network:NAME". Default: all.
 	From []string `protobuf:"bytes,2,rep,name=from,proto3" json:"from,omitempty"`
 	// Destinations of an egress rule, in the same forms.
 	To            []string `protobuf:"bytes,3,rep,name=to,proto3" json:"to,omitempty"`

@@ -223,7 +223,9 @@ type Node struct {
 	// Storage pools that the node uses.
 	StoragePools []*NodePool `protobuf:"bytes,70,rep,name=storage_pools,json=storagePools,proto3" json:"storage_pools,omitempty"`
 	// Total size of the node's volumes in the pool "local". Servers set it, and deduct it from the disk.
-	VolumeMib     uint64 `protobuf:"varint,71,opt,name=volume_mib,json=volumeMib,proto3" json:"volume_mib,omitempty"`
+	VolumeMib uint64 `protobuf:"varint,71,opt,name=volume_mib,json=volumeMib,proto3" json:"volume_mib,omitempty"`
+	// Addresses of load balancers: "" for one that the node holds, or why it cannot hold one.
+	Announcements map[string]string `protobuf:"bytes,75,rep,name=announcements,proto3" json:"announcements,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -466,6 +468,13 @@ func (x *Node) GetVolumeMib() uint64 {
 		return x.VolumeMib
 	}
 	return 0
+}
+
+func (x *Node) GetAnnouncements() map[string]string {
+	if x != nil {
+		return x.Announcements
+	}
+	return nil
 }
 
 // HostPort is a port that a program on the host uses.
@@ -1941,7 +1950,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\v\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\f\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1978,11 +1987,15 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x127\n" +
 	"\rstorage_pools\x18F \x03(\v2\x12.berth.v1.NodePoolR\fstoragePools\x12\x1d\n" +
 	"\n" +
-	"volume_mib\x18G \x01(\x04R\tvolumeMib\x1a=\n" +
+	"volume_mib\x18G \x01(\x04R\tvolumeMib\x12G\n" +
+	"\rannouncements\x18K \x03(\v2!.berth.v1.Node.AnnouncementsEntryR\rannouncements\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
+	"\x12AnnouncementsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"A\n" +
 	"\x06Status\x12\x10\n" +
@@ -2166,7 +2179,7 @@ func file_berth_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_berth_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_berth_v1_node_proto_goTypes = []any{
 	(Node_Status)(0),              // 0: berth.v1.Node.Status
 	(Node_Eligibility)(0),         // 1: berth.v1.Node.Eligibility
@@ -2189,18 +2202,19 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*DeviceFree)(nil),            // 18: berth.v1.DeviceFree
 	nil,                           // 19: berth.v1.Node.AttributesEntry
 	nil,                           // 20: berth.v1.Node.MetaEntry
-	nil,                           // 21: berth.v1.Device.AttributesEntry
-	nil,                           // 22: berth.v1.DriverInfo.AttributesEntry
-	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
-	(*Volume)(nil),                // 24: berth.v1.Volume
-	(*RetainedDisk)(nil),          // 25: berth.v1.RetainedDisk
-	(*NodePool)(nil),              // 26: berth.v1.NodePool
-	(*Hugepages)(nil),             // 27: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 28: berth.v1.Alloc
+	nil,                           // 21: berth.v1.Node.AnnouncementsEntry
+	nil,                           // 22: berth.v1.Device.AttributesEntry
+	nil,                           // 23: berth.v1.DriverInfo.AttributesEntry
+	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
+	(*Volume)(nil),                // 25: berth.v1.Volume
+	(*RetainedDisk)(nil),          // 26: berth.v1.RetainedDisk
+	(*NodePool)(nil),              // 27: berth.v1.NodePool
+	(*Hugepages)(nil),             // 28: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 29: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
-	23, // 1: berth.v1.Node.status_time:type_name -> google.protobuf.Timestamp
+	24, // 1: berth.v1.Node.status_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: berth.v1.Node.eligibility:type_name -> berth.v1.Node.Eligibility
 	19, // 3: berth.v1.Node.attributes:type_name -> berth.v1.Node.AttributesEntry
 	20, // 4: berth.v1.Node.meta:type_name -> berth.v1.Node.MetaEntry
@@ -2210,33 +2224,34 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	4,  // 8: berth.v1.Node.host_ports:type_name -> berth.v1.HostPort
 	6,  // 9: berth.v1.Node.operator_taints:type_name -> berth.v1.Taint
 	5,  // 10: berth.v1.Node.drain:type_name -> berth.v1.Drain
-	24, // 11: berth.v1.Node.volumes:type_name -> berth.v1.Volume
-	25, // 12: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
-	26, // 13: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
-	23, // 14: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	23, // 15: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	23, // 16: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 17: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 18: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 19: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 20: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 21: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 22: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	27, // 23: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 24: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	21, // 25: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 26: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	22, // 27: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 28: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 29: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 30: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	28, // 31: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	27, // 32: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	25, // 11: berth.v1.Node.volumes:type_name -> berth.v1.Volume
+	26, // 12: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
+	27, // 13: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
+	21, // 14: berth.v1.Node.announcements:type_name -> berth.v1.Node.AnnouncementsEntry
+	24, // 15: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	24, // 16: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	24, // 17: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 18: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 19: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 20: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 21: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 22: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 23: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	28, // 24: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 25: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	22, // 26: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 27: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	23, // 28: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 29: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 30: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 31: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	29, // 32: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	28, // 33: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2255,7 +2270,7 @@ func file_berth_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_node_proto_rawDesc), len(file_berth_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

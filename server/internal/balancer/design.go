@@ -164,7 +164,7 @@ func runsHAProxy(node *berthv1.Node) bool { return node.GetAttributes()[haproxy.
 
 // usable reports whether a node accepts new replicas, or will once its agent has restarted.
 func usable(node *berthv1.Node) bool {
-	forbids := func(t *berthv1.Taint) bool { return t.GetEffect() != "avoid" }
+	forbids := func(t *berthv1.Taint) bool { return t.GetEffect() == berthv1.Taint_keep_off }
 	return reachable(node) && node.GetEligibility() == berthv1.Node_eligible && node.GetDrain() == nil &&
 		!slices.ContainsFunc(node.GetTaints(), forbids) && !slices.ContainsFunc(node.GetOperatorTaints(), forbids)
 }
