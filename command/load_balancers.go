@@ -61,14 +61,11 @@ func (a *app) showLoadBalancer(ctx context.Context, r *berthv1.Resource, state s
 
 // instancesOf returns the instances of a service, which may not exist.
 func instancesOf(ctx context.Context, c *client.Client, namespace, service string) ([]*berthv1.ServiceInstance, error) {
-	instances, err := cli.Collect(func(token string) ([]*berthv1.ServiceInstance, string, error) {
-		r, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Namespace: namespace, Service: service, PageToken: token})
-		return r.GetInstances(), r.GetNextPageToken(), err
-	})
+	r, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Namespace: namespace, Service: service})
 	if problem.Is(err, problem.NotFound) {
 		return nil, nil
 	}
-	return instances, err
+	return r.GetInstances(), err
 }
 
 // replicaTable returns nil without replicas. Their service has the name of their job.

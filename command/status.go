@@ -23,7 +23,7 @@ func (a *app) statusCommand() *cobra.Command {
 		"Takes a job name, an allocation ID, or a node name or ID, and tries them in this order. IDs may be unique prefixes. Without an argument, lists the jobs in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
-				return a.listJobs(ctx, &o)
+				return a.listJobs(ctx, &o, false)
 			}
 			return a.showAny(ctx, &o, args[0], long)
 		})

@@ -249,12 +249,15 @@ func (c *cluster) stopJobs() {
 	if len(tasksBelow(c.work)) == 0 {
 		return
 	}
-	list, err := berth("job", "status", "-namespace", "*", "-t", `{{range .}}{{.namespace}} {{.name}}{{"\n"}}{{end}}`)
+	list, err := berth("job", "status", "-owned", "-namespace", "*", "-t", `{{range .}}{{.namespace}} {{.name}} {{.owner}}{{"\n"}}{{end}}`)
 	if err != nil {
 		c.t.Errorf("listing the jobs to stop: %v: %s", err, list)
 	}
 	for line := range strings.Lines(list) {
 		f := strings.Fields(line)
+		if len(f) == 3 { // its owner may be gone already, and a job that remains is reported below
+			_, _ = berth(append([]string{"delete", "-yes", "-namespace", f[0]}, strings.Split(f[2], "/")...)...)
+		}
 		if len(f) != 2 {
 			continue
 		}
