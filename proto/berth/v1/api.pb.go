@@ -103,7 +103,9 @@ type ListJobsRequest struct {
 	// next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Only jobs whose name contains this text. Case is ignored.
-	Search        string `protobuf:"bytes,115,opt,name=search,proto3" json:"search,omitempty"`
+	Search string `protobuf:"bytes,115,opt,name=search,proto3" json:"search,omitempty"`
+	// Also list the jobs that resources own, such as the replicas of load balancers.
+	Owned         bool `protobuf:"varint,1,opt,name=owned,proto3" json:"owned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -208,6 +210,13 @@ func (x *ListJobsRequest) GetSearch() string {
 	return ""
 }
 
+func (x *ListJobsRequest) GetOwned() bool {
+	if x != nil {
+		return x.Owned
+	}
+	return false
+}
+
 // ListJobsResponse is a page of jobs.
 type ListJobsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -290,9 +299,11 @@ type JobSummary struct {
 	// The job is dead because an instance failed permanently. Submitting it again reruns the failed instances.
 	Failed bool `protobuf:"varint,18,opt,name=failed,proto3" json:"failed,omitempty"`
 	// Whether the job works, and if not, why.
-	Health         *JobHealth `protobuf:"bytes,25,opt,name=health,proto3" json:"health,omitempty"`
-	CreateRevision uint64     `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64     `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Health *JobHealth `protobuf:"bytes,25,opt,name=health,proto3" json:"health,omitempty"`
+	// As Job.owner.
+	Owner          string `protobuf:"bytes,26,opt,name=owner,proto3" json:"owner,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -458,6 +469,13 @@ func (x *JobSummary) GetHealth() *JobHealth {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *JobSummary) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 func (x *JobSummary) GetCreateRevision() uint64 {
@@ -6264,7 +6282,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6278,10 +6296,11 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tpage_size\x18q \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18r \x01(\tR\tpageToken\x12\x16\n" +
-	"\x06search\x18s \x01(\tR\x06search\"d\n" +
+	"\x06search\x18s \x01(\tR\x06search\x12\x14\n" +
+	"\x05owned\x18\x01 \x01(\bR\x05owned\"d\n" +
 	"\x10ListJobsResponse\x12(\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x14.berth.v1.JobSummaryR\x04jobs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x90\x06\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa6\x06\n" +
 	"\n" +
 	"JobSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -6305,7 +6324,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06purged\x18\x0f \x01(\bR\x06purged\x12\x1c\n" +
 	"\tprotected\x18\x10 \x01(\bR\tprotected\x12\x16\n" +
 	"\x06failed\x18\x12 \x01(\bR\x06failed\x12+\n" +
-	"\x06health\x18\x19 \x01(\v2\x13.berth.v1.JobHealthR\x06health\x12'\n" +
+	"\x06health\x18\x19 \x01(\v2\x13.berth.v1.JobHealthR\x06health\x12\x14\n" +
+	"\x05owner\x18\x1a \x01(\tR\x05owner\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xc1\x02\n" +
 	"\fGroupSummary\x12\x14\n" +

@@ -916,10 +916,14 @@ type AnnouncedAddress struct {
 	Address string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
 	Pool    string                 `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	// As AddressPool.interface.
-	Interface     string `protobuf:"bytes,3,opt,name=interface,proto3" json:"interface,omitempty"`
-	NodeId        string `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interface string `protobuf:"bytes,3,opt,name=interface,proto3" json:"interface,omitempty"`
+	NodeId    string `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The node that held the address before, while its replica finishes its connections. The new
+	// holder forwards their packets to one of previous_addresses.
+	PreviousNodeId    string   `protobuf:"bytes,5,opt,name=previous_node_id,json=previousNodeId,proto3" json:"previous_node_id,omitempty"`
+	PreviousAddresses []string `protobuf:"bytes,6,rep,name=previous_addresses,json=previousAddresses,proto3" json:"previous_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *AnnouncedAddress) Reset() {
@@ -978,6 +982,20 @@ func (x *AnnouncedAddress) GetNodeId() string {
 		return x.NodeId
 	}
 	return ""
+}
+
+func (x *AnnouncedAddress) GetPreviousNodeId() string {
+	if x != nil {
+		return x.PreviousNodeId
+	}
+	return ""
+}
+
+func (x *AnnouncedAddress) GetPreviousAddresses() []string {
+	if x != nil {
+		return x.PreviousAddresses
+	}
+	return nil
 }
 
 // CertificateStatus is the state of one certificate of a listener.
@@ -1343,12 +1361,14 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\fcertificates\x18\b \x03(\v2\x1b.berth.v1.CertificateStatusR\fcertificates\x12'\n" +
 	"\x0facme_thumbprint\x18\t \x01(\tR\x0eacmeThumbprint\x12\x14\n" +
 	"\x05notes\x18\n" +
-	" \x03(\tR\x05notes\"w\n" +
+	" \x03(\tR\x05notes\"\xd0\x01\n" +
 	"\x10AnnouncedAddress\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x1c\n" +
 	"\tinterface\x18\x03 \x01(\tR\tinterface\x12\x17\n" +
-	"\anode_id\x18\x04 \x01(\tR\x06nodeId\"\x9f\x02\n" +
+	"\anode_id\x18\x04 \x01(\tR\x06nodeId\x12(\n" +
+	"\x10previous_node_id\x18\x05 \x01(\tR\x0epreviousNodeId\x12-\n" +
+	"\x12previous_addresses\x18\x06 \x03(\tR\x11previousAddresses\"\x9f\x02\n" +
 	"\x11CertificateStatus\x12\x1a\n" +
 	"\blistener\x18\x01 \x01(\tR\blistener\x12\x1a\n" +
 	"\bvariable\x18\x02 \x01(\tR\bvariable\x12\x14\n" +

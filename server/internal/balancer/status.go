@@ -138,7 +138,7 @@ func (b *balancer) replicaProblem(replicas []replica, healthOf func(*state.View,
 		return ""
 	}
 	health := healthOf(b.view, b.job)
-	cause := cmp.Or(b.portConflict(replicas), health.GetReasonMention().GetAnonymous(), health.GetReason(), "updating")
+	cause := cmp.Or(health.GetReasonMention().GetAnonymous(), health.GetReason(), "updating")
 	if len(replicas) == 0 && b.view.NodeCount() > 0 && b.candidates("", 1, reachable) == 0 {
 		cause = fmt.Sprintf("no reachable node in pool %q has HAProxy; install the package haproxy (2.6 or later)", b.spec.GetNodePool())
 	}
@@ -148,24 +148,6 @@ func (b *balancer) replicaProblem(replicas []replica, healthOf func(*state.View,
 		return ""
 	}
 	return text
-}
-
-// portConflict describes a listener's port that another program on an unready replica's node uses,
-// or returns "".
-func (b *balancer) portConflict(replicas []replica) string {
-	for _, r := range replicas {
-		if r.ready || !r.Wanted() || b.details.GetNetwork() != "" {
-			continue
-		}
-		for _, used := range r.node.GetHostPorts() {
-			wildcard := slices.Contains([]string{"", "0.0.0.0"}, used.GetAddress())
-			if used.GetProtocol() != "udp" && slices.Contains(haproxy.Ports(b.spec), used.GetPort()) &&
-				(wildcard || b.details.GetAnnounced() == nil && used.GetAddress() == r.node.GetAddress()) {
-				return fmt.Sprintf("port %d is in use by another program on %s", used.GetPort(), r.GetNodeName())
-			}
-		}
-	}
-	return ""
 }
 
 // reasonOf returns an error, which may be nil, as a status reason.
