@@ -92,6 +92,7 @@ func (a *app) printAlloc(alloc *berthv1.Alloc, node *berthv1.Node) {
 	if alloc.GetCanary() {
 		a.Printf("canary, waiting for promotion\n")
 	}
+	a.printStandby(alloc)
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
 		a.Printf("became %s %s\n", a.Status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}
@@ -150,6 +151,7 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.Printf("  %s", ui.Count(t.GetRestarts(), "restart"))
 	}
 	a.Printf("\n")
+	a.printResidency(t.GetStandby())
 	if digest := t.GetImageDigest(); digest != "" {
 		a.Printf("  image %s\n", digest)
 	}

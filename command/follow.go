@@ -292,7 +292,7 @@ func (f *follower) stages(s observation) ([]ui.Stage, bool) {
 	}
 	var nodes []string
 	for _, alloc := range allocs {
-		if alloc.GetDesired() != berthv1.Alloc_run {
+		if alloc.GetDesired() != berthv1.Alloc_run || alloc.GetStandby() {
 			continue
 		}
 		switch alloc.GetStatus() {

@@ -135,7 +135,7 @@ func (r *restarter) isReady(ctx context.Context, before *berthv1.Alloc) (bool, e
 		return false, nil
 	}
 	services, err := r.client.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: id})
-	return !slices.ContainsFunc(services.GetInstances(), func(i *berthv1.ServiceInstance) bool { return !i.GetReady() && !i.GetCanary() }), err
+	return !slices.ContainsFunc(services.GetInstances(), func(i *berthv1.ServiceInstance) bool { return !i.GetReady() && !i.GetCanary() && !i.GetPassing() }), err
 }
 
 // crashedSince returns a selected task that has crashed between two states of an allocation, or nil.

@@ -185,6 +185,9 @@ func (a *app) printGroups(s *berthv1.JobStatus) error {
 		if s.GetHealth() != nil {
 			ready = fmt.Sprint(g.GetReady())
 		}
+		if n := g.GetWantedStandby(); n > 0 {
+			ready += fmt.Sprintf(" +%d/%d standby", g.GetStandby(), n)
+		}
 		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), ready, nonZero(g.GetPending()), g.GetComplete(),
 			nonZero(g.GetFailed()), nonZero(g.GetLost()), nonZero(g.GetUnknown()), nonZero(g.GetQueued()))
 	}

@@ -44,7 +44,7 @@ func (a *app) serviceList() *cobra.Command {
 				}
 				t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
 				for _, s := range list {
-					t.Add(s.GetName(), s.GetNamespace(), fmt.Sprintf("%d/%d", s.GetReady(), s.GetInstances()), strings.Join(s.GetTags(), " "))
+					t.Add(s.GetName(), s.GetNamespace(), formatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " "))
 				}
 				return a.Table(t)
 			})
@@ -77,13 +77,17 @@ func (a *app) serviceInfo() *cobra.Command {
 }
 
 func (a *app) printService(s *berthv1.GetServiceResponse) error {
-	ready := 0
+	ready, standby, note := 0, 0, ""
 	for _, i := range s.GetInstances() {
 		if i.GetReady() {
 			ready++
 		}
+		if i.GetStandby() {
+			standby++
+			note = fmt.Sprintf(", %d on standby", standby)
+		}
 	}
-	a.Printf("%s  %d of %d ready  %s.%s.berth\n\n", a.Paint(ui.Bold, s.GetName()), ready, len(s.GetInstances()), s.GetName(), s.GetNamespace())
+	a.Printf("%s  %d of %d ready%s  %s.%s.berth\n\n", a.Paint(ui.Bold, s.GetName()), ready, len(s.GetInstances())-standby, note, s.GetName(), s.GetNamespace())
 	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: 3}, ui.Column{Title: "ADDRESS"}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2}, ui.Column{Title: "TAGS", Shrink: 6, Drop: 4}, ui.Column{Title: "READY"}, ui.Column{Title: "REASON", Shrink: 10, Drop: 1})
 	for _, i := range s.GetInstances() {
 		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readiness(i)), ui.OneLine(i.GetReason()))
@@ -106,6 +110,8 @@ func readiness(i *berthv1.ServiceInstance) string {
 		return fmt.Sprintf("canary (%d%%)", i.GetCanaryPercent())
 	case i.GetCanary():
 		return "canary"
+	case i.GetStandby():
+		return "standby"
 	}
 	return "not ready"
 }

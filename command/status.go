@@ -54,10 +54,18 @@ func (a *app) showAny(ctx context.Context, o *cli.Output, name string, long bool
 // formatReady returns the ready and desired counts. It returns "" if the server is too old to
 // report them, or if the job runs no instances of its own.
 func formatReady(h *berthv1.JobHealth) string {
-	if h.GetDesired() == 0 {
+	if h.GetDesired()+h.GetDesiredStandby() == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d/%d", h.GetReady(), h.GetDesired())
+	return formatReadyCount(h.GetReady(), h.GetDesired(), h.GetStandby())
+}
+
+// formatReadyCount returns a text such as "2/3" or "2/3 +1 standby".
+func formatReadyCount(ready, desired, standby uint32) string {
+	if standby > 0 {
+		return fmt.Sprintf("%d/%d +%d standby", ready, desired, standby)
+	}
+	return fmt.Sprintf("%d/%d", ready, desired)
 }
 
 // printHealth prints a job's health, unless it only repeats the job's status.

@@ -109,6 +109,8 @@ type Task struct {
 	Cells []*berthv1.Cell
 	// SharedCPUs is the CPU list for tasks without exclusive CPUs; empty means all CPUs.
 	SharedCPUs string
+	// Standby is set, only for a driver with CapStandby, while the task is on standby.
+	Standby *Standby
 	// Dirs are the task's directories on the host. The agent creates them.
 	Dirs Dirs
 	// Logs limits how much output is retained.

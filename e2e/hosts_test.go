@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -48,6 +49,25 @@ func TestARM64Guest(t *testing.T) {
 		t.Fatal(err)
 	}
 	runHost(t, g, binary, "arm64.sh", "qemu-system-aarch64 -M virt -cpu cortex-a57 -smp 2 -m 1G -device virtio-rng-pci")
+}
+
+// TestStandbyGuest pages a standby instance out in a guest with swap, and logs how much of its
+// memory stays resident.
+func TestStandbyGuest(t *testing.T) {
+	suite.Full(t)
+	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil || runtime.GOARCH != "amd64" {
+		t.Skip("needs qemu-system-x86_64 on amd64")
+	}
+	for _, cgroups := range []string{"v2", "v1"} {
+		t.Run(cgroups, func(t *testing.T) {
+			swap := filepath.Join(t.TempDir(), "swap")
+			if err := errors.Join(os.WriteFile(swap, nil, 0o600), os.Truncate(swap, 256<<20)); err != nil {
+				t.Fatal(err)
+			}
+			runHost(t, guest.For(t, "amd64"), filepath.Join(bin, "berth"), "swap.sh", "qemu-system-x86_64 -M q35 -cpu Westmere -smp 2 -m 1G "+
+				"-drive if=none,id=swap,format=raw,cache=unsafe,file="+swap+" -device virtio-blk-pci,drive=swap,serial="+cgroups)
+		})
+	}
 }
 
 // runHost boots a guest that runs a script from testdata/hosts.

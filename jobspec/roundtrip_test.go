@@ -331,8 +331,12 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 		}
 	}
 	if s := group.Scaling; s != nil {
+<<<<<<< HEAD
 		s.Min, s.Max = 0, 1000000
 		g.autoscaling(job, group)
+=======
+		s.Min, s.Max, s.Standby = 0, 1000000, 0
+>>>>>>> c57463a8 (plan: keep standby instances with a reduced grant)
 		if runsOnEveryNode(job.Type) {
 			group.Scaling = nil
 		}

@@ -72,7 +72,7 @@ func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 func CompileOnNetworks(job *berthv1.Job, group *berthv1.Group, physical []string) (*Group, error) {
 	g := &Group{
 		Key:      GroupKey{job.GetNamespace(), job.GetName(), group.GetName()},
-		Priority: job.GetPriority(), Count: GroupCount(group), Gang: group.GetGang() || job.GetGang(),
+		Priority: job.GetPriority(), Count: GroupSize(job, group), Gang: group.GetGang() || job.GetGang(),
 		avoidSelf: job.GetType() == berthv1.Job_service,
 		job:       job, spec: group,
 	}
@@ -118,6 +118,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks = newStaticChecks(job, drivers, g.checks.physical)
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = berthv1.RequirementOf(group)
+	g.checks.standby = group.GetScaling().GetStandby() > 0
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode
 	}

@@ -26,14 +26,21 @@ type Holder struct {
 	Deadline time.Time
 	// Endless is set if the allocation is not expected to exit. No hold waits for it.
 	Endless bool
+	// Standby is set if the allocation is out of service. It is the cheapest victim, also for its
+	// own job.
+	Standby bool
 
 	milli, memory uint64
 }
 
 // HolderOf returns the holder for an allocation of a job with the given priority. It sets Ending
-// if the allocation's desired status is anything other than run.
+// if the allocation's desired status is anything other than run. A standby instance ranks one
+// priority below its job, so that it yields to active instances of the same priority.
 func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	h := Holder{Alloc: a, Priority: priority, GangSize: 1, Ending: !a.Wanted(), Up: a.GetStatus() == berthv1.Alloc_running}
+	if h.Standby = a.GetStandby(); h.Standby && priority > 0 {
+		h.Priority--
+	}
 	for _, t := range a.GetAssignment().GetTasks() {
 		for _, c := range t.GetCells() {
 			h.milli += uint64(c.GetCpuMilli())
@@ -50,6 +57,14 @@ func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 
 // Milli returns the allocation's shared and exclusive CPU in millicores.
 func (h Holder) Milli() uint64 { return h.milli }
+
+// cost returns the priority by which victims are compared.
+func (h *Holder) cost() uint32 {
+	if h.Standby {
+		return 0
+	}
+	return h.Priority
+}
 
 // weight returns the allocation's size as one number: a core counts as 4 GiB, and a device as
 // 16 cores.

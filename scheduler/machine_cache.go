@@ -42,7 +42,7 @@ func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
 func appendInventory(b []byte, n *berthv1.Node) []byte {
 	hw := n.GetHardware()
 	b = strconv.AppendBool(b, n.IsMachine())
-	b = appendNumbers(b, hw.GetDiskMib(), n.GetVolumeMib(), uint64(n.GetMinPort()), uint64(n.GetMaxPort()), uint64(len(n.GetReservedPorts())))
+	b = appendNumbers(b, hw.GetDiskMib(), hw.GetSwapMib(), n.GetVolumeMib(), uint64(n.GetMinPort()), uint64(n.GetMaxPort()), uint64(len(n.GetReservedPorts())))
 	for _, p := range n.GetReservedPorts() {
 		b = appendNumbers(b, uint64(p))
 	}

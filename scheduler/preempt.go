@@ -35,7 +35,7 @@ const maxQuotaPreemptions = 64
 //
 // The cheapest victim set has, in this order:
 //
-//   - the lowest maximum priority;
+//   - the lowest maximum priority, where a standby instance counts as 0;
 //   - the lowest sum of priorities, counting all members of a gang;
 //   - the fewest allocations;
 //   - the least capacity;

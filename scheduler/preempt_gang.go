@@ -192,7 +192,7 @@ func (s *gangSearch) freeQuota(asks []*Ask, r *preemptPolicy) (victims []Holder)
 		return t.unavailable(&h) || !r.outranks(&h) || !t.mayPreempt(r, &h)
 	})
 	slices.SortFunc(own, func(a, b Holder) int {
-		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.GangSize, b.GangSize), youngestFirst(&a, &b))
+		return cmp.Or(cmp.Compare(a.cost(), b.cost()), cmp.Compare(a.GangSize, b.GangSize), youngestFirst(&a, &b))
 	})
 	budget := t.newBudget(r)
 	for _, u := range t.unitsOf(own) {

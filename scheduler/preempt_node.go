@@ -75,7 +75,7 @@ func (s *nodeSearch) collectCandidates(slot int32) bool {
 // more than their namespace has borrowed. It prefers to keep the candidates with the lowest
 // priority, and then the youngest.
 func (s *nodeSearch) applyBudgets() {
-	slices.SortFunc(s.candidates, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Priority, b.Priority), youngestFirst(&a, &b)) })
+	slices.SortFunc(s.candidates, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.cost(), b.cost()), youngestFirst(&a, &b)) })
 	budget, gangs := s.trial.newBudget(&s.policy), map[string]bool{}
 	s.candidates = slices.DeleteFunc(s.candidates, func(h Holder) bool {
 		switch {
@@ -120,7 +120,7 @@ func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
 	var milliAt, memoryAt [maxPriority + 1]uint64
 	var present [2]uint64 // a bit for each priority
 	for i := range s.candidates {
-		p := min(s.candidates[i].Priority, maxPriority)
+		p := min(s.candidates[i].cost(), maxPriority)
 		milliAt[p] += s.candidates[i].milli
 		memoryAt[p] += s.candidates[i].memory
 		present[p>>6] |= 1 << (p & 63)
@@ -194,12 +194,12 @@ func (s *nodeSearch) withReleased(set []int, fn func()) {
 // instance fits. It reports false if preempting all candidates is not enough.
 func (s *nodeSearch) trimToPriority() bool {
 	slices.SortFunc(s.candidates, func(a, b Holder) int {
-		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(s.allocsLost(&a), s.allocsLost(&b)), youngestFirst(&a, &b))
+		return cmp.Or(cmp.Compare(a.cost(), b.cost()), cmp.Compare(s.allocsLost(&a), s.allocsLost(&b)), youngestFirst(&a, &b))
 	})
 	s.grants = resize(s.grants, len(s.candidates))
 	n, enough := 0, false
 	for n < len(s.candidates) && !enough {
-		for p := s.candidates[n].Priority; n < len(s.candidates) && s.candidates[n].Priority == p; n++ {
+		for p := s.candidates[n].cost(); n < len(s.candidates) && s.candidates[n].cost() == p; n++ {
 			if GrantInto(&s.grants[n], s.candidates[n].Alloc.GetAssignment()) != nil {
 				s.grants[n].Reset()
 			}
@@ -245,7 +245,7 @@ func (s *nodeSearch) victimSearch() *victim.Node {
 	}
 	for i := range s.candidates {
 		h := &s.candidates[i]
-		c := victim.Candidate{Priority: h.Priority, Losses: s.allocsLost(h), Weight: h.weight(), Created: h.Alloc.GetCreateRevision(),
+		c := victim.Candidate{Priority: h.cost(), Losses: s.allocsLost(h), Weight: h.weight(), Created: h.Alloc.GetCreateRevision(),
 			Frees: victim.Amounts{Milli: h.milli, Memory: h.memory}}
 		if !s.amortize {
 			c.Gang = h.Gang

@@ -48,7 +48,7 @@ func (r *preemptPolicy) outranks(h *Holder) bool {
 // mayPreempt reports whether h is a preemption candidate. It does not check disruption budgets or
 // the amount that the namespace of h has borrowed.
 func (t *Trial) mayPreempt(r *preemptPolicy, h *Holder) bool {
-	if h.Ending || h.Fixed || h.Priority > r.maxVictimPriority || r.sameJob(h) {
+	if h.Ending || h.Fixed || h.cost() > r.maxVictimPriority || r.sameJob(h) && !h.Standby {
 		return false
 	}
 	return r.outranks(h) || r.reclaim && t.f.quotas.isBorrowing(h.Alloc.GetNamespace())
@@ -81,7 +81,7 @@ func (t *Trial) unitsOf(holders []Holder) (units []victimUnit) {
 func (u victimUnit) candidate() victim.Candidate {
 	c := victim.Candidate{Losses: len(u), Created: math.MaxUint64}
 	for i := range u {
-		c.Priority, c.Created = max(c.Priority, u[i].Priority), min(c.Created, u[i].Alloc.GetCreateRevision())
+		c.Priority, c.Created = max(c.Priority, u[i].cost()), min(c.Created, u[i].Alloc.GetCreateRevision())
 		c.Weight += u[i].weight()
 	}
 	return c

@@ -9,11 +9,32 @@ import (
 // Resize replaces an allocation's grant, on the same node, with the CPU, memory, cores and devices
 // that its group now requests. Each task stays in its cells and keeps as many of its cores and
 // devices as it can. Ports and disk are unchanged. The node does not have to be eligible for new
-// placements.
+// placements. The reduced grant of a standby instance is replaced by a full one.
 //
 // On success, the fleet has the new grant, and ChangeAlloc can revert the change. On failure, the
 // error is a *Misfit and the fleet is unchanged.
 func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
+	to, err := f.resized(g, a)
+	if err == nil {
+		f.swapGrant(a, to)
+	}
+	return to, err
+}
+
+// CanResize reports whether Resize would succeed.
+func (f *Fleet) CanResize(g *Group, a *berthv1.Alloc) bool {
+	_, err := f.resized(g, a)
+	return err == nil
+}
+
+func (f *Fleet) swapGrant(a *berthv1.Alloc, to *berthv1.Assignment) {
+	after := a.ShallowCopy()
+	after.Assignment = to
+	f.ChangeAlloc(a, after)
+}
+
+// resized returns the grant that Resize applies.
+func (f *Fleet) resized(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
 	slot, ok := f.slots[a.GetNodeId()]
 	if !ok {
 		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
@@ -30,7 +51,7 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 		}
 	}
 	f.release(slot, old)
-	to, err := fit.Resize(g.req, n.usage, n.node, old)
+	to, err := fit.Resize(g.req, n.usage, n.node, activeGrant(old, n.usage))
 	if err != nil {
 		err = misfitOf(err)
 	} else {
@@ -43,9 +64,6 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 	if err != nil {
 		return nil, err
 	}
-	after := a.ShallowCopy()
-	after.Assignment = to
-	f.ChangeAlloc(a, after)
 	return to, nil
 }
 

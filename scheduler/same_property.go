@@ -42,7 +42,7 @@ func (g *Group) compileColocated() {
 			}
 			if req, err := fit.Compile(g.Key.Namespace, spec); err == nil {
 				key := GroupKey{g.Key.Namespace, g.Key.Job, spec.GetName()}
-				l.colocated = append(l.colocated, colocatedGroup{key, int64(GroupCount(spec)), index.ShapeOf(req).Floor})
+				l.colocated = append(l.colocated, colocatedGroup{key, int64(GroupSize(g.job, spec)), index.ShapeOf(req).Floor})
 			}
 		}
 	}

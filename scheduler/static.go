@@ -34,6 +34,7 @@ type staticChecks struct {
 	reservation   reservationClaim
 	features      berthv1.Requirement  // the feature level that the node's agent must support
 	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
+	standby       bool                 // the drivers must support standby instances
 	key           string
 }
 
@@ -61,6 +62,9 @@ func (s *staticChecks) computeKey() {
 		[]string{s.reservation.name, s.reservation.namespace, s.reservation.job}, s.tolerationKey())
 	if s.features.Level > 0 {
 		fmt.Fprintf(&b, " %v", s.features)
+	}
+	if s.standby {
+		b.WriteString(" standby")
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
@@ -103,7 +107,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 		return
 	}
 	for _, name := range s.drivers {
-		if why := driverFailure(n, name); why != "" && !yield("driver", why) {
+		if why := s.driverRefuses(n, name); why != "" && !yield("driver", why) {
 			return
 		}
 	}
@@ -207,6 +211,14 @@ func tenantFailure(attributes map[string]string, physical []string) string {
 		}
 	}
 	return ""
+}
+
+// driverRefuses returns why a node's driver cannot run the group's tasks, or "".
+func (s *staticChecks) driverRefuses(n *berthv1.Node, name string) string {
+	if why := driverFailure(n, name); why != "" || !s.standby {
+		return why
+	}
+	return standbyFailure(n, name)
 }
 
 func driverFailure(n *berthv1.Node, name string) string {

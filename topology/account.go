@@ -22,6 +22,9 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	if free := u.FreeDisk(); g.DiskMiB > free {
 		return &Shortfall{Resource: Disk, Cell: NodeWide, Wanted: g.DiskMiB, Free: free}
 	}
+	if g.SwapMiB > 0 && g.SwapMiB > u.FreeSwap() {
+		return &Shortfall{Resource: Swap, Cell: NodeWide, Wanted: g.SwapMiB, Free: u.FreeSwap()}
+	}
 	for _, c := range g.Volumes {
 		if !u.VolumeFree(c) {
 			return &Shortfall{Resource: Volume, Cell: NodeWide, What: c.Name, Wanted: 1}
@@ -68,6 +71,9 @@ func (u *Usage) count(g *Grant) {
 	u.grants++
 	if len(g.Volumes) > 0 {
 		u.ensureExtra().claims = append(u.ensureExtra().claims, g.Volumes...)
+	}
+	if g.SwapMiB > 0 {
+		u.ensureExtra().swapMiB += g.SwapMiB
 	}
 	if g.WholeNode {
 		u.whole++
@@ -280,6 +286,7 @@ func (u *Usage) Remove(g *Grant) {
 	if u.extra != nil {
 		u.releaseVolumes(g.Volumes)
 		u.releaseRanges(g.PortRanges)
+		u.extra.swapMiB = remaining(u.extra.swapMiB, g.SwapMiB)
 	}
 	u.diskMiB = remaining(u.diskMiB, g.DiskMiB)
 	u.grants = uint32(remaining(uint64(u.grants), 1))

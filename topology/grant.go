@@ -12,6 +12,8 @@ type Grant struct {
 	WholeNode bool
 	// PortRanges holds the ports that are not plain. See AddPorts.
 	PortRanges []PortRange
+	// SwapMiB is the swap space that a standby instance is paged out to.
+	SwapMiB uint64
 }
 
 // CellGrant is the part of a grant in one cell.
@@ -47,7 +49,7 @@ func (m *Machine) Device(i int, shareMilli uint32) DeviceGrant {
 
 // Reset empties the grant and keeps its memory.
 func (g *Grant) Reset() {
-	g.Volumes, g.PortRanges = g.Volumes[:0], g.PortRanges[:0]
+	g.Volumes, g.PortRanges, g.SwapMiB = g.Volumes[:0], g.PortRanges[:0], 0
 	g.Cells, g.Devices, g.Ports, g.DiskMiB, g.WholeNode = g.Cells[:0], g.Devices[:0], g.Ports[:0], 0, false
 }
 
@@ -72,7 +74,7 @@ func (g *Grant) Clone() Grant {
 		Devices: append([]DeviceGrant(nil), g.Devices...),
 		Ports:   append([]uint16(nil), g.Ports...),
 		Volumes: append([]VolumeClaim(nil), g.Volumes...),
-		DiskMiB: g.DiskMiB, WholeNode: g.WholeNode,
+		DiskMiB: g.DiskMiB, SwapMiB: g.SwapMiB, WholeNode: g.WholeNode,
 		PortRanges: append([]PortRange(nil), g.PortRanges...),
 	}
 	for i := range c.Cells {

@@ -21,6 +21,8 @@ type Machine struct {
 	Cells   []Cell
 	Devices []Device
 	DiskMiB uint64
+	// SwapMiB is the swap space for standby instances.
+	SwapMiB uint64
 	// BareMetal marks a node without an agent, which is granted only as a whole.
 	BareMetal bool
 	// MinPort and MaxPort are the inclusive range of dynamic ports. Both are 0 if there are none.

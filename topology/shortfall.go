@@ -12,6 +12,7 @@ const (
 	Port      = "port"
 	Volume    = "volume"
 	Disk      = "disk" // MiB
+	Swap      = "swap" // MiB
 	CellGone  = "cell"
 	DeviceID  = "device"
 	Node      = "node" // the node as a whole

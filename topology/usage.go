@@ -37,6 +37,7 @@ type extraUsage struct {
 	cpus, ports []uint16 // granted more than once because of Force
 	claims      []VolumeClaim
 	ranges      []PortRange
+	swapMiB     uint64
 }
 
 // NewUsage returns the usage of an empty node.
@@ -190,6 +191,14 @@ func (u *Usage) LargestShare(kind int) (largest uint32) {
 
 // FreeDisk returns the free disk space in MiB.
 func (u *Usage) FreeDisk() uint64 { return remaining(u.machine.DiskMiB, u.diskMiB) }
+
+// FreeSwap returns the free swap space in MiB.
+func (u *Usage) FreeSwap() uint64 {
+	if u.extra == nil {
+		return u.machine.SwapMiB
+	}
+	return remaining(u.machine.SwapMiB, u.extra.swapMiB)
+}
 
 // PortFree reports whether a port can be granted for both protocols on all addresses.
 func (u *Usage) PortFree(port uint16) bool { return u.RangeFree(PortRange{First: port, Last: port}) }

@@ -165,9 +165,12 @@ func cpusOf(cell *berthv1.Cell) topology.CPUSet {
 }
 
 // memTotal finds MemTotal, in MiB, in /proc/meminfo or a node's meminfo.
-func memTotal(meminfo string) uint64 {
+func memTotal(meminfo string) uint64 { return meminfoMiB(meminfo, "MemTotal:") }
+
+// meminfoMiB returns the amount that follows a label in meminfo, or 0.
+func meminfoMiB(meminfo, label string) uint64 {
 	for line := range strings.Lines(meminfo) {
-		_, rest, ok := strings.Cut(line, "MemTotal:")
+		_, rest, ok := strings.Cut(line, label)
 		if !ok {
 			continue
 		}

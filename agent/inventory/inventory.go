@@ -93,6 +93,7 @@ func (i *Inventory) read(t tree, r *Reading) {
 		r.Hardware.Cells = append(r.Hardware.Cells, proto.CloneOf(c)) // the caller may modify it
 	}
 	r.Hardware.Sockets = uint32(len(cpus.sockets()))
+	r.Hardware.SwapMib = meminfoMiB(t.text("proc/meminfo"), "SwapTotal:")
 	r.Hardware.Nics = readNICs(t)
 	r.Hardware.Disks = readDisks(t)
 	loc := locator{t, i.cells}

@@ -3,14 +3,11 @@ package runner
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/agent/internal/hook/checkpoint"
 	"github.com/berthd/berth/agent/store"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -172,6 +169,9 @@ func (a *alloc) setAssignment(p assignedAlloc) (changed bool) {
 		}
 		a.job, a.group = p.job, g
 	}
+	if old.Reduced() && !a.cur.Reduced() {
+		a.resetLiveness()
+	}
 	a.monitor.instances = nil
 	a.syncChecks()
 	if a.monitor.active && a.monitor.hasServices {
@@ -193,163 +193,6 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 		}
 	}
 	return true
-}
-
-// stop stops the group permanently. The allocation is deregistered from discovery immediately, and
-// then its tasks are stopped. If graceful is set and a main task is running, the tasks are stopped
-// only after shutdown_delay, or the grace period of a checkpoint.
-func (a *alloc) stop(reason string, graceful bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	now := time.Now()
-	if a.stopReason == "" {
-		a.stopReason, a.monitor.stopAt = reason, now
-		delay, hold := a.stopDelay(), checkpoint.HoldUntil(a.job, a.group, a.cur, now)
-		running := slices.ContainsFunc(a.members(), func(m member) bool { return m.role == roleMain && m.state.GetPhase() == berthv1.TaskState_started })
-		if graceful && running && delay > 0 {
-			a.monitor.stopAt = a.stopOrderedAt(now).Add(delay)
-		}
-		if graceful && running && hold.After(a.monitor.stopAt) {
-			a.monitor.stopAt = hold
-		}
-	} else if !graceful {
-		a.monitor.stopAt = now
-	}
-	a.syncChecks()
-	if a.monitor.active && a.monitor.hasServices {
-		a.reportIfChanged(true)
-	}
-	a.sendDirectives()
-	a.scheduleTick()
-}
-
-// stopOrderedAt returns when the stop was ordered. Tasks persist this time, so it may predate an
-// agent restart. The caller holds mu.
-func (a *alloc) stopOrderedAt(now time.Time) time.Time {
-	earliest := now
-	for _, t := range a.tasks {
-		t.mu.Lock()
-		if at := notAfter(t.stopTimes.group, now); at.Before(earliest) {
-			earliest = at
-		}
-		t.mu.Unlock()
-	}
-	for _, t := range a.tasks {
-		t.updateAndWake(func() { t.stopTimes.group = earliest })
-	}
-	return earliest
-}
-
-// isStopping reports whether the group is within its shutdown_delay, in which case a task that exits
-// is not restarted. The delay may have begun before an agent restart.
-func (a *alloc) isStopping(task string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	role := roleOf(findTask(a.group, task))
-	return a.stopReason != "" && !role.sidecar() && role != rolePoststop
-}
-
-// sendDirectives sends each task its current directive. It is called with mu held, so that directives
-// arrive in order.
-func (a *alloc) sendDirectives() {
-	reason := a.stopReason
-	if a.monitor.stopAt.After(time.Now()) {
-		reason = "" // the shutdown delay has not passed
-	}
-	for i, d := range directives(a.members(), reason) {
-		t := a.tasks[i]
-		t.applyDirective(d, findTask(a.group, t.name).GetShutdownDelay().AsDuration())
-	}
-}
-
-// fail stops the group and fails the allocation. Sidecars and poststop tasks are handled as for
-// any other failure.
-func (a *alloc) fail(reason string) { a.failWithEvent("killing", reason) }
-
-// failWithEvent is like fail, and gives the task event that records the reason the given type.
-func (a *alloc) failWithEvent(event, reason string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for i, m := range a.members() {
-		if t := a.tasks[i]; !m.role.sidecar() && m.role != rolePoststop {
-			t.updateAndWake(func() { t.giveUp, t.giveUpEvent = reason, event })
-		}
-	}
-}
-
-// terminal reports whether every task has exited and been cleaned up.
-func (a *alloc) terminal() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.invalid != "" || a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed
-}
-
-// publish records a task's latest state, and reports the allocation if that changes it.
-func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
-	if a.setTaskState(st, urgent) {
-		a.m.allocEnded(a)
-	}
-}
-
-// setTaskState is the part of publish that holds mu. It reports whether the allocation has just ended.
-func (a *alloc) setTaskState(st *berthv1.TaskState, urgent bool) (ended bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	attached := a.attachment()
-	a.states[st.GetTask()] = st
-	if a.attachment() != attached {
-		a.monitor.instances = nil
-	}
-	a.sendDirectives()
-	before := a.status
-	a.syncChecks()
-	a.reportIfChanged(urgent)
-	a.scheduleTick()
-	return before != a.status && (a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed)
-}
-
-// resendStatus resends the allocation's status if the servers' copy differs, as after a snapshot
-// restore.
-func (a *alloc) resendStatus(serverCopy *berthv1.Alloc) {
-	a.mu.Lock()
-	defer a.mu.Unlock() // held during Report to keep reports in order
-	u := a.buildStatus()
-	// Always resend services, because they cannot be compared with the servers' copy here.
-	healthDiffers := u.GetHealth() != serverCopy.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
-	if u.GetStatus() != serverCopy.GetStatus() || !sameStates(u.GetTasks(), serverCopy.GetTasks()) || healthDiffers || u.GetHasServices() {
-		a.lastReport = u
-		a.m.cfg.Reporter.Report(u, true)
-	}
-}
-
-// report returns the allocation's latest status.
-func (a *alloc) report() *berthv1.AllocStatusUpdate {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.buildStatus()
-}
-
-// buildStatus builds an immutable status report. It is called with mu held.
-func (a *alloc) buildStatus() *berthv1.AllocStatusUpdate {
-	status, reason := allocStatus(a.members())
-	if a.invalid != "" {
-		status, reason = berthv1.Alloc_failed, a.invalid
-	} else if status == berthv1.Alloc_complete && a.interruptedBatch() {
-		status, reason = berthv1.Alloc_failed, "stopped before it completed: "+a.interrupted
-	}
-	if status != a.status {
-		a.status, a.statusSince = status, time.Now()
-	}
-	u := &berthv1.AllocStatusUpdate{
-		AllocId: a.id, Status: status, StatusReason: reason,
-		StatusTime: timestamppb.New(a.statusSince), Tasks: a.orderedStates(),
-	}
-	if a.panicked {
-		u.HasServices = a.monitor.hasServices // withdraws them
-		return u
-	}
-	a.addHealth(u)
-	return u
 }
 
 // members returns the lifecycle view of the tasks, in the order of tasks.

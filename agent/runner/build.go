@@ -34,14 +34,22 @@ type spec struct {
 	dirs  drivers.Dirs
 	// sharedCPUs is the CPU list for tasks without exclusive cores; "" means all CPUs.
 	sharedCPUs string
+	// standby is set while the task is on standby.
+	standby *drivers.Standby
 	// setup is the merged result of the allocation hooks.
 	setup     hook.Result
 	attached  attachment
 	variables drivers.VariableReader
 }
 
-func (s *spec) grant() *berthv1.TaskGrant {
-	for _, g := range s.alloc.GetAssignment().GetTasks() {
+// grant returns the task's full grant, which defines its limits even on standby.
+func (s *spec) grant() *berthv1.TaskGrant { return s.grantIn(s.alloc.GetAssignment().ActiveTasks()) }
+
+// heldGrant returns what is reserved for the task now.
+func (s *spec) heldGrant() *berthv1.TaskGrant { return s.grantIn(s.alloc.GetAssignment().GetTasks()) }
+
+func (s *spec) grantIn(grants []*berthv1.TaskGrant) *berthv1.TaskGrant {
+	for _, g := range grants {
 		if g.GetTask() == s.task.GetName() {
 			return g
 		}
@@ -83,6 +91,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Devices:     s.devices(),
 		Cells:       s.node.GetHardware().GetCells(),
 		SharedCPUs:  s.sharedCPUs,
+		Standby:     s.standby,
 		Dirs:        s.dirs,
 		Logs:        logPolicy(s.task.GetLogs()),
 		KillSignal:  defaultKillSignal,

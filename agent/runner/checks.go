@@ -184,7 +184,7 @@ func (a *alloc) onCheckResult(key checkKey, rc *runningCheck, s health.State) {
 	}
 	if before.Status != s.Status {
 		a.monitor.checkChange = checkStatusChanged
-		if s.Status == berthv1.CheckState_failing && isLiveness(rc.spec) {
+		if s.Status == berthv1.CheckState_failing && isLiveness(rc.spec) && !a.cur.Reduced() {
 			reason := fmt.Sprintf("check %s of service %s fails: %s", key.check, key.service, s.Output)
 			for _, name := range targets(a.group, rc.spec) {
 				if t := a.find(name); t != nil {

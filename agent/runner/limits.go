@@ -66,12 +66,13 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	if applied {
 		t.m.cpuOwners.set(t, exclusiveCPUs(limits)) // if not applied, the task holds the old and new CPUs until it exits
+		t.noteStandby(dt, false)
 	}
 	if t.rec.Limits == limits || !applied && !changed {
 		return nil // only its shared CPUs or its config changed
 	}
 	if changed && applied {
-		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, limits))
+		t.event(describeLimitChange(t.rec.Limits, limits))
 	}
 	t.rec.Limits = limits
 	return t.commit("limits changed")
@@ -112,6 +113,9 @@ const cpuPrefix = "CPUs "
 // formatLimits formats the limits that can change while a task runs. The result is stored and
 // compared, so its format must not change.
 func formatLimits(t *drivers.Task) string {
+	if t.Standby != nil {
+		return fmt.Sprintf("%s%dm of CPU, %d MiB", standbyPrefix, t.Standby.CPUMilli, t.Standby.MemoryBytes>>20)
+	}
 	var parts []string
 	var memory uint64
 	for _, c := range t.Grant.GetCells() {

@@ -82,6 +82,7 @@ type Manager struct {
 	disks     *disks.Manager
 	checks    *health.Pool
 	cpuOwners cpuOwners
+	pagingOut chan struct{}  // a semaphore for the tasks that are being paged out
 	ticks     sync.WaitGroup // the allocations' alarms; Run waits for them
 
 	diskPressure atomic.Bool
@@ -114,7 +115,7 @@ func New(cfg Config) *Manager {
 		cfg: cfg, log: cfg.Log, checks: health.NewPool(maxConcurrentChecks),
 		cpuOwners: cpuOwners{cpus: map[*task]topology.CPUSet{}},
 		allocs:    map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]assignedAlloc{},
-		wake: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), pagingOut: make(chan struct{}, maxPagingOut),
 	}
 	m.disks = m.newDiskManager()
 	m.hooks = m.orderedHooks()
@@ -225,7 +226,7 @@ func (m *Manager) updateSharedCPUs() {
 	for _, a := range live {
 		for _, t := range a.tasks {
 			var shared string
-			if a.guard(func() { shared = p.sharedFor(a.spec(t.name).grant()) }) != nil {
+			if a.guard(func() { shared = p.sharedFor(a.spec(t.name).heldGrant()) }) != nil {
 				continue
 			}
 			t.mu.Lock()

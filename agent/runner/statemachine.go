@@ -26,6 +26,7 @@ const (
 	opStart      op = "start"
 	opRecover    op = "recover"
 	opUpdate     op = "update"
+	opPageOut    op = "page out"
 	opRender     op = "render"
 	opMigrateOut op = "depart"
 	opWait       op = "wait"
@@ -53,6 +54,8 @@ type stepInput struct {
 	// task of changed output, or zero.
 	changed  bool
 	renderAt time.Time
+	// pageOutAt is when to page out a task on standby, or zero.
+	pageOutAt time.Time
 	// migrateOut is set if the task is to be migrated to another node.
 	migrateOut bool
 	now        time.Time
@@ -94,6 +97,8 @@ func nextOp(s stepInput) op {
 			return opUpdate
 		case !s.stop && !s.stopped && (s.changed || !s.renderAt.IsZero() && !s.now.Before(s.renderAt)):
 			return opRender
+		case !s.stop && !s.stopped && !s.pageOutAt.IsZero() && !s.now.Before(s.pageOutAt):
+			return opPageOut
 		}
 		return opWait
 	case store.Exited:
@@ -119,6 +124,7 @@ func (s stepInput) nextDeadline() time.Time {
 	}
 	if !s.stop && !s.stopped {
 		sooner(s.renderAt)
+		sooner(s.pageOutAt)
 	}
 	return at
 }

@@ -45,7 +45,7 @@ func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s.variables = variables{t.m.cfg.Catalog, s.alloc.GetNamespace()}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.sharedCPUs = t.sharedCPUs
+	s.setCPUs(t.sharedCPUs, t.rec.Phase != store.Running || t.standby.warming)
 	for _, h := range hooks {
 		s.setup.Merge(t.rec.Setup[h.Name()])
 	}
@@ -179,6 +179,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	t.recordLiveUpdate(built, nil)
 	t.resetCrashesIf(t.rec.Limits != "" && t.rec.Limits != formatLimits(dt))
 	t.rec.Limits = formatLimits(dt)
+	t.noteStandby(dt, true)
 	t.attached = true
 	t.resetRetry()
 	t.watchCondition(ctx, d)

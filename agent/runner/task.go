@@ -31,6 +31,7 @@ type task struct {
 	panics       int       // steps that have panicked
 	retryState
 
+	standby         standbyState
 	hooks           taskHooks
 	reconfiguring   *reconfiguration // nil unless a restart in place is being prepared
 	receiveAttempts int              // attempts to receive the task from another node
@@ -140,6 +141,7 @@ func (t *task) stepInput() stepInput {
 		rec: t.rec, hold: t.hold, stop: t.stop, stopAt: t.stopAt,
 		attached: t.attached, stopped: t.stopped, outdated: t.outdated, updateAt: t.updateAt,
 		changed: t.hooks.woken, renderAt: t.hooks.refreshAt, migrateOut: t.outgoing != nil, now: time.Now(),
+		pageOutAt: t.standby.pageOutAt,
 	}
 }
 
@@ -167,6 +169,8 @@ func (t *task) step(ctx context.Context, wakes uint64) error {
 		return t.recover(ctx)
 	case opUpdate:
 		return t.update(ctx, wakes)
+	case opPageOut:
+		t.pageOut(ctx, wakes)
 	case opRender:
 		return t.hooks.refresh(ctx)
 	case opMigrateOut:

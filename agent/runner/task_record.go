@@ -90,5 +90,6 @@ func (t *task) recordExit(exit *drivers.Exit, kind string) {
 	t.attached, t.stopped = false, false
 	t.unwatchCondition()
 	t.rec.State.Condition, t.rec.State.Guest, t.rec.State.Stays = "", nil, nil
+	t.rec.State.Standby, t.standby = nil, standbyState{}
 	t.log.Info("task exited", "status", formatExit(exit))
 }

@@ -19,9 +19,12 @@ type Limits struct {
 	CPUMaxMilli uint64
 	// CPUs and Mems are the CPUs and NUMA nodes that the group may use, in list format.
 	CPUs, Mems string
-	// MemoryBytes is the limit at which the kernel kills processes. Swap is disabled.
+	// MemoryBytes is the limit at which the kernel kills processes.
 	MemoryBytes uint64
-	PIDs        uint64
+	// SwapBytes limits the group's swap space on v2, where 0 disables swap. On v1, MemoryBytes
+	// limits memory and swap together.
+	SwapBytes uint64
+	PIDs      uint64
 	// IOWeight is from 1 to 10000. The kernel's default is 100.
 	IOWeight uint64
 	// Hugepages maps page sizes in KiB to limits in bytes. Sizes that are not listed are denied.
@@ -112,7 +115,8 @@ func (s *setter) memory(l Limits) {
 	}
 	if v2 {
 		s.put(file, limit)
-		s.put(parent(file)+"/memory.swap.max", "0")
+		s.put(parent(file)+"/memory.swap.max", number(l.SwapBytes))
+		s.put(parent(file)+"/memory.high", "max") // see reclaimByThrottle
 		return
 	}
 	// The memory+swap limit must never be below the memory limit, so the order of the writes
@@ -125,14 +129,20 @@ func (s *setter) memory(l Limits) {
 	s.put(swap, limit)
 }
 
+// StandbyIOWeight is the I/O weight of a task on standby: the lowest that every kernel accepts.
+const StandbyIOWeight = 10
+
+const defaultIOWeight = 100
+
+// io sets the I/O weight. A weight of 0 only undoes StandbyIOWeight.
 func (s *setter) io(weight uint64) {
-	if weight == 0 {
-		return
+	file, v2 := s.g.file("io", "blkio.weight", "io.weight")
+	if file != "" && weight == 0 && hasStandbyWeight(file) {
+		weight = defaultIOWeight
 	}
 	w := clamp(weight, 1, 10_000)
-	file, v2 := s.g.file("io", "blkio.weight", "io.weight")
 	switch {
-	case file == "":
+	case file == "" || weight == 0:
 	case v2:
 		if !s.put(file, "default "+number(w)) {
 			s.put(parent(file)+"/io.bfq.weight", number(clamp(w, 1, 1000)))
@@ -142,6 +152,16 @@ func (s *setter) io(weight uint64) {
 			s.put(parent(file)+"/blkio.bfq.weight", number(clamp(w, 1, 1000)))
 		}
 	}
+}
+
+// hasStandbyWeight reports whether a weight file, or else its BFQ variant, holds StandbyIOWeight.
+func hasStandbyWeight(file string) bool {
+	b, err := os.ReadFile(file)
+	if err != nil {
+		b, _ = os.ReadFile(strings.TrimSuffix(file, "weight") + "bfq.weight")
+	}
+	line, _, _ := strings.Cut(string(b), "\n")
+	return strings.TrimPrefix(line, "default ") == number(StandbyIOWeight)
 }
 
 // hugepages sets the limit for every page size of the host.

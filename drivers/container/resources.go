@@ -1,6 +1,7 @@
 package container
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -40,11 +41,20 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 		return err
 	}
 	limits := grant.Limits(t, config.GetCpuHardLimit())
-	limits.CPUMaxMilli = uint64(config.GetCpuMaxMilli())
+	limits.CPUMaxMilli = cmp.Or(uint64(config.GetCpuMaxMilli()), limits.CPUMaxMilli)
 	if err = c.group.Set(limits); err == nil && c.record.Sandboxed {
 		err = d.resizeSandbox(ctx, c, limits)
 	}
 	return toProblem("resize the container", err)
+}
+
+// PageOut implements drivers.Pager.
+func (d *Driver) PageOut(ctx context.Context, id string, keep uint64) (drivers.Residency, error) {
+	c, err := d.lookup(id)
+	if err != nil {
+		return drivers.Residency{}, err
+	}
+	return grant.PageOut(ctx, c.group, keep)
 }
 
 func (d *Driver) resizeSandbox(ctx context.Context, c *task, limits cgroup.Limits) error {

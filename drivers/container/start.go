@@ -182,7 +182,7 @@ func (l *launch) createCgroup() error {
 		return err
 	}
 	limits := grant.Limits(l.request, l.builder.Config.GetCpuHardLimit())
-	limits.CPUMaxMilli = uint64(l.builder.Config.GetCpuMaxMilli())
+	limits.CPUMaxMilli = cmp.Or(uint64(l.builder.Config.GetCpuMaxMilli()), limits.CPUMaxMilli)
 	l.builder.SetCgroup(c.group.Path(), c.host.Version() == "v2")
 	if c.record.Sandboxed {
 		sizeSandbox(l.builder.Spec.Linux.Resources, limits)

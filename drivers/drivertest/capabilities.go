@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"math"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,6 +20,7 @@ var capabilityTests = map[string]func(*testing.T, *harness){
 	"signal":                     testSignal,
 	"stats":                      testStats,
 	"update":                     testUpdate,
+	"standby":                    testStandby,
 	"exec output and exit code":  testExecOutput,
 	"exec input ends":            testExecInput,
 	"exec environment":           testExecEnv,
@@ -81,6 +83,30 @@ func testUpdate(t *testing.T, h *harness) {
 	bigger.Resources.CpuMilli, bigger.Grant.Cells[0].CpuMilli = 200, 200
 	if err := p.Update(h.ctx(), &bigger); err != nil {
 		t.Fatalf("Update: %v", err)
+	}
+	h.checkRunning(task)
+}
+
+func testStandby(t *testing.T, h *harness) {
+	pager, updater := capability[drivers.Pager](h, drivers.CapStandby), capability[drivers.Updater](h, drivers.CapUpdate)
+	task := h.task(h.f.Forever)
+	h.start(task)
+	reduced := *task
+	reduced.Standby = &drivers.Standby{CPUMilli: 5, MemoryBytes: 1 << 20, SwapBytes: 64 << 20}
+	if err := updater.Update(h.ctx(), &reduced); err != nil {
+		t.Fatalf("Update to standby: %v", err)
+	}
+	if r, err := pager.PageOut(h.ctx(), task.ID, math.MaxUint64); err != nil || r.ResidentBytes == 0 {
+		t.Errorf("PageOut that keeps everything = %+v, %v", r, err)
+	}
+	if _, err := pager.PageOut(h.ctx(), task.ID, 0); err != nil {
+		t.Errorf("PageOut: %v", err)
+	}
+	if _, err := pager.PageOut(h.ctx(), task.ID+"x", 0); !problem.Is(err, problem.NotFound) {
+		t.Errorf("PageOut of an unknown task = %v, want NotFound", err)
+	}
+	if err := updater.Update(h.ctx(), task); err != nil {
+		t.Fatalf("Update from standby: %v", err)
 	}
 	h.checkRunning(task)
 }

@@ -94,7 +94,7 @@ type task struct {
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	return drivers.Info{Name: name, Version: version, Capabilities: []drivers.Capability{
-		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapNetwork, drivers.CapMounts,
+		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapNetwork, drivers.CapMounts,
 	}}
 }
 
@@ -337,6 +337,15 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 		return problem.New(problem.Unavailable, "resources", "changing the task's resource limits: %w", err)
 	}
 	return nil
+}
+
+// PageOut implements drivers.Pager.
+func (d *Driver) PageOut(ctx context.Context, id string, keep uint64) (drivers.Residency, error) {
+	t, err := d.task(id)
+	if err != nil {
+		return drivers.Residency{}, err
+	}
+	return grant.PageOut(ctx, t.group, keep)
 }
 
 // asProblem converts a shim failure to a *problem.Error.

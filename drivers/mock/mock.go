@@ -9,6 +9,7 @@ package mock
 import (
 	"context"
 	"maps"
+	"math"
 	"sync"
 	"syscall"
 	"time"
@@ -65,7 +66,7 @@ func (d *Driver) count(method string) {
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	info := drivers.Info{Name: "mock", Version: "1", Capabilities: []drivers.Capability{
-		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate,
+		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapCopy,
 	}}
@@ -250,6 +251,16 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 	defer d.host.mu.Unlock()
 	running.grant = t.Grant
 	return nil
+}
+
+// PageOut implements drivers.Pager.
+func (d *Driver) PageOut(_ context.Context, id string, keep uint64) (drivers.Residency, error) {
+	d.count("PageOut")
+	const size, left = 1 << 20, 64 << 10
+	if _, err := d.task(id); err != nil || keep == math.MaxUint64 {
+		return drivers.Residency{ResidentBytes: size}, err
+	}
+	return drivers.Residency{ResidentBytes: left, SwappedBytes: size - left}, nil
 }
 
 // find tracks a task of the host and returns its handle, or nil if there is no such task.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
@@ -80,13 +81,13 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 		}
 	}
 	l.Mems = strings.Join(mems, ",")
-	return l
+	return grant.OnStandby(l, t.Standby)
 }
 
 // checkHugepages fails if fewer hugepages are free than were granted, which means that a process
 // outside Berth has taken them.
-func checkHugepages(grant *berthv1.TaskGrant) error {
-	for _, cell := range grant.GetCells() {
+func checkHugepages(granted *berthv1.TaskGrant) error {
+	for _, cell := range granted.GetCells() {
 		for _, h := range cell.GetHugepages() {
 			path := fmt.Sprintf("/sys/devices/system/node/node%d/hugepages/hugepages-%dkB/free_hugepages", cell.GetCell(), h.GetSizeKib())
 			b, err := os.ReadFile(path)

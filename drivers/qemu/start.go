@@ -120,7 +120,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 			return nil, unavailable("finding QEMU's process", err)
 		}
 	}
-	if err := placeThreads(ctx, mon, r.PID, r.Machine); err != nil {
+	if err := placeThreads(ctx, mon, r.PID, r.Machine, t.Standby); err != nil {
 		return nil, err
 	}
 	if r.Phase == phaseStarting {

@@ -10,14 +10,18 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/topology"
 )
 
 // placeThreads pins each vCPU thread to its core, and all other threads to the emulator's CPUs. It
-// runs before the guest starts and after each update.
-func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Machine) error {
+// runs before the guest starts and after each update. On standby, the cgroup alone places them.
+func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Machine, standby *drivers.Standby) error {
+	if standby != nil {
+		return nil
+	}
 	vcpus, err := mon.VCPUs(ctx)
 	if err != nil {
 		return asProblem(ctx, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
+	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
@@ -32,6 +33,15 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	}
 	stats.CPUTime, stats.MemoryBytes, stats.PIDs = s.CPUTime, s.MemoryBytes, s.PIDs
 	return stats, nil
+}
+
+// PageOut implements drivers.Pager. A suspended VM has no memory.
+func (d *Driver) PageOut(ctx context.Context, id string, keep uint64) (drivers.Residency, error) {
+	t, err := d.task(id)
+	if err != nil || !t.group.Exists() {
+		return drivers.Residency{}, err
+	}
+	return grant.PageOut(ctx, t.group, keep)
 }
 
 // Update implements drivers.Updater. It applies every change that is possible without a restart.
@@ -197,7 +207,7 @@ func (u *updater) run(ctx context.Context) error {
 		return err
 	}
 	u.r.Machine.Settle(u.want)
-	if err := placeThreads(ctx, u.mon, u.r.PID, u.r.Machine); err != nil {
+	if err := placeThreads(ctx, u.mon, u.r.PID, u.r.Machine, u.spec.Standby); err != nil {
 		return err
 	}
 	return u.finish()

@@ -87,7 +87,7 @@ func withRestore(ctx context.Context, view *state.View, job, stored *berthv1.Job
 	switch {
 	case d.GetNamespace() != job.GetNamespace() || d.GetJob() != job.GetName() || d.GetDisk() != "" || view.Alloc(d.GetId()) != nil:
 		return registration{}, errNoRetainedDisk(diskID)
-	case !job.KeepsLocalDisks(d.GetGroup()) || int(d.GetIndex()) >= scheduler.GroupCount(g):
+	case !job.KeepsLocalDisks(d.GetGroup()) || int(d.GetIndex()) >= scheduler.GroupSize(job, g):
 		return registration{}, problem.New(problem.Invalid, "restore_disk_id", "the job has no instance %s with persistent disks on its node", d.Instance())
 	case stored != nil && !stored.GetStopped():
 		return registration{}, problem.New(problem.Conflict, "restore_disk_id", "job %q is not stopped", job.GetName()).

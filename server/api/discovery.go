@@ -61,6 +61,9 @@ func addInstance(sum *berthv1.ServiceSummary, i *berthv1.ServiceInstance) {
 	if i.GetReady() {
 		sum.Ready++
 	}
+	if i.GetStandby() {
+		sum.Standby++
+	}
 	for _, tag := range i.GetTags() {
 		if at, found := slices.BinarySearch(sum.Tags, tag); !found {
 			sum.Tags = slices.Insert(sum.Tags, at, tag)

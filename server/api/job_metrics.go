@@ -16,6 +16,7 @@ var (
 	jobsMetric       = prometheus.NewDesc("berth_jobs", "Jobs by health.", []string{"health"}, nil)
 	jobHealthMetric  = prometheus.NewDesc("berth_job_health", "1 for the current health of a job.", []string{"namespace", "workload", "health"}, nil)
 	jobReadyMetric   = prometheus.NewDesc("berth_job_instances_ready", "Ready instances of a job.", []string{"namespace", "workload"}, nil)
+	jobStandbyMetric = prometheus.NewDesc("berth_job_instances_standby", "Warm standby instances of a job that wants any.", []string{"namespace", "workload"}, nil)
 	jobDesiredMetric = prometheus.NewDesc("berth_job_instances_desired", "Desired instances of a job.", []string{"namespace", "workload"}, nil)
 )
 
@@ -40,7 +41,7 @@ type jobCollector struct {
 }
 
 func (jobCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{jobsMetric, jobHealthMetric, jobReadyMetric, jobDesiredMetric} {
+	for _, desc := range []*prometheus.Desc{jobsMetric, jobHealthMetric, jobReadyMetric, jobDesiredMetric, jobStandbyMetric} {
 		ch <- desc
 	}
 }
@@ -57,6 +58,9 @@ func (c jobCollector) Collect(ch chan<- prometheus.Metric) {
 			gauge(jobHealthMetric, 1, job.GetNamespace(), job.GetName(), health.GetState())
 			gauge(jobReadyMetric, health.GetReady(), job.GetNamespace(), job.GetName())
 			gauge(jobDesiredMetric, health.GetDesired(), job.GetNamespace(), job.GetName())
+			if health.GetDesiredStandby() > 0 {
+				gauge(jobStandbyMetric, health.GetStandby(), job.GetNamespace(), job.GetName())
+			}
 		}
 	}
 	for _, s := range []string{

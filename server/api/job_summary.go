@@ -43,12 +43,15 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	groups := make([]*berthv1.GroupSummary, 0, len(job.GetGroups()))
 	byName := make(map[string]*berthv1.GroupSummary, len(job.GetGroups()))
 	for _, g := range job.GetGroups() {
-		sum := &berthv1.GroupSummary{Group: g.GetName(), Wanted: countOf(g)}
+		sum := &berthv1.GroupSummary{Group: g.GetName(), Wanted: countOf(g), WantedStandby: job.StandbyOf(g)}
 		groups = append(groups, sum)
 		byName[g.GetName()] = sum
 	}
 	superseded := plan.Superseded(view, job)
 	for row := range view.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
+		if row.Standby() && !row.Terminal() {
+			continue // counted with the job's health
+		}
 		if sum := byName[row.Group()]; sum != nil && row.Status() == berthv1.Alloc_running {
 			sum.Running++ // the common case needs no decoding
 			continue
@@ -104,7 +107,7 @@ func countQueued(view *state.View, job *berthv1.Job, byName map[string]*berthv1.
 	}
 	if job.GetStopped() || job.IsParent() {
 		for _, sum := range byName {
-			sum.Wanted = 0
+			sum.Wanted, sum.WantedStandby = 0, 0
 		}
 		return
 	}

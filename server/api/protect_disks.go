@@ -41,7 +41,7 @@ func (a *API) checkProtectedVersion(ctx context.Context, job, stored *berthv1.Jo
 	outcomes, err := a.planner.DryRun(ctx, job)
 	for _, o := range outcomes {
 		g := job.GroupNamed(o.GetGroup())
-		if hasCanaries(g) && int(o.GetWanted()) > scheduler.GroupCount(g)-scheduler.GroupCount(stored.GroupNamed(g.GetName())) {
+		if hasCanaries(g) && int(o.GetWanted()) > scheduler.GroupSize(job, g)-scheduler.GroupSize(stored, stored.GroupNamed(g.GetName())) {
 			return errProtected("job.groups["+g.GetName()+"].update.canary", job.GetName(),
 				"its canaries would start empty, and replace "+lineage.DescribeDisks(g)+" of the current instances")
 		}

@@ -43,10 +43,10 @@ func checkInstanceVolumes(view *state.View, l *berthv1.Limits, job *berthv1.Job)
 	namespace, limit, missing := job.GetNamespace(), resource.MaxCount(l, "volume"), map[string]bool{}
 	addMissing := func(job *berthv1.Job) {
 		for _, g := range job.GetGroups() {
-			count := scheduler.GroupCount(g)
+			count := scheduler.GroupSize(job, g)
 			if g.Autoscaled() { // no caller's limits apply when the autoscaler adds instances
 				_, highest := g.GetScaling().Range()
-				count = int(highest)
+				count = int(highest) + int(g.GetScaling().GetStandby())
 			}
 			for _, request := range g.GetVolumes() {
 				for i := 0; request.GetPerInstance() != nil && i < count && len(missing) <= int(*limit); i++ {

@@ -27,7 +27,8 @@ type askSet struct {
 	resizes bool
 	// stopsFirst is set if the replaced allocations must exit before their successors are placed.
 	stopsFirst bool
-	// provisional is set if the instances stand in for allocations that may return.
+	// provisional is set if the instances preempt nothing: they stand in for allocations that may
+	// return, or start on standby.
 	provisional bool
 	// preferred is the node to use if the instances fit there.
 	preferred string
@@ -43,29 +44,30 @@ func (s *askSet) name() string { return s.asks[0].Group.GetName() }
 // stay in one set.
 func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Group, error)) []*askSet {
 	type setKey struct {
-		group       string
-		penalised   string
-		perNode     bool
-		replaces    bool
-		moves       bool
-		stops       bool
-		resizes     bool
-		preferred   string
-		canary      bool
-		incoming    bool
-		job         *berthv1.Job
-		provisional bool
+		group          string
+		penalised      string
+		perNode        bool
+		replaces       bool
+		moves          bool
+		stops          bool
+		resizes        bool
+		preferred      string
+		canary         bool
+		incoming       bool
+		job            *berthv1.Job
+		provisional    bool
+		standby, wakes bool
 	}
 	var out []*askSet
 	index := map[setKey]*askSet{}
 	for _, a := range asks {
-		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional}
+		k := setKey{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job, a.Provisional, a.Standby, a.Wakes}
 		if a.Group.GetGang() || a.Attempt > 0 {
 			k = setKey{group: a.Group.GetName(), job: a.Job}
 		}
 		set := index[k]
 		if set == nil {
-			set = &askSet{stopsFirst: a.StopsFirst, resizes: a.Resizes, preferred: a.Preferred, provisional: a.Provisional}
+			set = &askSet{stopsFirst: a.StopsFirst, resizes: a.Resizes, preferred: a.Preferred, provisional: a.Provisional || a.Standby}
 			set.group, set.compileErr = compile(&a)
 			index[k] = set
 			out = append(out, set)
@@ -82,9 +84,14 @@ func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Gr
 	return out
 }
 
-// rank orders the sets: missing instances, then canaries, then replacements.
+// rank orders the sets: instances to wake, missing instances, canaries, replacements, and then
+// standby instances.
 func (s *askSet) rank() int {
 	switch {
+	case s.asks[0].Wakes:
+		return -1
+	case s.asks[0].Standby:
+		return 3
 	case s.replaces:
 		return 2
 	case s.asks[0].Canary:

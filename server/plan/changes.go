@@ -27,7 +27,7 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 	l.quotas.countRunning(j, 1)
 	if !l.failures[j.key].covers(spec) {
 		l.attribute(suspect{job: j}, func() {
-			j.bounded = slices.ContainsFunc(spec.GetGroups(), bounded)
+			j.bounded, j.standby = slices.ContainsFunc(spec.GetGroups(), bounded), hasStandby(spec)
 			j.placementGroups = scheduler.Companies(spec)
 			l.fleet.Join(spec)
 			l.demand.record(j, spec)
@@ -117,6 +117,8 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		l.applyNetworkChange(c, now)
 	case state.TablePorts, state.TableResources:
 		l.applyNetworkChange(c, now)
+	case state.TableServices:
+		l.applyServiceChange(c, now)
 	case state.TableEvaluations:
 		if e, ok := c.Item().(*berthv1.Evaluation); ok && e != nil {
 			l.trackEvaluation(e, now)
@@ -294,7 +296,7 @@ func invisibleToFleet(before, after *state.AllocRow) bool {
 // allocation requires one only if other allocations are waiting for it.
 func (l *Loop) needsEvaluation(j *job, before, after *state.AllocRow) bool {
 	switch {
-	case before.Desired() != after.Desired():
+	case before.Desired() != after.Desired(), before.Standby() != after.Standby(), after.Standby() && before.Assignment() != after.Assignment():
 		return true
 	case before.Health() != after.Health(), before.JobVersion() != after.JobVersion(), before.Canary() != after.Canary():
 		return j.rolling || before.Status() != after.Status()

@@ -25,6 +25,7 @@ type Ask reconcile.Ask
 type Result struct {
 	Changes    []*berthv1.AllocChange
 	Asks       []Ask
+	Reductions []*berthv1.Alloc
 	Deployment *berthv1.Deployment
 	Revert     *berthv1.Job
 	Groups     []*berthv1.GroupOutcome
@@ -39,7 +40,7 @@ type Result struct {
 func Reconcile(in Input) Result {
 	r := reconcile.Reconcile(reconcile.Input(in))
 	out := Result{
-		Changes: r.Changes, Deployment: r.Deployment, Revert: r.Revert, Groups: r.Groups,
+		Changes: r.Changes, Reductions: r.Reductions, Deployment: r.Deployment, Revert: r.Revert, Groups: r.Groups,
 		Wake: r.Wake, Status: Status(r.Status), Rolling: r.Rolling, Over: r.Over, Held: r.Held,
 	}
 	for _, a := range r.Asks {

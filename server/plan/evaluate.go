@@ -68,7 +68,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 		w.evalID = j.evals[len(j.evals)-1].GetId()
 	case j.blockedEval != nil:
 		w.evalID = j.blockedEval.GetId()
-	case len(w.changes)+len(w.asks)+w.unplaced > 0:
+	case len(w.changes)+len(w.asks)+len(result.Reductions)+w.unplaced > 0:
 		w.evalID = l.cfg.NewID()
 	}
 	if w.keptWaiting = l.keepsWaiting(j, w.asks); w.keptWaiting {
@@ -94,15 +94,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 // processed.
 func (l *Loop) advance(j *job, b *batch, slice int) int {
 	w := j.work
-	if w.deployment != nil {
-		b.addDeployment(j, w.deployment)
-		w.deployment = nil
-	}
-	n := min(len(w.changes), slice)
-	for _, c := range w.changes[:n] {
-		b.addChange(j, c)
-	}
-	w.changes = w.changes[n:]
+	n := l.proposeChanges(j, b, slice)
 	for n < slice && len(w.asks) > 0 {
 		set := w.asks[0]
 		l.bindVolumes(j, w.asks[:1])
@@ -150,6 +142,25 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			}
 		}
 	}
+	return n
+}
+
+// proposeChanges proposes the work that needs no placement, and returns the number of changes.
+func (l *Loop) proposeChanges(j *job, b *batch, slice int) int {
+	w := j.work
+	if w.deployment != nil {
+		b.addDeployment(j, w.deployment)
+		w.deployment = nil
+	}
+	for _, a := range w.result.Reductions {
+		l.reduce(j, b, a.GetId())
+	}
+	w.result.Reductions = nil
+	n := min(len(w.changes), slice)
+	for _, c := range w.changes[:n] {
+		b.addChange(j, c)
+	}
+	w.changes = w.changes[n:]
 	return n
 }
 

@@ -31,6 +31,7 @@ type job struct {
 	requeue bool      // the job became due during an evaluation
 	rolling bool      // older allocations wait for newer ones to run
 	bounded bool      // a group has a disruption budget
+	standby bool      // a group has standby instances
 	// placementGroups are the placement groups that the job belongs to.
 	placementGroups []string
 	explained       time.Time // time of the last explanation

@@ -127,7 +127,7 @@ func (c *occupancy) holder(a *berthv1.Alloc) scheduler.Holder {
 		h.Gang, h.GangSize = a.GetNamespace()+"/"+a.GetJob()+"/"+a.GetGroup(), scheduler.GroupCount(g)
 	}
 	h.Endless, h.Deadline = endless(job) && !h.Ending, reconcile.Deadline(job, a)
-	h.Bounded = bounded(g)
+	h.Bounded = bounded(g) && !h.Standby
 	h.Fixed = h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
 	return h
 }
@@ -150,7 +150,7 @@ func (c *occupancy) budget(key scheduler.GroupKey) int {
 	g := job.GroupNamed(key.Group)
 	wanted, up := 0, 0
 	for a := range c.view().AllocRowsByJob(key.Namespace, key.Job) {
-		if a.Group() == key.Group && a.Wanted() && !a.Terminal() && !a.Canary() && (len(c.stopping) == 0 || !c.stopping[a.ID().String()]) {
+		if a.Group() == key.Group && a.Wanted() && !a.Terminal() && !a.Canary() && !a.Standby() && (len(c.stopping) == 0 || !c.stopping[a.ID().String()]) {
 			wanted++
 			if a.Status() == berthv1.Alloc_running {
 				up++

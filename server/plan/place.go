@@ -163,6 +163,8 @@ func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 	for _, set := range rest {
 		switch {
 		case gang:
+		case set.replaces && set.asks[0].Standby:
+			l.stopStandby(j, b, set)
 		case set.moves:
 			l.stopFirst(j, b, set, true)
 		case set.replaces:

@@ -66,6 +66,7 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 		l.withAccess(access, func() {
 			trial := scheduler.NewTrial(l.fleet, on, l.occupancy.budget)
 			defer trial.Undo()
+			takeOutWaking(trial, sets)
 			found = findPreemptions(trial, sets, priority, maxPreempting, gang)
 		})
 		return found

@@ -82,7 +82,7 @@ func (l *Loop) registerPlaced(ctx context.Context, command *berthv1.JobRegistere
 func isSimpleJob(command *berthv1.JobRegistered) bool {
 	job, count := command.GetJob(), uint64(0)
 	for _, g := range job.GetGroups() {
-		if count += uint64(g.GetCount()); g.GetGang() {
+		if count += uint64(g.GetCount()) + uint64(g.DesiredStandby()); g.GetGang() {
 			return false
 		}
 	}

@@ -1,6 +1,9 @@
 package plan
 
 import (
+	"cmp"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -26,7 +29,7 @@ func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 }
 
 // resize resizes up to limit instances in place. Those that do not fit their nodes are queued for
-// replacement after the job's other asks.
+// replacement after the job's other asks, or before them if they are being woken.
 func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 	n, rest := min(len(set.asks), limit), []reconcile.Ask(nil)
 	for _, ask := range set.asks[:n] {
@@ -42,7 +45,7 @@ func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 			rest = append(rest, ask) // its replacement explains the missing address
 			continue
 		}
-		to, err := l.fleet.Resize(set.group, current)
+		to, err := l.resizeGrant(j, set, current)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
@@ -50,25 +53,47 @@ func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 		if hasAttachments(ask.Group) {
 			to, _ = l.grantAddresses(to, addresses)
 		}
-		change := &berthv1.AllocChange{AllocId: current.GetId(), JobVersion: j.work.spec.GetVersion()}
+		change := &berthv1.AllocChange{AllocId: current.GetId(), JobVersion: cmp.Or(ask.Job, j.work.spec).GetVersion()}
+		if ask.Wakes {
+			change.Standby = new(false)
+		}
 		if !proto.Equal(to, current.GetAssignment()) {
 			change.Assignment = to
 		}
-		e := b.addChange(j, change)
-		e.holdAddresses(j.key.namespace, to)
-		if change.Assignment != nil {
-			l.resizing[current.GetId()] = &resize{e, to}
-			l.occupancy.invalidate(current.GetNodeId())
-		}
+		l.proposeGrant(j, b, current, change).holdAddresses(j.key.namespace, to)
 		if o := j.work.outcomes[set.name()]; o != nil {
 			o.Updated, o.Wanted = o.Updated+1, o.Wanted-1
 		}
 	}
 	set.asks, set.remaining = set.asks[n:], set.remaining-n
-	if len(rest) > 0 {
+	switch {
+	case len(rest) == 0:
+	case rest[0].Wakes:
+		j.work.asks = slices.Insert(j.work.asks, 1, set.replacing(rest))
+	default:
 		j.work.asks = append(j.work.asks, set.replacing(rest))
 	}
 	return n
+}
+
+// resizeGrant resizes an allocation in the fleet. An instance that is being woken may use the
+// capacity that was preempted for it.
+func (l *Loop) resizeGrant(j *job, set *askSet, a *berthv1.Alloc) (to *berthv1.Assignment, err error) {
+	if !set.asks[0].Wakes {
+		return l.fleet.Resize(set.group, a)
+	}
+	l.withAccess(l.access(j, asksOf([]*askSet{set}, true), true), func() { to, err = l.fleet.Resize(set.group, a) })
+	return to, err
+}
+
+// proposeGrant adds a change to the batch. Its grant, if it has one, is already in the fleet.
+func (l *Loop) proposeGrant(j *job, b *batch, a *berthv1.Alloc, change *berthv1.AllocChange) *entry {
+	e := b.addChange(j, change)
+	if change.Assignment != nil {
+		l.resizing[a.GetId()] = &resize{e, change.Assignment}
+		l.occupancy.invalidate(a.GetNodeId())
+	}
+	return e
 }
 
 // replacing returns a copy of the set for asks that could not be resized.

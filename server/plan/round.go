@@ -33,10 +33,12 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 			compiled, err := j.compile(spec, g)
 			return err == nil && fleet.Allows(compiled, node)
 		},
-		Fences:     func(a *berthv1.Alloc) bool { return volumerules.Fences(view, a) },
-		Occupied:   occupied(view),
-		Now:        now,
-		NoRestarts: view.FeatureLevel() < 2,
+		Fences:      func(a *berthv1.Alloc) bool { return volumerules.Fences(view, a) },
+		Occupied:    occupied(view),
+		Passing:     func(id string) bool { return passing(view, id) },
+		FitsInPlace: fitsInPlace(fleet, j, spec),
+		Now:         now,
+		NoRestarts:  view.FeatureLevel() < 2,
 
 		GangAttempts: view.FeatureLevel() >= 3,
 		OtherJob:     func(name string) *berthv1.Job { return view.Job(key.namespace, name) },

@@ -41,7 +41,7 @@ func (l *Loop) stopFirst(j *job, b *batch, set *askSet, silent bool) (rest []rec
 }
 
 // stopAhead stops the allocations that must exit before their successors are placed. An allocation
-// whose successor would not fit keeps running, and the job is blocked.
+// whose successor would not fit keeps running unless it is on standby, and the job is blocked.
 func (l *Loop) stopAhead(j *job, b *batch, set *askSet) int {
 	n := set.remaining
 	explanation := l.cachedExplanationFor(j, set)
@@ -54,7 +54,13 @@ func (l *Loop) stopAhead(j *job, b *batch, set *askSet) int {
 		explanation = failure.Explanation
 	}
 	j.work.markUnplaced(set, explanation)
-	l.wait(j, []*askSet{set}, map[*askSet]int{set: set.remaining})
+	served := map[*askSet]int{set: set.remaining}
+	if rest[0].Wakes {
+		served = l.preempt(j, b, []*askSet{set}, false, true)
+	} else if rest[0].Standby {
+		l.stopStandby(j, b, set)
+	}
+	l.wait(j, []*askSet{set}, served)
 	return n
 }
 

@@ -242,7 +242,7 @@ func (l *Loop) wantsVolume(v *berthv1.Volume) bool {
 			return volumerules.GrantOf(r, a.GetNamespace(), a.GetIndex()).GetName() == v.GetName()
 		}
 		if a.GetNamespace() == v.GetNamespace() && spec.GetType() == berthv1.Job_service && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
-			slices.ContainsFunc(g.GetVolumes(), claims) && int(a.GetIndex()) < scheduler.GroupCount(g) {
+			slices.ContainsFunc(g.GetVolumes(), claims) && int(a.GetIndex()) < scheduler.GroupSize(spec, g) {
 			l.job(a.GetNamespace(), a.GetJob()).holdsDrain = true
 			return true
 		}

@@ -43,11 +43,14 @@ func AllocStatusText(alloc *berthv1.Alloc) string {
 	return alloc.GetStatus().String()
 }
 
-// InstanceName returns a name such as "web[2]" or "web[2] canary".
+// InstanceName returns a name such as "web[2]", "web[2] canary" or "web[2] standby".
 func InstanceName(alloc *berthv1.Alloc) string {
 	name := fmt.Sprintf("%s[%d]", alloc.GetGroup(), alloc.GetIndex())
 	if alloc.GetCanary() {
 		name += " canary"
+	}
+	if alloc.GetStandby() && !alloc.Terminal() {
+		name += " standby"
 	}
 	return name
 }
@@ -67,6 +70,9 @@ func AllocReason(alloc *berthv1.Alloc) string {
 	}
 	if at := RescheduleTime(alloc); at != nil {
 		return "replaced " + ui.Ago(at, time.Now()) + "; " + alloc.GetStatusReason()
+	}
+	if kept := alloc.GetAssignment().GetStandby().GetMemoryKeptReason(); kept != "" && alloc.GetStatusReason() == "" && !alloc.Terminal() {
+		return "memory was not freed: " + kept
 	}
 	return alloc.GetStatusReason()
 }

@@ -1,4 +1,4 @@
-// Package grant translates a task's grant into cgroup limits for the exec and container drivers.
+// Package grant translates a task's grant into cgroup limits for the built-in drivers.
 package grant
 
 import (
@@ -38,5 +38,5 @@ func Limits(t *drivers.Task, cpuHard bool) cgroup.Limits {
 		}
 	}
 	l.Mems = strings.Join(mems, ",")
-	return l
+	return OnStandby(l, t.Standby)
 }

@@ -34,6 +34,7 @@ const (
 	DriverService_ExecTask_FullMethodName           = "/berth.v1.DriverService/ExecTask"
 	DriverService_GetTaskStats_FullMethodName       = "/berth.v1.DriverService/GetTaskStats"
 	DriverService_UpdateTask_FullMethodName         = "/berth.v1.DriverService/UpdateTask"
+	DriverService_PageOutTask_FullMethodName        = "/berth.v1.DriverService/PageOutTask"
 	DriverService_AttachTask_FullMethodName         = "/berth.v1.DriverService/AttachTask"
 	DriverService_ControlTask_FullMethodName        = "/berth.v1.DriverService/ControlTask"
 	DriverService_ScreenshotTask_FullMethodName     = "/berth.v1.DriverService/ScreenshotTask"
@@ -74,6 +75,7 @@ type DriverServiceClient interface {
 	ExecTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecTaskFrame, ExecTaskFrame], error)
 	GetTaskStats(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (*DriverStats, error)
 	UpdateTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (*DriverTaskDone, error)
+	PageOutTask(ctx context.Context, in *PageOutTaskRequest, opts ...grpc.CallOption) (*DriverResidency, error)
 	// AttachTask streams bytes in both directions. The first frame names the task and the channel.
 	AttachTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachTaskFrame, AttachTaskFrame], error)
 	ControlTask(ctx context.Context, in *ControlTaskRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
@@ -246,6 +248,16 @@ func (c *driverServiceClient) UpdateTask(ctx context.Context, in *DriverTask, op
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DriverTaskDone)
 	err := c.cc.Invoke(ctx, DriverService_UpdateTask_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *driverServiceClient) PageOutTask(ctx context.Context, in *PageOutTaskRequest, opts ...grpc.CallOption) (*DriverResidency, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DriverResidency)
+	err := c.cc.Invoke(ctx, DriverService_PageOutTask_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -446,6 +458,7 @@ type DriverServiceServer interface {
 	ExecTask(grpc.BidiStreamingServer[ExecTaskFrame, ExecTaskFrame]) error
 	GetTaskStats(context.Context, *TaskRef) (*DriverStats, error)
 	UpdateTask(context.Context, *DriverTask) (*DriverTaskDone, error)
+	PageOutTask(context.Context, *PageOutTaskRequest) (*DriverResidency, error)
 	// AttachTask streams bytes in both directions. The first frame names the task and the channel.
 	AttachTask(grpc.BidiStreamingServer[AttachTaskFrame, AttachTaskFrame]) error
 	ControlTask(context.Context, *ControlTaskRequest) (*DriverTaskDone, error)
@@ -511,6 +524,9 @@ func (UnimplementedDriverServiceServer) GetTaskStats(context.Context, *TaskRef) 
 }
 func (UnimplementedDriverServiceServer) UpdateTask(context.Context, *DriverTask) (*DriverTaskDone, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateTask not implemented")
+}
+func (UnimplementedDriverServiceServer) PageOutTask(context.Context, *PageOutTaskRequest) (*DriverResidency, error) {
+	return nil, status.Error(codes.Unimplemented, "method PageOutTask not implemented")
 }
 func (UnimplementedDriverServiceServer) AttachTask(grpc.BidiStreamingServer[AttachTaskFrame, AttachTaskFrame]) error {
 	return status.Error(codes.Unimplemented, "method AttachTask not implemented")
@@ -784,6 +800,24 @@ func _DriverService_UpdateTask_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _DriverService_PageOutTask_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PageOutTaskRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DriverServiceServer).PageOutTask(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DriverService_PageOutTask_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DriverServiceServer).PageOutTask(ctx, req.(*PageOutTaskRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _DriverService_AttachTask_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(DriverServiceServer).AttachTask(&grpc.GenericServerStream[AttachTaskFrame, AttachTaskFrame]{ServerStream: stream})
 }
@@ -1050,6 +1084,10 @@ var DriverService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateTask",
 			Handler:    _DriverService_UpdateTask_Handler,
+		},
+		{
+			MethodName: "PageOutTask",
+			Handler:    _DriverService_PageOutTask_Handler,
 		},
 		{
 			MethodName: "ControlTask",

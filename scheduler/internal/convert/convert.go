@@ -35,6 +35,9 @@ func GrantInto(g *topology.Grant, a *berthv1.Assignment) error {
 	if g.DiskMiB = a.GetDiskMib(); g.DiskMiB > MaxMemory {
 		return invalid("disk_mib", "%d MiB exceeds the limit", g.DiskMiB)
 	}
+	if g.SwapMiB = a.GetStandby().GetSwapMib(); g.SwapMiB > MaxMemory {
+		return invalid("standby.swap_mib", "%d MiB exceeds the limit", g.SwapMiB)
+	}
 	for _, task := range a.GetTasks() {
 		for _, c := range task.GetCells() {
 			if err := cellInto(g, c); err != nil {
@@ -84,7 +87,7 @@ func cellInto(g *topology.Grant, c *berthv1.CellGrant) error {
 // Machine converts a node's inventory. An error names the invalid part.
 func Machine(n *berthv1.Node) (*topology.Machine, error) {
 	hw := n.GetHardware()
-	m := topology.Machine{DiskMiB: hw.GetDiskMib() - min(hw.GetDiskMib(), n.GetVolumeMib()), BareMetal: n.IsMachine()}
+	m := topology.Machine{DiskMiB: hw.GetDiskMib() - min(hw.GetDiskMib(), n.GetVolumeMib()), SwapMiB: hw.GetSwapMib(), BareMetal: n.IsMachine()}
 	if n.GetMinPort() > 65535 || n.GetMaxPort() > 65535 || m.DiskMiB > MaxMemory {
 		return nil, invalid("node "+n.GetName(), "port range %d-%d or disk size %d MiB is out of range", n.GetMinPort(), n.GetMaxPort(), m.DiskMiB)
 	}

@@ -201,7 +201,7 @@ func staysUp(g *berthv1.Group, name string) bool {
 // examineServices reports the service instances that get no traffic.
 func (t *tally) examineServices(f *finding) {
 	for i := range t.View.ServicesOfAlloc(f.alloc.GetId()) {
-		if i.GetReady() {
+		if i.GetReady() || i.GetStandby() && i.GetPassing() {
 			continue
 		}
 		f.report(starting, "", i.GetReason())

@@ -23,7 +23,7 @@ const (
 type Input struct {
 	View *state.View
 	Job  *berthv1.Job
-	// Groups holds the counts of the job's groups. Derive sets their Ready fields.
+	// Groups holds the counts of the job's groups. Derive sets their Ready and Standby fields.
 	Groups []*berthv1.GroupSummary
 	// Evaluation is the latest one that was not superseded, and Result the latest that is complete
 	// or blocked. Deployment is the latest deployment. Each may be nil.
@@ -42,7 +42,7 @@ func Derive(in Input) (health *berthv1.JobHealth, expires time.Time) {
 		return ofParent(in.View, job), time.Time{}
 	}
 	t := tallyOf(in)
-	health = &berthv1.JobHealth{Ready: t.ready, Desired: t.desired}
+	health = &berthv1.JobHealth{Ready: t.ready, Desired: t.desired, Standby: t.standby, DesiredStandby: t.desiredStandby}
 	t.decide(health)
 	if len(health.GetReason()) > maxReason {
 		health.Reason = strings.ToValidUTF8(health.GetReason()[:maxReason], "") + "..."
@@ -97,7 +97,7 @@ func (t *tally) decideWithoutFaults(h *berthv1.JobHealth) {
 	unplaced, mention := t.unplaced()
 	evaluated := t.Evaluation.GetStatus() != berthv1.Evaluation_pending
 	switch {
-	case unplaced != "" && t.ready > 0 && t.ready < t.desired && !t.toCompletion():
+	case unplaced != "" && t.ready+t.standby > 0 && t.ready+t.standby < t.desired+t.desiredStandby && !t.toCompletion():
 		h.State, h.Reason, h.ReasonMention = berthv1.JobDegraded, unplaced, mention
 	case unplaced != "":
 		h.State, h.Reason, h.ReasonMention = berthv1.JobWaiting, unplaced, mention
@@ -125,6 +125,8 @@ func (t *tally) blame(h *berthv1.JobHealth, state string) {
 		name = a.GetGroup() + " on " + a.GetNodeName()
 	case a.GetCanary():
 		name += " canary"
+	case a.GetStandby():
+		name += " on standby"
 	}
 	h.State, h.Reason, h.AllocId, h.Task = state, name+": "+t.worst.reason, cmp.Or(t.worst.evidence, a.GetId()), t.worst.task
 }

@@ -11,13 +11,14 @@ import (
 // tally aggregates the instances of a job.
 type tally struct {
 	Input
-	ready, desired uint32
-	exhausted      uint32 // instances that failed and are not retried
-	completed      uint32 // instances that exited successfully and are not replaced
-	missing        uint32 // instances that should have an allocation now, and have none
-	outdated       bool   // an instance runs an older version
-	worst          finding
-	expires        time.Time
+	ready, desired          uint32
+	standby, desiredStandby uint32 // warm and desired standby instances
+	exhausted               uint32 // instances that failed and are not retried
+	completed               uint32 // instances that exited successfully and are not replaced
+	missing                 uint32 // instances that should have an allocation now, and have none
+	outdated                bool   // an instance runs an older version
+	worst                   finding
+	expires                 time.Time
 }
 
 // instance identifies an instance within its group.
@@ -49,7 +50,7 @@ func tallyOf(in Input) *tally {
 	superseded := plan.Superseded(in.View, in.Job)
 	for row := range in.View.AllocRowsByJob(in.Job.GetNamespace(), in.Job.GetName()) {
 		g, ok := groups[row.Group()]
-		if !ok || !row.Wanted() && !t.toCompletion() && row.Status() != berthv1.Alloc_failed || !t.perNode() && row.Index() >= g.GetWanted() {
+		if !ok || !row.Wanted() && !t.toCompletion() && row.Status() != berthv1.Alloc_failed || !t.perNode() && row.Index() >= g.GetWanted()+g.GetWantedStandby() {
 			continue
 		}
 		if a := row.Alloc(); t.represents(g, a) && !superseded(a) {
@@ -80,11 +81,22 @@ func (t *tally) represents(g groupTally, a *berthv1.Alloc) bool {
 	return a.GetJobVersion() == t.Job.GetVersion() || g.GetQueued() == 0 && !a.GetCanary() && t.Result.GetJobVersion() == t.Job.GetVersion()
 }
 
-// add examines an allocation. A canary is not an instance, but its faults are reported.
+// add examines an allocation. Canaries and standby instances do not count as instances, but their
+// faults are reported.
 func (t *tally) add(g groupTally, a *berthv1.Alloc) {
 	f := t.examine(a)
 	if a.GetCanary() {
 		if f.level >= faulty && (!a.Terminal() || t.Deployment.Active()) {
+			t.consider(f)
+		}
+		return
+	}
+	if a.GetStandby() || a.Terminal() && !t.perNode() && a.GetIndex() >= g.GetWanted() {
+		if f.ready && !a.Terminal() {
+			g.Standby++
+		}
+		if f.level >= faulty {
+			f.level = min(f.level, faulty) // the job still serves
 			t.consider(f)
 		}
 		return
@@ -131,6 +143,10 @@ func (t *tally) count(g groupTally) {
 	found := uint32(len(g.instances))
 	desired := max(g.GetWanted(), found) // a system job's count omits the instances that have exited
 	missing := desired - found
+	if g.GetWantedStandby() > 0 { // a woken instance may stand in for another
+		desired, g.Ready = g.GetWanted(), min(g.GetReady(), g.GetWanted())
+	}
+	t.standby, t.desiredStandby = t.standby+g.GetStandby(), t.desiredStandby+g.GetWantedStandby()
 	if limit := t.Job.GroupNamed(g.GetGroup()).GetMaxParallel(); limit > 0 {
 		missing = min(missing, limit-min(limit, active))
 	}

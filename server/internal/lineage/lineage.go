@@ -114,7 +114,7 @@ func claimOf(job, headVersion *berthv1.Job, head *berthv1.Alloc) (Claim, bool) {
 	if !headVersion.KeepsDisks(group) || job.GetDiscarded() || job.GetPurge() && !explicit {
 		return Claim{}, false
 	}
-	inSpec := job.KeepsDisks(group) && int64(head.GetIndex()) < int64(scheduler.GroupCount(job.GroupNamed(group)))
+	inSpec := job.KeepsDisks(group) && int64(head.GetIndex()) < int64(scheduler.GroupSize(job, job.GroupNamed(group)))
 	claim := Claim{Head: head, Wanted: inSpec && !job.GetStopped()}
 	if !inSpec || job.GetStopped() && explicit {
 		claim.Until = head.GetModifyTime().AsTime().Add(retention)

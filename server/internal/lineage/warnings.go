@@ -46,7 +46,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 
 // hasInstance reports whether the job specifies the instance, with persistent disks.
 func hasInstance(job *berthv1.Job, group string, index uint32) bool {
-	return job.KeepsDisks(group) && int64(index) < int64(scheduler.GroupCount(job.GroupNamed(group)))
+	return job.KeepsDisks(group) && int64(index) < int64(scheduler.GroupSize(job, job.GroupNamed(group)))
 }
 
 func instanceWarnings(headVersion, next *berthv1.Job, head *berthv1.Alloc) (warnings []string) {

@@ -163,7 +163,7 @@ func (r *reconciler) countHealth(g *group) {
 	progress := healthy > int(state.GetHealthy())
 	state.Desired, state.Placed, state.Healthy, state.Unhealthy = uint32(count), uint32(placed), uint32(healthy), uint32(unhealthy)
 	ready := ro.canaries() > 0 && canaries >= ro.canaries()
-	ro.complete = ro.canaries() == 0 && healthyIndexes == count && old == 0
+	ro.complete = ro.canaries() == 0 && healthyIndexes == count-g.vacantStandby() && old == 0
 	r.stepTraffic(g, ready)
 	if r.deployment.GetStatus() == berthv1.Deployment_paused {
 		return

@@ -53,6 +53,9 @@ func (r *reconciler) describeChanges(g *group, resize func(*berthv1.Alloc) error
 			parts = append(parts, fmt.Sprintf("%d %s", part.n, part.label))
 		}
 	}
+	if len(parts) > 0 && g.standby > 0 {
+		parts[len(parts)-1] += fmt.Sprintf(" (%d on standby)", g.standby)
+	}
 	switch {
 	case c.resized+c.replaced == 0 || g.rollout != nil:
 	case g.spec.GetGang():

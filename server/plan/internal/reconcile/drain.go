@@ -84,7 +84,7 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 		budget = len(leaving) // a gang moves as a whole
 	}
 	for _, a := range leaving {
-		if r.available(g, a) {
+		if r.inService(g, a) {
 			if budget <= 0 {
 				r.result.Rolling = true
 				stay = append(stay, a)
@@ -107,11 +107,16 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 	}
 	up := 0
 	for _, a := range live {
-		if r.available(g, a) {
+		if r.inService(g, a) {
 			up++
 		}
 	}
 	return maxUnavailable - max(0, count-up)
+}
+
+// inService reports whether an instance counts towards its group's disruption budget.
+func (r *reconciler) inService(g *group, a *berthv1.Alloc) bool {
+	return !a.GetStandby() && r.available(g, a)
 }
 
 // available reports whether an instance is available: it is running, is not being stopped and, if
@@ -179,6 +184,8 @@ func (a *Ask) StopReason(spec *berthv1.Job) string {
 	switch {
 	case a.Stays != "":
 		return reasonDrained + "; " + a.Stays
+	case a.Wakes:
+		return reasonCannotWake
 	case a.Moves:
 		return reasonDrained
 	}

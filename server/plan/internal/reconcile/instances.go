@@ -5,7 +5,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// reconcileInstances reconciles a group of a service or batch job: instances 0 to count-1.
+// reconcileInstances reconciles a group of a service or batch job: instances 0 to count-1,
+// followed by the standby instances.
 func (r *reconciler) reconcileInstances(g *group) {
 	count := scheduler.GroupCount(g.spec)
 	r.reconcileCanaries(g)
@@ -13,26 +14,36 @@ func (r *reconciler) reconcileInstances(g *group) {
 		r.reconcileStateful(g)
 		return
 	}
-	indexes := indexSet{taken: make([]bool, count)}
+	indexes := indexSet{taken: make([]bool, count+g.standby)}
 	live, unreported := r.resolveReconnected(g)
 	live = r.stopExcess(g, live, unreported, &indexes)
 	r.reinstate(g, live)
 	live = r.drain(g, live, count)
 	r.handleDisconnected(g, &indexes)
 	r.handleExited(g, &indexes)
+	live = r.assignRoles(g, live, count)
 	if wait := r.waitOf(g); wait.on != nil {
 		r.postpone(g, wait, indexes.countFree(), live)
 		return
 	}
-	for index := range count {
+	for index := range indexes.taken {
 		if !indexes.taken[index] {
 			r.askForNew(g, uint32(index))
 		}
 	}
+	if g.standby > 0 {
+		r.updateWithStandby(g, live, count)
+	} else {
+		r.updateAll(g, live, count) // last, because missing instances count against its budget
+	}
+}
+
+// updateAll brings the live allocations of count instances to the job's version.
+func (r *reconciler) updateAll(g *group, live []*berthv1.Alloc, count int) {
 	if g.rollout != nil {
 		r.roll(g, live, count)
 	} else {
-		r.update(g, live, count) // last, because missing instances count against its budget
+		r.update(g, live, count)
 	}
 }
 
@@ -138,7 +149,7 @@ func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
 			budget--
 		}
 	}
-	budget -= int(g.outcome.GetWanted()) + g.missing
+	budget -= int(g.outcome.GetWanted()) - g.standbyAsked + g.missing
 	for _, a := range live {
 		switch r.updateOf(g, a) {
 		case upToDate:

@@ -47,9 +47,9 @@ func (r *reconciler) askForNew(g *group, index uint32) {
 		return
 	}
 	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil {
-		if last := &r.result.Asks[n-1]; last.Group == g.placementVersion() && !last.Canary && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
+		if last := &r.result.Asks[n-1]; last.Group == g.placementVersion() && !last.Canary && last.Standby == g.isStandby(index) && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
 			last.Count++
-			g.outcome.Wanted++
+			g.countAsk(last)
 			r.waiting++
 			return
 		}
@@ -79,10 +79,18 @@ func (r *reconciler) ask(g *group, ask Ask) {
 	if g.base != nil && !ask.Canary {
 		ask.Group, ask.Job = g.placementVersion(), g.base
 	}
+	ask.Standby = g.isStandby(ask.Index) && !ask.Canary && !ask.Incoming
 	r.result.Asks = append(r.result.Asks, ask)
-	g.outcome.Wanted++
+	g.countAsk(&ask)
 	if !ask.Replaces && !ask.Incoming {
 		r.waiting++
+	}
+}
+
+// countAsk counts one more instance to be placed.
+func (g *group) countAsk(ask *Ask) {
+	if g.outcome.Wanted++; ask.Standby {
+		g.standbyAsked++
 	}
 }
 

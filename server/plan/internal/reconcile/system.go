@@ -68,7 +68,7 @@ func (r *reconciler) updateSystem(g *group, live []*berthv1.Alloc) {
 // size returns the number of instances that a group should have.
 func (r *reconciler) size(g *group) int {
 	if !r.perNode() {
-		return scheduler.GroupCount(g.spec)
+		return scheduler.GroupCount(g.spec) + g.standby
 	}
 	if g.positions == nil {
 		g.nodes = r.Feasible(g.spec)
@@ -86,5 +86,5 @@ func (r *reconciler) position(g *group, a *berthv1.Alloc) (int, bool) {
 		position, ok := g.positions[a.GetNodeId()]
 		return position, ok
 	}
-	return int(a.GetIndex()), int64(a.GetIndex()) < int64(scheduler.GroupCount(g.spec))
+	return int(a.GetIndex()), int64(a.GetIndex()) < int64(r.size(g))
 }

@@ -1,0 +1,123 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/topology"
+)
+
+// A standby instance is granted one in standbyCPUShare of its millicores and, if it can be paged
+// out, one in standbyMemoryShare of its memory.
+const (
+	standbyCPUShare    = 20
+	standbyMemoryShare = 10
+)
+
+// GroupSize returns a group's number of instances, including those on standby.
+func GroupSize(job *berthv1.Job, g *berthv1.Group) int { return GroupCount(g) + int(job.StandbyOf(g)) }
+
+// Reduce replaces the grant of an allocation of group g with that of a standby instance. The
+// instance releases its exclusive cores and keeps its hugepages, devices, ports and disk. Resize
+// restores the full grant. An error is a *Misfit, and leaves the fleet unchanged.
+func (f *Fleet) Reduce(g *berthv1.Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
+	slot, ok := f.slots[a.GetNodeId()]
+	if !ok {
+		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
+	}
+	usage, old := f.nodes[slot].usage, a.GetAssignment()
+	f.release(slot, old)
+	to := reduced(g, old, usage)
+	grant, err := GrantOf(to)
+	if err == nil {
+		err = usage.Add(&grant) // fails on a node that has shrunk
+	}
+	if err == nil {
+		usage.Remove(&grant)
+	}
+	f.hold(slot, old)
+	if err != nil {
+		return nil, misfitOf(err)
+	}
+	f.swapGrant(a, to)
+	return to, nil
+}
+
+// reduced returns the standby form of a grant. u must not include the grant.
+func reduced(g *berthv1.Group, full *berthv1.Assignment, u *topology.Usage) *berthv1.Assignment {
+	to := proto.CloneOf(full)
+	to.Standby = &berthv1.StandbyGrant{ActiveTasks: full.GetTasks()}
+	for _, task := range to.GetTasks() {
+		freed := uint64(0)
+		for _, c := range task.GetCells() {
+			exclusive, _ := topology.ParseCPUSet(c.GetCpus()) // the grant is valid
+			c.Cpus, c.CpuMilli = "", uint32(fraction(uint64(c.GetCpuMilli())+1000*uint64(exclusive.Count()), standbyCPUShare))
+			freed += c.GetMemoryMib() - fraction(c.GetMemoryMib(), standbyMemoryShare)
+		}
+		switch {
+		case locksMemory(g, task):
+			to.Standby.MemoryKeptReason = fmt.Sprintf("the memory of task %s is locked for a VFIO device", task.GetTask())
+		case slices.ContainsFunc(task.GetCells(), func(c *berthv1.CellGrant) bool { return len(c.GetHugepages()) > 0 }):
+			to.Standby.MemoryKeptReason = fmt.Sprintf("task %s uses hugepages, which cannot be paged out", task.GetTask())
+		case u.Machine().SwapMiB == 0:
+			to.Standby.MemoryKeptReason = "the node has no swap"
+		case to.GetStandby().GetSwapMib()+freed > u.FreeSwap():
+			to.Standby.MemoryKeptReason = "the node's swap is reserved for other standby instances"
+		default:
+			to.Standby.SwapMib += freed
+			for _, c := range task.GetCells() {
+				c.MemoryMib = fraction(c.GetMemoryMib(), standbyMemoryShare)
+			}
+		}
+	}
+	return to
+}
+
+// fraction returns n divided by share, rounded up.
+func fraction(n, share uint64) uint64 { return (n + share - 1) / share }
+
+// locksMemory reports whether a task takes a device through VFIO, which pins its memory.
+func locksMemory(g *berthv1.Group, grant *berthv1.TaskGrant) bool {
+	return len(grant.GetDevices()) > 0 && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
+		return t.GetName() == grant.GetTask() && (t.UsesVFIO() || slices.ContainsFunc(t.GetResources().GetDevices(), (*berthv1.DeviceAsk).GetVfio))
+	})
+}
+
+// activeGrant returns the grant that a standby instance had before its reduction, without the
+// exclusive cores that others have taken since. Any other grant is returned unchanged.
+func activeGrant(a *berthv1.Assignment, u *topology.Usage) *berthv1.Assignment {
+	if a.GetStandby() == nil {
+		return a
+	}
+	full := proto.CloneOf(a)
+	full.Tasks, full.Standby = full.ActiveTasks(), nil
+	var free topology.CPUSet
+	for i := range u.Machine().Cells {
+		free.AddAll(u.FreeThreads(i))
+	}
+	for _, task := range full.GetTasks() {
+		taken := slices.ContainsFunc(task.GetCells(), func(c *berthv1.CellGrant) bool {
+			cpus, err := topology.ParseCPUSet(c.GetCpus())
+			return err != nil || !free.ContainsAll(cpus)
+		})
+		for _, c := range task.GetCells() {
+			if taken {
+				c.Cpus = ""
+			}
+		}
+	}
+	return full
+}
+
+// standbyFailure returns why a node's driver cannot put tasks on standby, or "".
+func standbyFailure(n *berthv1.Node, name string) string {
+	for _, d := range n.GetDrivers() {
+		if d.GetName() == name && !slices.Contains(d.GetCapabilities(), berthv1.CapabilityStandby) {
+			return "driver " + name + " does not support standby instances"
+		}
+	}
+	return ""
+}
