@@ -248,6 +248,9 @@ func (g generator) job() *berthv1.Job {
 		}
 		validVolumes(group)
 	}
+	for _, group := range job.Groups { // after the repairs that may remove a gang
+		g.instanceVolumes(job, group)
+	}
 	validWaits(job)
 	return job
 }
@@ -283,7 +286,6 @@ func validExec(x *berthv1.ExecConfig) {
 
 func validVolumes(group *berthv1.Group) {
 	for i, v := range group.Volumes {
-		v.PerInstance = nil // full.hcl has a valid one
 		if v.Source != "" {
 			v.Source = fmt.Sprint("source-", i)
 		}
@@ -298,6 +300,62 @@ func validVolumes(group *berthv1.Group) {
 				m.Subpath = "sub/path"
 			}
 		}
+	}
+}
+
+// instanceVolumes repairs the per_instance blocks, and gives some volume disks one.
+func (g generator) instanceVolumes(job *berthv1.Job, group *berthv1.Group) {
+	for _, task := range group.Tasks {
+		for _, d := range task.VolumeDisks() {
+			if rapid.Bool().Draw(g.t, "per-instance disk") {
+				v := &berthv1.VolumeRequest{Name: d.Volume, PerInstance: &berthv1.VolumeSpec{}}
+				g.message(v.PerInstance.ProtoReflect(), 0)
+				group.Volumes = append(group.Volumes, v)
+			}
+		}
+	}
+	for _, v := range group.Volumes {
+		if runsOnEveryNode(job.Type) || job.Gang || group.Gang || v.Type == berthv1.VolumeHost {
+			v.PerInstance = nil
+		}
+		if v.PerInstance == nil {
+			continue
+		}
+		if v.Source = group.Name + "-" + v.Name; group.Count != nil {
+			group.Count = proto.Uint32(min(*group.Count, maxInstanceVolumes))
+		}
+		if group.Scaling != nil {
+			group.Scaling.Max = maxInstanceVolumes
+		}
+		validVolumeSpec(v.PerInstance, diskOn(group, v.Name) != nil)
+	}
+}
+
+// validVolumeSpec replaces the generated texts with valid ones, and removes what does not suit the content.
+func validVolumeSpec(s *berthv1.VolumeSpec, disk bool) {
+	for field, valid := range map[*string]string{
+		&s.Pool: "fast", &s.Clone: "base@v1", &s.Image: "debian", &s.Restore: "old", &s.Owner: "999:999", &s.Mode: "0750",
+		&s.Content: map[bool]string{false: "filesystem", true: "disk"}[disk],
+	} {
+		if *field != "" {
+			*field = valid
+		}
+	}
+	s.SizeMib, s.Iops, s.BandwidthMib = s.SizeMib%(1<<30)+1, s.Iops%(1<<30), s.BandwidthMib%(1<<30)
+	if !disk || s.Clone != "" {
+		s.Image = ""
+	}
+	if s.Clone+s.Image != "" {
+		s.Restore = ""
+	}
+	if disk || s.Clone != "" {
+		s.Owner, s.Mode = "", ""
+	}
+	if s.Snapshot != nil {
+		s.Snapshot.Schedule, s.Follow = "0 * * * *", false
+	}
+	if s.Backup != nil {
+		s.Backup.Target, s.Backup.Schedule = "offsite", "@every 15m"
 	}
 }
 
@@ -422,7 +480,7 @@ func (g generator) tolerations(list []*berthv1.Toleration) {
 }
 
 // vm repairs a VM's config.
-func (g generator) vm(x *berthv1.QemuConfig) {
+func (g generator) vm(x *berthv1.QemuConfig, task string) {
 	x.Image, x.Checksum, x.Initrd, x.Cmdline, x.Ready = "debian", "", "", "", ""
 	if x.Kernel == "" && x.Firmware == "none" {
 		x.Firmware = ""
@@ -446,7 +504,9 @@ func (g generator) vm(x *berthv1.QemuConfig) {
 	for _, d := range x.Disks {
 		d.Image, d.SizeMib, d.Checksum, d.Format, d.ReadOnly = "", 1024, "", "", false
 		d.Clone, d.ClusterKib, d.Preallocation, d.Storage, d.ImageFormat = "", 0, "", "local", ""
-		d.Volume = "" // it adds a volume block; full.hcl has a valid one
+		if d.Volume != "" { // validVolumes may declare it; otherwise it implies a volume block
+			d.Volume, d.SizeMib, d.Storage = task+"-"+d.Name, 0, ""
+		}
 	}
 	for _, d := range x.Cdroms {
 		d.Checksum = ""
@@ -466,7 +526,7 @@ func (g generator) task(task *berthv1.Task) {
 	if config := newConfig(task.Driver); config != nil && task.Config != nil {
 		g.message(config, 0)
 		if x, ok := config.Interface().(*berthv1.QemuConfig); ok {
-			g.vm(x)
+			g.vm(x, task.Name)
 		}
 		if x, ok := config.Interface().(*berthv1.ExecConfig); ok {
 			validExec(x)
