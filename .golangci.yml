@@ -130,6 +130,7 @@ linters:
             - github.com/berthd/berth/diskimage
             - github.com/berthd/berth/drivers
             - github.com/berthd/berth/internal/atomicfile
+            - github.com/berthd/berth/internal/csidir
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/persist

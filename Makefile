@@ -39,6 +39,7 @@ help: ## List the targets
 tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
+tool_mock-driver := github.com/kubernetes-csi/csi-test/v4/cmd/mock-driver@v4.0.2
 tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 tool_protoc-gen-go := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.0
@@ -187,12 +188,12 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@hack/stages $(STAGES)
 
 .PHONY: test-full
-test-full: ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,mock-driver) ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need mpicc openmpi-bin libopenmpi-dev
 	$(GO) run ./hack/guest -debian
-	@BERTH_TEST_FULL=1 $(MAKE) test
+	@BERTH_TEST_FULL=1 PATH="$$PATH:$(abspath $(TOOLS))" $(MAKE) test
 
 .PHONY: layering
 layering: testsum

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/window"
+	"github.com/berthd/berth/internal/csidir"
 	"github.com/berthd/berth/problem"
 )
 
@@ -22,9 +23,12 @@ import (
 // handleContext.
 const handleID, handleContext = "volume_id", "context/"
 
+// namePrefix starts the names of volumes and snapshots in a plugin.
+const namePrefix = "berth-"
+
 // pluginsDir holds a directory for each plugin, which the plugin's task sees at the same path. Tests
 // replace it.
-var pluginsDir = "/run/berth/csi"
+var pluginsDir = csidir.Root
 
 // Backend implements storage.Backend.
 type Backend struct {
@@ -91,7 +95,7 @@ func (b *Backend) Probe(ctx context.Context) (storage.Usage, error) {
 // create creates a volume. The name makes the call idempotent.
 func (b *Backend) create(ctx context.Context, p *plugin, name string, bytes int64, source *spec.VolumeContentSource) (map[string]string, error) {
 	q := &spec.CreateVolumeRequest{
-		Name: "berth-" + name, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapabilities: []*spec.VolumeCapability{blockVolume},
+		Name: namePrefix + name, CapacityRange: &spec.CapacityRange{RequiredBytes: bytes}, VolumeCapabilities: []*spec.VolumeCapability{blockVolume},
 		Parameters: b.pool.Spec.GetCsi().GetParameters(), Secrets: b.pool.Credentials, VolumeContentSource: source,
 	}
 	r, err := p.CreateVolume(ctx, q)
@@ -176,11 +180,16 @@ func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
 
 // Destroy implements storage.Backend. The snapshots are deleted first, while their source is known.
 func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
-	id := img.Handle[handleID]
-	if id == "" {
-		return nil
-	}
 	return b.withPlugin(ctx, func(p *plugin) error {
+		id := img.Handle[handleID]
+		if id == "" { // the creation failed, perhaps after the plugin's part; only this call maps a name to an ID
+			handle, err := b.create(ctx, p, img.ID, img.Bytes, nil)
+			if err != nil { // the creation has most likely failed for the same reason
+				b.pool.Log.Warn("cannot check whether a CSI plugin has kept an incomplete volume", "name", namePrefix+img.ID, "error", err)
+				return context.Cause(ctx)
+			}
+			id = handle[handleID]
+		}
 		if err := b.deleteSnapshots(ctx, p, id); err != nil {
 			return err
 		}
@@ -237,7 +246,7 @@ func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) 
 }
 
 func (b *Backend) snapshotRequest(img storage.Image, name string) *spec.CreateSnapshotRequest {
-	return &spec.CreateSnapshotRequest{SourceVolumeId: img.Handle[handleID], Name: "berth-" + img.ID + "-" + name, Secrets: b.pool.Credentials}
+	return &spec.CreateSnapshotRequest{SourceVolumeId: img.Handle[handleID], Name: namePrefix + img.ID + "-" + name, Secrets: b.pool.Credentials}
 }
 
 // DeleteSnapshot implements storage.Snapshotter.

@@ -2,6 +2,7 @@ package csi
 
 import (
 	"errors"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/csi/fileplugin"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -26,6 +28,18 @@ func backendAt(t *testing.T, root string) *Backend {
 	b, err := newAt(storage.Pool{NodeID: root, Spec: poolSpec}, root)
 	must(t, err)
 	return b
+}
+
+// startPlugin serves a plugin for the job default/csi under root, and returns the directory of its volumes.
+func startPlugin(t *testing.T, root, hang string) string {
+	dir := t.TempDir()
+	must(t, os.MkdirAll(root+"/default/csi", 0o700))
+	listener, err := net.Listen("unix", root+"/default/csi/"+socketFile)
+	must(t, err)
+	server := fileplugin.NewServer(fileplugin.Config{Dir: dir, Hang: hang, Violation: t.Errorf})
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	return dir
 }
 
 func create(t *testing.T, b *Backend, id string) storage.Image {
@@ -53,6 +67,18 @@ func TestHungVolume(t *testing.T) {
 	must(t, b.Destroy(t.Context(), create(t, b, "other")))
 	if err := <-failed; !problem.Is(err, problem.Unavailable) || !strings.Contains(err.Error(), "did not answer") {
 		t.Errorf("a hung call: %v", err)
+	}
+}
+
+// The servers never learn the handle of a volume whose creation fails after the plugin's part.
+func TestDestroyWithoutHandle(t *testing.T) {
+	root := t.TempDir()
+	b, dir := backendAt(t, root), startPlugin(t, root, "none")
+	img := create(t, b, "a")
+	img.Handle = nil
+	must(t, b.Destroy(t.Context(), img))
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("the plugin still has %v", left)
 	}
 }
 

@@ -18,9 +18,9 @@ func InheritPlugin() { pluginsDir = cmp.Or(os.Getenv(pluginsEnv), pluginsDir) }
 func StartPool(t *testing.T) *berthv1.PoolAccess {
 	t.Setenv(pluginsEnv, t.TempDir())
 	InheritPlugin()
-	p := startPlugin(t, pluginsDir, "none")
+	dir := startPlugin(t, pluginsDir, "none")
 	t.Cleanup(func() {
-		if left, _ := os.ReadDir(p.dir); len(left) > 0 {
+		if left, _ := os.ReadDir(dir); len(left) > 0 {
 			t.Errorf("the plugin still has %v", left)
 		}
 	})

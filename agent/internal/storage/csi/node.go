@@ -120,6 +120,9 @@ func deviceSize(path string) (int64, error) {
 		return 0, err
 	}
 	defer f.Close()
+	if info, err := f.Stat(); err == nil && info.IsDir() {
+		return 0, problem.New(problem.Unsupported, "", "the plugin published a directory instead of a block device").WithRemedy("use a plugin that supports block volumes")
+	}
 	return f.Seek(0, io.SeekEnd)
 }
 

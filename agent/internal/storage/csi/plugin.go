@@ -89,6 +89,8 @@ func (b *Backend) intercept(ctx context.Context, method string, req, reply any, 
 		return context.Cause(ctx)
 	case s.Code() == codes.DeadlineExceeded:
 		return problem.New(problem.Unavailable, "", "plugin %s did not answer %s within %s", name, call, b.Timeout).WithRemedy("check the logs of its job")
+	case s.Code() == codes.Unavailable:
+		return problem.New(problem.Unavailable, "", "plugin %s: %s: %.500s", name, call, s.Message()).WithRemedy("check that its job runs on this node")
 	case s.Code() == codes.ResourceExhausted:
 		return storage.Full(call + ": " + s.Message())
 	case !ok:

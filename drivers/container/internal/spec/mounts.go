@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/container/internal/hostpath"
 	"github.com/berthd/berth/drivers/internal/grant"
+	"github.com/berthd/berth/internal/csidir"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -105,6 +106,11 @@ func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
 			path = filepath.Join(b.task.Dirs.Task, path)
 		}
 		source, err := hostpath.Resolve(path, allowed)
+		if errors.Is(err, fs.ErrNotExist) { // the path is allowed
+			if err = csidir.CreateOwn(path, b.task.Namespace, b.task.Job); err == nil {
+				source, err = hostpath.Resolve(path, allowed)
+			}
+		}
 		if errors.Is(err, hostpath.ErrNotAllowed) {
 			return nil, invalid(field, "this node does not allow mounting %s", m.GetHostPath()).
 				WithRemedy("use a volume, or add the path to agent.container.host_paths")

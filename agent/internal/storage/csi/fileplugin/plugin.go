@@ -1,37 +1,46 @@
-package csi
+// Package fileplugin is a CSI plugin for tests that stores volumes in files. Like the plugins of real
+// storage, it publishes a volume by bind-mounting a block device. Package csi's tests run it in their
+// process, and the end-to-end tests run its command as a job.
+package fileplugin
 
 import (
 	"context"
 	"errors"
-	"net"
+	"fmt"
+	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
-	"testing"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/berthd/berth/agent/internal/storage/window"
 )
 
-// filePlugin is a CSI plugin that stores volumes in files. It fails the test if a call violates the
-// specification's order of states: created, attached to the node, staged, published.
+// Config configures the plugin.
+type Config struct {
+	// Dir holds the volumes and their states.
+	Dir string
+	// Hang is the ID of a volume whose calls never return.
+	Hang string
+	// Violation reports a call that violates the specification, such as its order of states.
+	Violation func(format string, args ...any)
+}
+
 type filePlugin struct {
 	spec.UnimplementedIdentityServer
 	spec.UnimplementedControllerServer
 	spec.UnimplementedNodeServer
-	t   *testing.T
-	dir string
-	// hang is the ID of a volume whose calls never return.
-	hang string
-
-	mu     sync.Mutex
-	states map[string]int
+	Config
 }
 
+// The states of a volume, in their order.
 const (
 	created = iota
 	attached
@@ -39,30 +48,25 @@ const (
 	published
 )
 
-// startPlugin serves a plugin for the job default/csi under root.
-func startPlugin(t *testing.T, root, hang string) *filePlugin {
-	p := &filePlugin{t: t, dir: t.TempDir(), hang: hang, states: map[string]int{}}
-	must(t, os.MkdirAll(root+"/default/csi", 0o700))
-	listener, err := net.Listen("unix", root+"/default/csi/"+socketFile)
-	must(t, err)
+// NewServer returns a server with the plugin's identity, controller and node services.
+func NewServer(cfg Config) *grpc.Server {
+	p, mu := &filePlugin{Config: cfg}, new(sync.Mutex)
 	server := grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, q any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		if q, ok := q.(interface{ GetVolumeId() string }); ok && q.GetVolumeId() == p.hang {
+		if q, ok := q.(interface{ GetVolumeId() string }); ok && q.GetVolumeId() == p.Hang {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		p.mu.Lock()
-		defer p.mu.Unlock()
+		mu.Lock()
+		defer mu.Unlock()
 		return handle(ctx, q)
 	}))
 	spec.RegisterIdentityServer(server, p)
 	spec.RegisterControllerServer(server, p)
 	spec.RegisterNodeServer(server, p)
-	go server.Serve(listener)
-	t.Cleanup(server.Stop)
-	return p
+	return server
 }
 
-func (p *filePlugin) path(id string) string { return filepath.Join(p.dir, id) }
+func (p *filePlugin) path(id string) string { return filepath.Join(p.Dir, id) }
 
 func (p *filePlugin) find(id string) error {
 	if _, err := os.Stat(p.path(id)); err != nil || id == "" {
@@ -71,12 +75,20 @@ func (p *filePlugin) find(id string) error {
 	return nil
 }
 
+func (p *filePlugin) state(id string) int {
+	text, _ := os.ReadFile(p.path(id + ".state")) // missing in the state created
+	state, _ := strconv.Atoi(string(text))
+	return state
+}
+
 // step moves a volume up or down to a state, which must be at most one step away.
 func (p *filePlugin) step(id string, to int, up bool) error {
-	if from := p.states[id]; up && from < to-1 || !up && from > to+1 {
-		p.t.Errorf("volume %s went from state %d to %d", id, from, to)
-	} else if up == (from < to) {
-		p.states[id] = to
+	switch from := p.state(id); {
+	case p.find(id) != nil:
+	case up && from < to-1 || !up && from > to+1:
+		p.Violation("volume %s went from state %d to %d", id, from, to)
+	case up == (from < to):
+		return os.WriteFile(p.path(id+".state"), []byte(strconv.Itoa(to)), 0o600)
 	}
 	return p.find(id)
 }
@@ -109,7 +121,8 @@ func (p *filePlugin) grow(id string, bytes int64) error {
 	if err != nil {
 		return status.Error(codes.NotFound, id)
 	}
-	return os.Truncate(p.path(id), max(info.Size(), bytes+3<<20))
+	bytes = max(info.Size(), bytes+3<<20)
+	return errors.Join(os.Truncate(p.path(id), bytes), window.Grow(window.Prefix(p.Dir, id), bytes))
 }
 
 func (p *filePlugin) copy(from, to string) error {
@@ -119,7 +132,16 @@ func (p *filePlugin) copy(from, to string) error {
 	if err := p.find(from); err != nil {
 		return err
 	}
-	return exec.Command("cp", "--sparse=always", p.path(from), p.path(to)).Run()
+	source, err := os.Open(p.path(from))
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	target, err := os.Create(p.path(to))
+	if err == nil {
+		_, err = io.Copy(target, source)
+	}
+	return errors.Join(err, target.Close())
 }
 
 func (p *filePlugin) CreateVolume(_ context.Context, q *spec.CreateVolumeRequest) (_ *spec.CreateVolumeResponse, err error) {
@@ -136,10 +158,10 @@ func (p *filePlugin) CreateVolume(_ context.Context, q *spec.CreateVolumeRequest
 }
 
 func (p *filePlugin) DeleteVolume(_ context.Context, q *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
-	if p.states[q.GetVolumeId()] != created {
+	if p.state(q.GetVolumeId()) != created {
 		return nil, status.Error(codes.FailedPrecondition, "in use")
 	}
-	return &spec.DeleteVolumeResponse{}, os.RemoveAll(p.path(q.GetVolumeId()))
+	return &spec.DeleteVolumeResponse{}, errors.Join(os.RemoveAll(p.path(q.GetVolumeId())), os.RemoveAll(p.path(q.GetVolumeId()+".state")))
 }
 
 func (p *filePlugin) ValidateVolumeCapabilities(_ context.Context, q *spec.ValidateVolumeCapabilitiesRequest) (*spec.ValidateVolumeCapabilitiesResponse, error) {
@@ -178,7 +200,7 @@ func (p *filePlugin) ControllerUnpublishVolume(_ context.Context, q *spec.Contro
 
 func (p *filePlugin) NodeStageVolume(_ context.Context, q *spec.NodeStageVolumeRequest) (*spec.NodeStageVolumeResponse, error) {
 	if _, err := os.Stat(q.GetStagingTargetPath()); err != nil || q.GetPublishContext()["node"] != "node" {
-		p.t.Errorf("NodeStageVolume(%v): %v", q, err)
+		p.Violation("NodeStageVolume(%v): %v", q, err)
 	}
 	return &spec.NodeStageVolumeResponse{}, p.step(q.GetVolumeId(), staged, true)
 }
@@ -188,13 +210,36 @@ func (p *filePlugin) NodeUnstageVolume(_ context.Context, q *spec.NodeUnstageVol
 }
 
 func (p *filePlugin) NodePublishVolume(_ context.Context, q *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
-	if err := os.Symlink(q.GetVolumeContext()["file"], q.GetTargetPath()); err != nil && !errors.Is(err, os.ErrExist) {
-		return nil, err
+	file, target := q.GetVolumeContext()["file"], q.GetTargetPath()
+	if info, err := os.Stat(target); err != nil || info.Mode().IsRegular() {
+		if err := p.bindDevice(q.GetVolumeId(), file, target); err != nil {
+			return nil, fmt.Errorf("publishing %s: %w", file, err)
+		}
 	}
 	return &spec.NodePublishVolumeResponse{}, p.step(q.GetVolumeId(), published, true)
 }
 
+func (p *filePlugin) bindDevice(id, file, target string) error {
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	device, err := window.Window{Name: window.Prefix(p.Dir, id), Device: file, Bytes: info.Size()}.Open()
+	if err == nil {
+		err = os.WriteFile(target, nil, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	return unix.Mount(device, target, "", unix.MS_BIND, "")
+}
+
 func (p *filePlugin) NodeUnpublishVolume(_ context.Context, q *spec.NodeUnpublishVolumeRequest) (*spec.NodeUnpublishVolumeResponse, error) {
-	_ = os.Remove(q.GetTargetPath())
+	if err := unix.Unmount(q.GetTargetPath(), 0); errors.Is(err, unix.EBUSY) { // the other errors mean that it is not mounted
+		return nil, err
+	}
+	if err := errors.Join(os.RemoveAll(q.GetTargetPath()), window.Close(window.Prefix(p.Dir, q.GetVolumeId()))); err != nil {
+		return nil, err
+	}
 	return &spec.NodeUnpublishVolumeResponse{}, p.step(q.GetVolumeId(), staged, false)
 }
