@@ -109,6 +109,10 @@ func (a *app) volumePools() *cobra.Command {
 			return err
 		}
 		return cli.ShowList(a.App, &o, r.GetPools(), func() error {
+			if len(r.GetPools()) == 0 {
+				a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
+				return nil
+			}
 			t := ui.NewTable(ui.Column{Title: "POOL"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "CAPACITY", Right: true},
 				ui.Column{Title: "USED", Right: true}, ui.Column{Title: "PROVISIONED", Right: true}, ui.Column{Title: "STATUS", Shrink: 12})
 			for _, p := range r.GetPools() {
@@ -124,6 +128,7 @@ func (a *app) volumePools() *cobra.Command {
 				if ids := p.GetUnknownIds(); len(ids) > 0 {
 					a.Printf("\nPool %s holds data that the cluster has no record of, and keeps it: %s\n",
 						strings.TrimSuffix(p.GetName()+" on "+p.GetNodeName(), " on "), ui.OneLine(strings.Join(ids, ", ")))
+					a.Printf("Use it again with: berth volume create -pool %s -adopt ID NAME\n", p.GetName())
 				}
 			}
 			return err
@@ -153,7 +158,7 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 		}
 		return fmt.Sprintf(format, args...)
 	}
-	line("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+ui.ShortID(x.GetMove().GetNodeId()))))
+	line("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+cmp.Or(x.GetMove().GetNodeName(), ui.ShortID(x.GetMove().GetNodeId())))))
 	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
 	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
 	line("Content", spec.GetContent(), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
@@ -164,7 +169,8 @@ func (a *app) printPoolVolume(v *berthv1.Volume) {
 		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due, time.Now())), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
 		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
 	for _, w := range x.GetWriters() {
-		line("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), ui.ShortID(w.GetNodeId()), ui.Ago(w.GetFenceTime(), time.Now())))
+		line("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
+			ui.Ago(w.GetFenceTime(), time.Now())))
 	}
 }
 

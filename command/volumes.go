@@ -40,7 +40,7 @@ func (a *app) volumeCreate() *cobra.Command {
 		if err := f.apply(cmd, spec); err != nil {
 			return err
 		}
-		if q.Name = args[0]; proto.Size(spec) > 0 {
+		if q.Name = args[0]; proto.Size(spec) > 0 || q.GetAdopt() != "" {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, volumeTimeout)
 			defer cancel()
@@ -52,7 +52,8 @@ func (a *app) volumeCreate() *cobra.Command {
 		}
 		return a.Show(&o, v, func() error {
 			if v.GetSpec() != nil {
-				a.Printf("Created volume %s with %s in %s.\n", v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), volumePlace(v))
+				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
+				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), volumePlace(v))
 				return nil
 			}
 			a.Printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
@@ -69,6 +70,7 @@ func (a *app) volumeCreate() *cobra.Command {
 	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
 	cmd.Flags().StringVar(&spec.Image, "image", "", "create a disk from the cluster image with this `name`")
 	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
+	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record")
 	f.register(cmd)
 	o.Register(cmd)
 	return cmd

@@ -63,6 +63,19 @@ func inNamespace(needs acl.Capability) rule {
 	})
 }
 
+// creatingVolume is the rule of CreateVolume. Data without a record may have belonged to any namespace.
+func creatingVolume() rule {
+	one := inNamespace(acl.Storage)
+	return checked(acl.Storage, func(ctx context.Context, c *call, req proto.Message) error {
+		if fieldOf(req, "adopt").get() != "" {
+			if err := c.require(acl.Storage, anyNamespace, "adopt"); err != nil {
+				return err
+			}
+		}
+		return one.check(ctx, c, req)
+	})
+}
+
 // listing is like inNamespace, for lists and events. Namespace "*" selects all objects that the
 // caller may see.
 func listing(needs acl.Capability) rule {

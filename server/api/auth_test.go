@@ -218,6 +218,8 @@ func TestIndirectAccessToAnotherNamespace(t *testing.T) {
 	wantRefusal(t, err, problem.Denied, "every namespace")
 	_, err = berthv1.NewRecycleServiceClient(conn).RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: shopID, AllocId: rivalID})
 	wantRefusal(t, err, problem.NotFound, "not found")
+	_, err = berthv1.NewVolumeServiceClient(conn).CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: "shop", Name: "data", Adopt: rivalID})
+	wantRefusal(t, err, problem.Denied, "every namespace")
 }
 
 func TestEventsAreFiltered(t *testing.T) {

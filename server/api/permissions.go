@@ -68,7 +68,7 @@ var permissions = map[string]rule{
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),
-	"VolumeService/CreateVolume":         inNamespace(acl.Storage),
+	"VolumeService/CreateVolume":         creatingVolume(),
 	"VolumeService/DeleteVolume":         inNamespace(acl.Storage),
 	"VolumeService/UpdateVolume":         inNamespace(acl.Storage),
 	"VolumeService/RestoreVolume":        inNamespace(acl.Storage),

@@ -50,7 +50,7 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 }
 
 func (s volumeService) createInPool(ctx context.Context, view *state.View, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
-	spec := proto.CloneOf(q.GetSpec())
+	spec := proto.CloneOf(cmp.Or(q.GetSpec(), &berthv1.VolumeSpec{}))
 	spec.Owner, spec.Mode = cmp.Or(spec.GetOwner(), q.GetOwner()), cmp.Or(spec.GetMode(), q.GetMode())
 	node, err := optionalNode(view, q.GetNode())
 	if err = cmp.Or(err, checkVolumeCount(ctx, view, q.GetNamespace())); err == nil && !q.GetDryRun() {
@@ -58,6 +58,9 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 	}
 	if err != nil {
 		return nil, err
+	}
+	if q.GetAdopt() != "" {
+		return s.describe(s.a.volumes.Adopt(ctx, q.GetNamespace(), q.GetName(), q.GetAdopt(), spec, node, q.GetDryRun()))
 	}
 	return s.describe(s.a.volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }

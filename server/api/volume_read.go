@@ -90,6 +90,12 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	for _, c := range volumerules.Claims(view, v) {
 		v.Claims = append(v.Claims, &berthv1.VolumeClaim{AllocId: c.Alloc.GetId(), AllocName: c.Alloc.Name(), Namespace: v.GetNamespace(), Access: c.Access})
 	}
+	for _, w := range v.GetState().GetWriters() {
+		w.NodeName = view.Node(w.GetNodeId()).GetName()
+	}
+	if move := v.GetState().GetMove(); move != nil {
+		move.NodeName = view.Node(move.GetNodeId()).GetName()
+	}
 	if due := volumes.BackupDue(v); !due.IsZero() {
 		v.State.BackupDueTime = timestamppb.New(due)
 	}

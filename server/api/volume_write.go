@@ -25,7 +25,7 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 	if _, err := findNamespace(view, q.GetNamespace()); err != nil {
 		return nil, err
 	}
-	if q.GetSpec() != nil {
+	if q.GetSpec() != nil || q.GetAdopt() != "" {
 		return s.createInPool(ctx, view, q)
 	}
 	node, err := nodeForVolume(view, q.GetNode())

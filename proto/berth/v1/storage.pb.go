@@ -1327,7 +1327,9 @@ type VolumeCopy struct {
 	// As VolumeState.handle.
 	Handle map[string]string `protobuf:"bytes,4,rep,name=handle,proto3" json:"handle,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The migration's incoming allocation, or the allocation that mirrors.
-	AllocId       string `protobuf:"bytes,5,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	AllocId string `protobuf:"bytes,5,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// Only reads of the API set it.
+	NodeName      string `protobuf:"bytes,6,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1397,6 +1399,13 @@ func (x *VolumeCopy) GetAllocId() string {
 	return ""
 }
 
+func (x *VolumeCopy) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
+	}
+	return ""
+}
+
 // VolumeWriter is a node that has opened a volume for writing.
 type VolumeWriter struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1409,7 +1418,9 @@ type VolumeWriter struct {
 	// The allocation has a read-only claim.
 	ReadOnly bool `protobuf:"varint,20,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// The node has closed the volume, and the fence is about to be lifted.
-	Closed        bool `protobuf:"varint,21,opt,name=closed,proto3" json:"closed,omitempty"`
+	Closed bool `protobuf:"varint,21,opt,name=closed,proto3" json:"closed,omitempty"`
+	// Only reads of the API set it. Empty if the node was removed.
+	NodeName      string `protobuf:"bytes,22,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1484,6 +1495,13 @@ func (x *VolumeWriter) GetClosed() bool {
 		return x.Closed
 	}
 	return false
+}
+
+func (x *VolumeWriter) GetNodeName() string {
+	if x != nil {
+		return x.NodeName
+	}
+	return ""
 }
 
 // VolumeSnapshot is a volume's content at one time.
@@ -1782,14 +1800,15 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\bsnapshot\x10\x01\x12\x13\n" +
 	"\x0fdelete_snapshot\x10\x02\x12\n" +
 	"\n" +
-	"\x06revert\x10\x03\"\xb0\x02\n" +
+	"\x06revert\x10\x03\"\xcd\x02\n" +
 	"\n" +
 	"VolumeCopy\x123\n" +
 	"\x06method\x18\x01 \x01(\x0e2\x1b.berth.v1.VolumeCopy.MethodR\x06method\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x128\n" +
 	"\x06handle\x18\x04 \x03(\v2 .berth.v1.VolumeCopy.HandleEntryR\x06handle\x12\x19\n" +
-	"\balloc_id\x18\x05 \x01(\tR\aallocId\x1a9\n" +
+	"\balloc_id\x18\x05 \x01(\tR\aallocId\x12\x1b\n" +
+	"\tnode_name\x18\x06 \x01(\tR\bnodeName\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"0\n" +
@@ -1797,7 +1816,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\aoffline\x10\x00\x12\r\n" +
 	"\tmigration\x10\x01\x12\n" +
 	"\n" +
-	"\x06mirror\x10\x02\"\xcc\x01\n" +
+	"\x06mirror\x10\x02\"\xe9\x01\n" +
 	"\fVolumeWriter\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x18\n" +
@@ -1805,7 +1824,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"fence_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12\x1b\n" +
 	"\tread_only\x18\x14 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06closed\x18\x15 \x01(\bR\x06closed\"\xb2\x01\n" +
+	"\x06closed\x18\x15 \x01(\bR\x06closed\x12\x1b\n" +
+	"\tnode_name\x18\x16 \x01(\tR\bnodeName\"\xb2\x01\n" +
 	"\x0eVolumeSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +

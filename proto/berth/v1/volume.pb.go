@@ -748,7 +748,10 @@ type CreateVolumeRequest struct {
 	// Validate and authorize, but write nothing.
 	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Create the volume in a pool, with a size.
-	Spec          *VolumeSpec `protobuf:"bytes,21,opt,name=spec,proto3" json:"spec,omitempty"`
+	Spec *VolumeSpec `protobuf:"bytes,21,opt,name=spec,proto3" json:"spec,omitempty"`
+	// Instead of allocating space, take over the data with this ID, which PoolUsage.unknown_ids lists.
+	// It needs the capability "storage" in every namespace.
+	Adopt         string `protobuf:"bytes,22,opt,name=adopt,proto3" json:"adopt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -830,6 +833,13 @@ func (x *CreateVolumeRequest) GetSpec() *VolumeSpec {
 		return x.Spec
 	}
 	return nil
+}
+
+func (x *CreateVolumeRequest) GetAdopt() string {
+	if x != nil {
+		return x.Adopt
+	}
+	return ""
 }
 
 // DeleteVolumeRequest names a volume.
@@ -1588,7 +1598,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xd4\x01\n" +
+	"consistent\"\xf0\x01\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -1596,7 +1606,8 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x04mode\x18\x04 \x01(\tR\x04mode\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1d\n" +
 	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12.\n" +
-	"\x04spec\x18\x15 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\"\x8d\x01\n" +
+	"\x04spec\x18\x15 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x12\x1a\n" +
+	"\x05adopt\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x03R\x05adopt\"\x8d\x01\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +

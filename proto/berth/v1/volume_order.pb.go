@@ -56,6 +56,8 @@ const (
 	VolumeOrder_send VolumeOrder_Action = 13
 	// Create the volume from the chunks that follow the order.
 	VolumeOrder_receive VolumeOrder_Action = 14
+	// Report the size of data that has no record, if it can become the volume. Change nothing.
+	VolumeOrder_inspect VolumeOrder_Action = 15
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -78,6 +80,7 @@ var (
 		12: "verify_backup",
 		13: "send",
 		14: "receive",
+		15: "inspect",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":           0,
@@ -97,6 +100,7 @@ var (
 		"verify_backup":   12,
 		"send":            13,
 		"receive":         14,
+		"inspect":         15,
 	}
 )
 
@@ -683,7 +687,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xb2\x05\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xbf\x05\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -694,7 +698,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x01\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -718,7 +722,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\flist_backups\x10\v\x12\x11\n" +
 	"\rverify_backup\x10\f\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
-	"\areceive\x10\x0e\"\xdc\x02\n" +
+	"\areceive\x10\x0e\x12\v\n" +
+	"\ainspect\x10\x0f\"\xdc\x02\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +

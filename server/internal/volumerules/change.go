@@ -127,6 +127,11 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 				WithRemedy("choose another name, or inspect it with %s %s", problem.Command("berth volume status"), next.GetName())
 		}
 	}
+	if stored == nil && next.GetStatus() == berthv1.Volume_ready { // other new records have a random ID
+		if err := CheckUnknown(s, next.GetState().GetId()); err != nil {
+			return err
+		}
+	}
 	growth := Size(next) - min(Size(next), Size(stored))
 	if err := checkQuota(s, namespace, growth); err != nil {
 		return err
@@ -146,6 +151,21 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 		growth = mib
 	}
 	return cmp.Or(SpaceOf(s, pool).Check(place.NodeID, mib), checkShare(s, namespace, pool, growth))
+}
+
+// CheckUnknown returns an error if a volume's record has this ID.
+func CheckUnknown(s State, id string) error {
+	for v := range s.Volumes("") {
+		if v.GetState().GetId() != id {
+			continue
+		}
+		remedy := "if that record names the wrong place, first delete it with -purge"
+		if Deleted(v) {
+			remedy = "take it out of the recycle bin with berth volume restore"
+		}
+		return problem.New(problem.Conflict, "adopt", "%s is the ID of volume %s in namespace %s", id, Name(v), v.GetNamespace()).WithRemedy("%s", remedy)
+	}
+	return nil
 }
 
 func checkQuota(s State, namespace string, more uint64) error {

@@ -57,6 +57,8 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.update(ctx, v) })
 	case berthv1.VolumeOrder_stat:
 		return locked(query, m, "stat/"+v.key, func() (*berthv1.VolumeResult, error) { return m.stat(query, v) })
+	case berthv1.VolumeOrder_inspect:
+		return m.inspectUnknown(query, v)
 	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot, berthv1.VolumeOrder_revert:
 		return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) { return m.snapshotOrder(ctx, v, order) })
 	case berthv1.VolumeOrder_fence, berthv1.VolumeOrder_unfence:
