@@ -118,7 +118,7 @@ func TestDisksOnS3(t *testing.T) {
 		t.Fatalf("before the first backup: %v, %v", all, err)
 	}
 	var ids []string
-	for i, id := range []string{"namesake", "1", "1", "1"} {
+	for i, id := range []string{"namesake", "1", "1", "1", "1"} {
 		b, err := r.SaveVolume(ctx, volume(id, 2), disk(random(byte(i), 2<<20)))
 		must(t, err)
 		ids = append(ids, b.GetId())
@@ -137,14 +137,11 @@ func TestDisksOnS3(t *testing.T) {
 	for _, b := range all {
 		kept = append(kept, b.GetId())
 	}
-	if want := []string{ids[0], ids[2], ids[3]}; fmt.Sprint(kept) != fmt.Sprint(want) {
+	if want := []string{ids[0], ids[3], ids[4]}; fmt.Sprint(kept) != fmt.Sprint(want) {
 		t.Errorf("kept %v, want %v", kept, want)
 	}
-	found, err := r.Find(ctx, "data", "")
-	must(t, err)
-	var restored bytes.Buffer
-	if err := found.RestoreDisk(ctx, &restored); err != nil || !bytes.Equal(restored.Bytes(), random(3, 2<<20)) {
-		t.Errorf("the newest backup differs: %v", err)
+	if !bytes.Equal(restoreDisk(t, r, ""), random(4, 2<<20)) {
+		t.Error("the newest backup differs")
 	}
 	if _, err := open(t, location, "wrong").VolumeBackups(ctx, "data"); !problem.Is(err, problem.Denied) {
 		t.Errorf("a wrong password: %v", err)
@@ -206,7 +203,8 @@ func treeBytes(dir string) (total int64) {
 }
 
 // BenchmarkIncremental changes 1% of 400 MiB of random data, and reports how much the repository
-// grows. The changes are whole files, or extents at evenly spread offsets of a disk.
+// grows. The changes are whole files, or extents at evenly spread offsets of a disk. The case
+// "new-chain" makes the second backup a full one.
 func BenchmarkIncremental(b *testing.B) {
 	const size = 400 << 20
 	measure := func(b *testing.B, c Content, change func()) {
@@ -216,7 +214,9 @@ func BenchmarkIncremental(b *testing.B) {
 			_, err := r.SaveVolume(b.Context(), volume("1", 0), c)
 			must(b, err)
 			before := treeBytes(location)
-			change()
+			if change(); strings.HasSuffix(b.Name(), "new-chain") {
+				EvictCache(r.cacheDir, "1")
+			}
 			_, err = r.SaveVolume(b.Context(), volume("1", 0), c)
 			must(b, err)
 			b.ReportMetric(100*float64(treeBytes(location)-before)/size, "uploaded-%")
@@ -233,9 +233,12 @@ func BenchmarkIncremental(b *testing.B) {
 		write(data, 1)
 		measure(b, Content{Dir: dir, SizeMiB: size >> 20}, func() { write(random(1, size/100), 100) })
 	})
-	for _, extent := range []int{1 << 20, 64 << 10} {
-		b.Run(fmt.Sprintf("disk-%dKiB-extents", extent>>10), func(b *testing.B) {
-			data := random(0, size)
+	for _, c := range []struct {
+		extent int
+		suffix string
+	}{{1 << 20, ""}, {64 << 10, ""}, {8 << 10, ""}, {64 << 10, "-new-chain"}} {
+		b.Run(fmt.Sprintf("disk-%dKiB-extents%s", c.extent>>10, c.suffix), func(b *testing.B) {
+			data, extent := random(0, size), c.extent
 			measure(b, disk(data), func() {
 				for i, at := 1, extent*50; at < size; i, at = i+1, at+extent*100 {
 					copy(data[at:], random(byte(i), extent))

@@ -41,7 +41,10 @@ type Repository struct {
 	dir string
 	env []string
 	// cache holds the options for restic's metadata cache.
-	cache []string
+	cache    []string
+	cacheDir string
+	// sumKey is the key of the cached checksums of disks.
+	sumKey []byte
 }
 
 // Open returns the namespace's repository at a target, without accessing it. cacheDir may be empty.
@@ -51,7 +54,8 @@ func Open(target *berthv1.BackupTarget, credentials map[string]string, namespace
 	}
 	r := &Repository{location: strings.TrimSuffix(target.GetLocation(), "/") + "/" + namespace, cache: []string{"--no-cache"}}
 	if cacheDir != "" {
-		r.cache = []string{"--cache-dir", cacheDir, "--cleanup-cache"}
+		r.cache, r.cacheDir = []string{"--cache-dir", cacheDir, "--cleanup-cache"}, cacheDir
+		r.sumKey = []byte(credentials["password"])
 	}
 	items := [][2]string{{"password", "RESTIC_PASSWORD"}}
 	switch location := target.GetLocation(); {

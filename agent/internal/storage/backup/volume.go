@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +31,6 @@ const (
 
 const (
 	contentDisk = "disk"
-	diskFile    = "disk.raw"
 	// idLength is the length of a backup's ID, which is restic's short snapshot ID.
 	idLength = 8
 )
@@ -62,10 +60,11 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 		return nil, err
 	}
 	labels[labelSize] = strconv.FormatUint(c.SizeMiB, 10)
+	keep := int(v.GetSpec().GetBackup().GetKeep())
 	b := &berthv1.VolumeBackup{Volume: v.GetName(), CreateTime: timestamppb.Now(), SizeMib: c.SizeMiB, Content: "filesystem"}
 	if c.Disk != nil {
 		b.Content, labels[labelContent] = contentDisk, contentDisk
-		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c)
+		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, earlier, keep)
 	} else {
 		labels[labelContent] = b.GetContent()
 		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, earlier)
@@ -74,34 +73,29 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 		return nil, err
 	}
 	b.Id = b.GetId()[:min(len(b.GetId()), idLength)]
-	var expired []string
-	if keep := int(v.GetSpec().GetBackup().GetKeep()); keep > 0 {
-		for _, s := range earlier[:max(0, len(earlier)+1-keep)] {
-			expired = append(expired, s.ID)
-		}
-	}
-	if _, err := r.Forget(ctx, expired...); err != nil {
+	if _, err := r.Forget(ctx, expired(append(earlier, Snapshot{Labels: labels}), keep)...); err != nil {
 		return nil, fmt.Errorf("backup %s succeeded, but deleting older ones failed: %w", b.GetId(), err)
 	}
 	return b, nil
 }
 
-func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content) (string, uint64, error) {
-	feed := func(ctx context.Context, w io.Writer) error {
-		counted := &trackedWriter{Writer: w}
-		if err := c.Disk(ctx, counted); err != nil {
-			return err
+// expired returns the IDs of the backups that neither are among the newest keep, nor are needed by those.
+func expired(all []Snapshot, keep int) (ids []string) {
+	if keep == 0 || len(all) <= keep {
+		return nil
+	}
+	old, index, needed := all[:len(all)-keep], linksOf(all), map[string]bool{}
+	for _, kept := range all[len(old):] {
+		for _, s := range index.chain(kept) {
+			needed[s.ID] = true
 		}
-		return checkSize(counted.bytes, c.SizeMiB)
 	}
-	return r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", diskFile}, feed: feed})
-}
-
-func checkSize(bytes, mib uint64) error {
-	if bytes != mib<<20 {
-		return problem.New(problem.Conflict, "", "the disk has %d bytes instead of %d", bytes, mib<<20)
+	for _, s := range old {
+		if !needed[s.ID] {
+			ids = append(ids, s.ID)
+		}
 	}
-	return nil
+	return ids
 }
 
 func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir string, earlier []Snapshot) (string, uint64, error) {
@@ -143,6 +137,8 @@ type Found struct {
 	*berthv1.VolumeBackup
 	r        *Repository
 	snapshot Snapshot
+	// chain ends with snapshot.
+	chain []Snapshot
 }
 
 // Find returns a volume's backup, or its newest if id is empty.
@@ -153,7 +149,7 @@ func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error
 	}
 	for _, s := range slices.Backward(snapshots) {
 		if id == "" || len(id) >= idLength && strings.HasPrefix(s.ID, id) {
-			return &Found{VolumeBackup: s.backup(), r: r, snapshot: s}, nil
+			return &Found{VolumeBackup: s.backup(), r: r, snapshot: s, chain: linksOf(snapshots).chain(s)}, nil
 		}
 	}
 	name := strings.TrimSuffix(volume+"@"+id, "@")
@@ -169,18 +165,12 @@ func (f *Found) CheckContent(disk bool) error {
 	return nil
 }
 
-// Verify reads the whole backup from the repository.
+// Verify reads the whole backup, and those that it builds on, from the repository.
 func (f *Found) Verify(ctx context.Context) error {
 	if f.GetContent() == contentDisk {
-		return f.RestoreDisk(ctx, io.Discard)
+		return f.verifyDisk(ctx)
 	}
 	return f.r.Dump(ctx, f.snapshot.ID, "/", io.Discard)
-}
-
-// RestoreDisk writes the content of a disk to w.
-func (f *Found) RestoreDisk(ctx context.Context, w io.Writer) error {
-	counted := &trackedWriter{Writer: w}
-	return cmp.Or(f.r.Dump(ctx, f.snapshot.ID, "/"+diskFile, counted), checkSize(counted.bytes, f.GetSizeMib()))
 }
 
 // RestoreDir writes the files of a filesystem to an empty directory, and sets its owner and mode.

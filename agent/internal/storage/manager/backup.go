@@ -16,8 +16,10 @@ import (
 
 func (m *Manager) repository(order *berthv1.VolumeOrder) (*backup.Repository, error) {
 	namespace := order.GetAccess().GetVolume().GetNamespace()
-	return backup.Open(order.GetBackupTarget(), order.GetBackupCredentials(), namespace, filepath.Join(m.cfg.DataDir, "backup-cache"))
+	return backup.Open(order.GetBackupTarget(), order.GetBackupCredentials(), namespace, m.backupCache())
 }
+
+func (m *Manager) backupCache() string { return filepath.Join(m.cfg.DataDir, "backup-cache") }
 
 // createRepository serves a backup order that names only a namespace.
 func (m *Manager) createRepository(ctx context.Context, order *berthv1.VolumeOrder) error {
@@ -93,20 +95,6 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		if !v.isDisk() {
 			return found.RestoreDir(ctx, path)
 		}
-		conversions := "conv=notrunc,nocreat"
-		if v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted() {
-			conversions += ",sparse"
-		}
-		reader, writer := io.Pipe()
-		dumped := make(chan error, 1)
-		go func() {
-			dumped <- found.RestoreDisk(ctx, writer)
-			writer.Close()
-		}()
-		dd := exec.CommandContext(ctx, "dd", "of="+path, "bs=1M", "iflag=fullblock", "status=none", conversions)
-		dd.Stdin = reader
-		err := storage.Wait(ctx, dd)
-		reader.Close()
-		return cmp.Or(err, <-dumped)
+		return found.RestoreDisk(ctx, path, v.backend.Capabilities().Zeroed && !v.spec.GetEncrypted())
 	})
 }

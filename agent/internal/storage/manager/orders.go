@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/backup"
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -84,6 +85,7 @@ func (m *Manager) destroy(ctx context.Context, v *volume) error {
 	if err := v.backend.Destroy(ctx, v.image); err != nil {
 		return err
 	}
+	backup.EvictCache(m.backupCache(), v.image.ID)
 	return m.progressOf(v).clear()
 }
 

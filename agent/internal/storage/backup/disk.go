@@ -1,0 +1,214 @@
+package backup
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/problem"
+)
+
+// Restic's chunks average 1 MiB, so small writes that are scattered over a disk change most of them. A
+// disk's backups therefore form chains: a full backup, followed by archives of the changed blocks.
+
+const (
+	diskFile = "disk.raw"
+	// changesFile is a tar archive. Each member is a block, and is named after its index.
+	changesFile = "changes.tar"
+	blockSize   = 64 << 10
+	// maxChain limits the backups that a restore reads.
+	maxChain = 30
+
+	// labelLink identifies a disk's backup. Unlike a snapshot's ID, it survives restic copy and restic tag.
+	labelLink = "link"
+	// labelParent is the link of the backup to which changesFile applies.
+	labelParent = "parent"
+)
+
+// links indexes the backups of disks by their link.
+type links map[string]Snapshot
+
+func linksOf(all []Snapshot) links {
+	index := links{}
+	for _, s := range all {
+		index[s.Labels[labelLink]] = s
+	}
+	delete(index, "")
+	return index
+}
+
+// chain returns the backups that are needed to restore s, oldest first. The first has a parent if the
+// chain is broken.
+func (l links) chain(s Snapshot) []Snapshot {
+	chain := []Snapshot{s}
+	for len(chain) < maxChain {
+		parent, ok := l[chain[0].Labels[labelParent]]
+		if !ok {
+			break
+		}
+		chain = slices.Insert(chain, 0, parent)
+	}
+	return chain
+}
+
+// extensible reports whether the next backup of a disk may build on the one with this link.
+func (l links) extensible(link string, sizeMiB uint64, keep int) bool {
+	last, ok := l[link]
+	if !ok || last.backup().GetSizeMib() != sizeMiB {
+		return false
+	}
+	// Retention deletes only whole chains, so a longer chain would keep too many backups.
+	chain := l.chain(last)
+	return chain[0].Labels[labelParent] == "" && len(chain) < min(cmp.Or(keep, maxChain), maxChain)
+}
+
+// saveDisk backs up a disk, and adds its link and parent to labels.
+func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, earlier []Snapshot, keep int) (id string, added uint64, err error) {
+	path, file := r.sumsPath(labels[labelID]), diskFile
+	old, _ := os.Open(path) // without it, the backup is full
+	defer old.Close()
+	changed, parent := readTrailer(old, c.SizeMiB<<20)
+	// After that many changes, a chain would take much longer to restore than a full backup.
+	if labels[labelLink] = rand.Text(); changed < c.SizeMiB<<20/2 && linksOf(earlier).extensible(parent, c.SizeMiB, keep) {
+		labels[labelParent], file = parent, changesFile
+	}
+	var d *differ
+	defer func() { d.close() }()
+	feed := func(ctx context.Context, w io.Writer) error {
+		d.close() // of an attempt that found the repository locked
+		archive := tar.NewWriter(w)
+		d = newDiffer(io.NewSectionReader(old, 0, math.MaxInt64), path, r.sumKey, func(index uint64, data []byte) error {
+			if file == diskFile {
+				return nil
+			}
+			err := archive.WriteHeader(&tar.Header{Name: strconv.FormatUint(index, 10), Size: blockSize, Mode: 0o600})
+			if err == nil {
+				_, err = archive.Write(data)
+			}
+			return err
+		})
+		if file == diskFile {
+			return c.readDisk(ctx, io.MultiWriter(w, d))
+		}
+		if err := c.readDisk(ctx, d); err != nil {
+			return err
+		}
+		return archive.Close()
+	}
+	if id, added, err = r.save(ctx, labels, command{args: []string{"--force", "--stdin", "--stdin-filename", file}, feed: feed}); err != nil {
+		return "", 0, err
+	}
+	if changed += d.changed; file == diskFile {
+		changed = 0
+	}
+	d.commit(changed, labels[labelLink])
+	return id, added, nil
+}
+
+func (c Content) readDisk(ctx context.Context, w io.Writer) error {
+	counted := &trackedWriter{Writer: w}
+	if err := c.Disk(ctx, counted); err != nil {
+		return err
+	}
+	if counted.bytes != c.SizeMiB<<20 {
+		return problem.New(problem.Conflict, "", "the disk has %d bytes instead of %d", counted.bytes, c.SizeMiB<<20)
+	}
+	return nil
+}
+
+// nextExtent returns the extents of a backup in ascending order, and then io.EOF.
+type nextExtent = func() (offset int64, data []byte, err error)
+
+// RestoreDisk writes the content of a disk to a file or device. zeroed reports whether that reads as zeros.
+func (f *Found) RestoreDisk(ctx context.Context, path string, zeroed bool) error {
+	return f.readChain(ctx, func(full bool, next nextExtent) error {
+		return extents.Write(ctx, path, f.size(), full && !zeroed, next)
+	})
+}
+
+func (f *Found) verifyDisk(ctx context.Context) error {
+	return f.readChain(ctx, func(_ bool, next nextExtent) error {
+		for {
+			if _, _, err := next(); errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+		}
+	})
+}
+
+func (f *Found) size() int64 { return int64(f.GetSizeMib() << 20) }
+
+// readChain calls apply for the full backup, whose zeros are omitted, and then for each set of changes.
+func (f *Found) readChain(ctx context.Context, apply func(full bool, next nextExtent) error) error {
+	if f.chain[0].Labels[labelParent] != "" {
+		return problem.New(problem.NotFound, "backup", "backup %s builds on a backup that has been deleted", f.GetId()).WithRemedy("use another backup")
+	}
+	for i, s := range f.chain {
+		file, extentsOf := changesFile, f.changedExtents
+		if i == 0 {
+			file, extentsOf = diskFile, f.fullExtents
+		}
+		r, w := io.Pipe()
+		dumped := make(chan error, 1)
+		go func() {
+			err := f.r.Dump(ctx, s.ID, "/"+file, w)
+			w.CloseWithError(err)
+			dumped <- err
+		}()
+		err := apply(i == 0, extentsOf(r))
+		r.Close()
+		if err = cmp.Or(err, <-dumped); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *Found) fullExtents(r io.Reader) nextExtent {
+	data, zeros, end := make([]byte, extents.MaxChunk), make([]byte, extents.MaxChunk), int64(0)
+	return func() (int64, []byte, error) {
+		for {
+			n, err := io.ReadFull(r, data)
+			end += int64(n)
+			switch ended := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF); {
+			case end > f.size() || ended && end < f.size():
+				return 0, nil, problem.New(problem.Conflict, "backup", "the disk in backup %s does not have its recorded size of %d MiB", f.GetId(), f.GetSizeMib())
+			case err != nil:
+				return 0, nil, err
+			case !bytes.Equal(data, zeros):
+				return end - int64(n), data, nil
+			}
+		}
+	}
+}
+
+func (f *Found) changedExtents(r io.Reader) nextExtent {
+	archive, data := tar.NewReader(r), make([]byte, blockSize)
+	return func() (int64, []byte, error) {
+		header, err := archive.Next()
+		if errors.Is(err, io.EOF) { // restic may still report an error
+			_, err = io.Copy(io.Discard, r)
+			err = cmp.Or(err, io.EOF)
+		}
+		if err != nil {
+			return 0, nil, err
+		}
+		index, err := strconv.ParseUint(header.Name, 10, 40)
+		if err != nil || header.Size != blockSize || int64(index)*blockSize >= f.size() {
+			return 0, nil, problem.New(problem.Conflict, "backup", "backup %s has an invalid block %.40q", f.GetId(), header.Name)
+		}
+		_, err = io.ReadFull(archive, data)
+		return int64(index) * blockSize, data, err
+	}
+}
