@@ -131,6 +131,7 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	r.line("log unix@%s format raw local0 debug", WakeSocket)
 	r.line("lua-load-per-thread %s", r.file(".lua", holdScript))
 	r.line("tune.lua.session-timeout 0")
+	r.line("httpclient.ssl.verify none") // the client is unused, and loading the system's CAs slows every reload
 	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")
 	if r.in.Root {
 		r.line("uid %d", nobody)

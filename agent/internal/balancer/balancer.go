@@ -38,8 +38,9 @@ type Config struct {
 // Manager is the hook.
 type Manager struct {
 	hook.SetupOnly
-	cfg     Config
-	metrics *metrics
+	cfg            Config
+	metrics        *metrics
+	reportInterval time.Duration
 
 	mu       sync.Mutex
 	replicas map[string]*replica // by allocation
@@ -55,7 +56,7 @@ type probe struct {
 
 // New returns a manager without replicas.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, metrics: newMetrics(), replicas: map[string]*replica{}}
+	return &Manager{cfg: cfg, metrics: newMetrics(), reportInterval: reportInterval, replicas: map[string]*replica{}}
 }
 
 // Attributes returns the node attributes that describe HAProxy, or nil if it cannot run replicas.

@@ -57,6 +57,7 @@ func BenchmarkRequestRate(b *testing.B) {
 		b.Skip("wrk is not installed")
 	}
 	l := newLab(b)
+	l.reportInterval = reportInterval
 	for _, config := range []string{instancesConfig, handConfig} {
 		dir := b.TempDir()
 		check(b, os.WriteFile(filepath.Join(dir, "cfg"), fmt.Appendf(nil, config, l.address), 0o600))

@@ -47,8 +47,9 @@ type lab struct {
 	process *os.Process
 	client  *http.Client
 
-	m         *Manager
-	stopAgent func()
+	m              *Manager
+	stopAgent      func()
+	reportInterval time.Duration
 
 	mu      sync.Mutex
 	catalog *discovery.Catalog
@@ -81,7 +82,7 @@ func newLab(t testing.TB) *lab {
 	var random [3]byte
 	rand.Read(random[:])
 	l := &lab{
-		t: t, address: fmt.Sprintf("127.%d.%d.%d", 1+random[0]%254, random[1], 1+random[2]%254), secrets: t.TempDir(),
+		t: t, address: fmt.Sprintf("127.%d.%d.%d", 1+random[0]%254, random[1], 1+random[2]%254), secrets: t.TempDir(), reportInterval: 200 * time.Millisecond,
 		output: filepath.Join(t.TempDir(), "stdout"), known: map[string]*berthv1.Known{},
 		client: &http.Client{
 			Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: time.Minute,
@@ -198,6 +199,7 @@ func (l *lab) startAgent() *hook.Task {
 			}
 		},
 	})
+	l.m.reportInterval = l.reportInterval
 	return &hook.Task{
 		Alloc: hook.Alloc{
 			ID: "replica", Job: &berthv1.Job{Namespace: "default", Owner: "load_balancer/www"},

@@ -47,7 +47,10 @@ func TestRateLimit(t *testing.T) {
 	if got := l.spread(10, "/"); got["web"] != 10 {
 		t.Errorf("another route: %v", got)
 	}
-	l.eventually("a connection is refused", func() bool { return exchange(t, l.dial(8081), "x\n") == "" })
+	l.eventually("a connection is refused", func() bool {
+		conn, err := net.Dial("tcp", l.at(8081))
+		return err != nil || exchange(t, conn, "x\n") == ""
+	})
 	l.eventually("the client gets its share although it keeps sending", func() bool { return l.get("/limited").status == http.StatusOK })
 }
 
@@ -77,13 +80,11 @@ func TestConnectionLimits(t *testing.T) {
 		open := newKeepAlive(l.dial(port))
 		_, _, err := open.get()
 		check(t, err)
-		extra := newKeepAlive(l.dial(port))
-		extra.SetDeadline(time.Now().Add(300 * time.Millisecond))
-		if _, _, err := extra.get(); err == nil || port == 8082 && !os.IsTimeout(err) {
+		extra := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 300 * time.Millisecond}
+		if err := l.do(extra, "GET", "http://"+l.at(port)).err; err == nil || port == 8082 && !os.IsTimeout(err) {
 			t.Errorf("second connection to port %d: %v", port, err)
 		}
 		open.Close()
-		extra.Close()
 		l.eventually("a new connection works", func() bool { return l.get("http://"+l.at(port)).status == http.StatusOK })
 	}
 	exchange(t, l.dial(8083), "") // returns when the idle connection is closed
@@ -174,5 +175,26 @@ func TestStandby(t *testing.T) {
 	l.serve("web", second, woken)
 	if got := l.spread(6, "/"); got["first"] != 6 {
 		t.Errorf("while waking: %v", got)
+	}
+}
+
+func TestUrgentReportsDoNotWaitForTheInterval(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	l.reportInterval = time.Hour
+	standby := l.instance("standby")
+	standby.Ready, standby.Passing, standby.Standby = false, true, true
+	l.routes(`{'path': '/warm', 'service': 'warm'}, {'service': 'cold'}`)
+	l.start()
+	l.serve("warm", standby)
+	l.eventually("the standby instance is known", func() bool {
+		stats, _ := l.runtime().Stats(t.Context(), 0)
+		return stats[haproxy.Key{Proxy: "http8080_0", Server: haproxy.BackendRow}].Weight > 0
+	})
+	for service, path := range map[string]string{"warm": "/warm", "cold": "/"} {
+		start := time.Now()
+		l.later(path)
+		l.eventually(service+" is reported", func() bool { s := l.traffic(service); return s.urgent > 0 && s.requests == 1 })
+		t.Logf("%s: reported within %s", service, time.Since(start))
 	}
 }

@@ -146,7 +146,7 @@ func (r *replica) receiveWakeUps() {
 }
 
 func (r *replica) loop(ctx context.Context) {
-	resync, report := time.NewTimer(0), time.NewTicker(reportInterval)
+	resync, report := time.NewTimer(0), time.NewTicker(r.m.reportInterval)
 	defer resync.Stop()
 	defer report.Stop()
 	reconcile := func() {
