@@ -148,6 +148,8 @@ func (g generator) scalar(f *schema.Field) protoreflect.Value {
 		return protoreflect.ValueOfUint32(uint32(number.Draw(g.t, f.Name)))
 	case protoreflect.Uint64Kind:
 		return protoreflect.ValueOfUint64(uint64(number.Draw(g.t, f.Name)))
+	case protoreflect.DoubleKind:
+		return protoreflect.ValueOfFloat64(float64(number.Draw(g.t, f.Name)))
 	case protoreflect.Int32Kind:
 		return protoreflect.ValueOfInt32(int32(number.Draw(g.t, f.Name)))
 	}
@@ -325,7 +327,7 @@ func (g generator) instanceVolumes(job *berthv1.Job, group *berthv1.Group) {
 			group.Count = proto.Uint32(min(*group.Count, maxInstanceVolumes))
 		}
 		if group.Scaling != nil {
-			group.Scaling.Max = maxInstanceVolumes
+			group.Scaling.Max, group.Scaling.Schedules = maxInstanceVolumes, nil
 		}
 		validVolumeSpec(v.PerInstance, diskOn(group, v.Name) != nil)
 	}
@@ -389,12 +391,8 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 		}
 	}
 	if s := group.Scaling; s != nil {
-<<<<<<< HEAD
-		s.Min, s.Max = 0, 1000000
-		g.autoscaling(job, group)
-=======
 		s.Min, s.Max, s.Standby = 0, 1000000, 0
->>>>>>> c57463a8 (plan: keep standby instances with a reduced grant)
+		g.autoscaling(job, group)
 		if runsOnEveryNode(job.Type) {
 			group.Scaling = nil
 		}
