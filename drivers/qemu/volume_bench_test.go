@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 
 	"github.com/berthd/berth/drivers"
@@ -15,14 +14,15 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 )
 
-// measureDisk makes a guest write and read 128 MiB ten times, and print its uptime after each.
-const measureDisk = `for i in 0 1 2 3 4 5 6 7 8 9; do dd if=/dev/zero of=/dev/vda bs=1M count=128 oflag=direct 2>/dev/null; ` +
-	`dd if=/dev/vda of=/dev/null bs=1M iflag=direct 2>/dev/null; echo at $(cut -d' ' -f1 /proc/uptime) s; done; echo measured`
+// measureDisk makes a guest write and read 128 MiB ten times, and print its uptime after each. The guest
+// then powers off, so an interrupted benchmark leaves no QEMU running.
+const measureDisk = `for i in 0 1 2 3 4 5 6 7 8 9; do dd if=/dev/zero of=/dev/vda bs=1M count=128 oflag=direct 2>/dev/null && ` +
+	`dd if=/dev/vda of=/dev/null bs=1M iflag=direct 2>/dev/null && echo at $(cut -d' ' -f1 /proc/uptime) s; done; echo measured; poweroff -f`
 
 var uptime = regexp.MustCompile(`at ([0-9.]+) s`)
 
 // throughputs returns the MiB/s of each round in the output of measureDisk.
-func throughputs(console string) (all []float64) {
+func throughputs(b *testing.B, console string) (all []float64) {
 	previous := 0.0
 	for _, m := range uptime.FindAllStringSubmatch(console, -1) {
 		now, _ := strconv.ParseFloat(m[1], 64)
@@ -30,6 +30,9 @@ func throughputs(console string) (all []float64) {
 			all = append(all, 256/(now-previous))
 		}
 		previous = now
+	}
+	if len(all) != 9 {
+		b.Fatalf("the guest did not complete its rounds:\n%s", console)
 	}
 	return all
 }
@@ -46,9 +49,9 @@ func BenchmarkVolumeThroughput(b *testing.B) {
 			task.Volumes = []drivers.Volume{v}
 			f.start(task)
 			f.awaitConsole(task, "\nmeasured")
-			ours = append(ours, throughputs(output(task))...)
+			ours = append(ours, throughputs(b, output(task))...)
 			f.must(f.d.Remove(f.ctx(), task, nil))
-			plain = append(plain, throughputs(f.plainDiskRun(v))...)
+			plain = append(plain, throughputs(b, f.plainDiskRun(v))...)
 		}
 	}
 	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
@@ -58,15 +61,11 @@ func BenchmarkVolumeThroughput(b *testing.B) {
 
 func (f *fixture) plainDiskRun(v drivers.Volume) string {
 	log := filepath.Join(f.TempDir(), "console")
-	cmd := exec.Command("qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-cpu", "max", "-m", "96", "-nodefaults", "-display", "none", "-serial", "file:"+log,
+	cmd := exec.CommandContext(f.ctx(), "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-cpu", "max", "-m", "96", "-nodefaults", "-display", "none", "-serial", "file:"+log,
 		"-kernel", f.g.Kernel, "-initrd", f.g.Initrd, "-append", f.g.Cmdline(measureDisk),
 		"-blockdev", `{"node-name":"d","cache":{"direct":true},`+v.Blockdev[1:], "-device", "virtio-blk-pci,drive=d")
-	f.must(cmd.Start())
-	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
-	var console []byte
-	f.waitUntil("the plain guest to finish", func() bool {
-		console, _ = os.ReadFile(log)
-		return strings.Contains(string(console), "\nmeasured")
-	})
+	f.must(cmd.Run())
+	console, err := os.ReadFile(log)
+	f.must(err)
 	return string(console)
 }
