@@ -12,6 +12,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -84,8 +85,17 @@ func (b *Backend) spec(img storage.Image, snapshot string) string {
 	return strings.TrimSuffix(b.cephPool+"/"+b.name(img)+"@"+snapshot, "@")
 }
 
-// run runs rbd, rados or ceph. The host's ceph.conf is not read, since it may describe another cluster.
+// run runs rbd, rados or ceph, and classifies an error of rbd.
 func (b *Backend) run(ctx context.Context, program string, args ...string) ([]byte, error) {
+	out, err := b.exec(ctx, program, args...)
+	if err != nil && program == "rbd" {
+		err = b.explain(ctx, err)
+	}
+	return out, err
+}
+
+// exec runs a Ceph program. The host's ceph.conf is not read, since it may describe another cluster.
+func (b *Backend) exec(ctx context.Context, program string, args ...string) ([]byte, error) {
 	common := []string{
 		"-c", os.DevNull, "-m", b.monitors, "--name=client." + b.user, "--keyring=" + os.DevNull,
 		"--client_mount_timeout=15", "--rados_mon_op_timeout=15", "--rados_osd_op_timeout=60", "--log_to_stderr=false", "--err_to_stderr=false",
@@ -97,8 +107,14 @@ func (b *Backend) run(ctx context.Context, program string, args ...string) ([]by
 		}
 		common = append(common, "--keyfile="+path)
 	}
-	out, err := storage.Run(ctx, program, append(common, args...)...)
-	return out, b.explain(program, err)
+	return storage.Run(ctx, program, append(common, args...)...)
+}
+
+// keyRejected reports whether a monitor rejects the key. While any monitor address does not answer, a
+// client with a wrong key times out, and only its log has the reason.
+func (b *Backend) keyRejected(ctx context.Context) bool {
+	log, err := b.exec(ctx, "rbd", "--client_mount_timeout=3", "--log_file=/dev/stdout", "--log_to_file=true", "ls", b.cephPool)
+	return err != nil && strings.Contains(string(log), "handle_auth_bad_method")
 }
 
 func writeOnce(path string, data []byte) error {
@@ -112,11 +128,12 @@ func writeOnce(path string, data []byte) error {
 }
 
 // explain classifies an error of rbd, whose exit status is an errno.
-func (b *Backend) explain(program string, err error) error {
-	if err == nil || program != "rbd" {
-		return err
+func (b *Backend) explain(ctx context.Context, err error) error {
+	errno := syscall.Errno(storage.ExitCode(err))
+	if errno == syscall.ETIMEDOUT && b.keyRejected(ctx) {
+		errno, err = syscall.EACCES, errors.New("authentication failed")
 	}
-	switch syscall.Errno(storage.ExitCode(err)) {
+	switch errno {
 	case syscall.ENOENT:
 		return problem.New(problem.NotFound, "", "%w", err)
 	case syscall.EEXIST:
