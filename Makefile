@@ -230,6 +230,7 @@ storage:
 	@hack/unpack $(UNPACKED) ceph-osd ceph-base ceph-mon ceph-osd
 	@hack/unpack $(UNPACKED) ganesha.nfsd nfs-ganesha nfs-ganesha-vfs rpcbind
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
+	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
 
 .PHONY: components
 components:

@@ -91,7 +91,8 @@ func (c *Cluster) launch(ctx context.Context, address string) error {
 	const prepare = `mkdir mon osd; ceph-authtool -C keyring
 		key() { ceph-authtool keyring --gen-key -n "$@"; }
 		key mon. --cap mon 'allow *'
-		key client.admin --cap mon 'allow *' --cap osd 'allow *' --cap mgr 'allow *'
+		key client.admin --cap mon 'allow *' --cap osd 'allow *' --cap mgr 'allow *' --cap mds 'allow *'
+		key mds.a --cap mon 'allow profile mds' --cap osd 'allow *' --cap mds 'allow *'
 		key client.berth --cap mon 'profile rbd' --cap osd 'profile rbd pool=rbd'
 		key osd.0 --cap mon 'allow profile osd' --cap osd 'allow *'
 		monmaptool --create --addv a "[v2:$1]" --fsid "$2" monmap
@@ -121,7 +122,7 @@ func (c *Cluster) launch(ctx context.Context, address string) error {
 func (c *Cluster) configuration(fsid, address string) string {
 	lines := []string{
 		"[global]", "fsid=" + fsid, "mon_host=v2:" + c.Monitor, "public_addr=" + address, "keyring=DIR/keyring", "run_dir=DIR", "crash_dir=DIR",
-		"admin_socket=", "log_file=DIR/$name.log", "mon_cluster_log_file=DIR/cluster.log", "mon_data=DIR/mon", "osd_data=DIR/osd",
+		"admin_socket=", "log_file=DIR/$name.log", "mon_cluster_log_file=DIR/cluster.log", "mon_data=DIR/mon", "osd_data=DIR/osd", "mds_data=DIR",
 		"osd_pool_default_size=1", "osd_pool_default_pg_autoscale_mode=off", "mon_allow_pool_size_one=true", "mon_warn_on_pool_no_redundancy=false",
 		"auth_allow_insecure_global_id_reclaim=false", "osd_crush_chooseleaf_type=0", "mon_data_avail_warn=1", "mon_data_avail_crit=1",
 		"paxos_propose_interval=0.05", "bluestore_block_size=10737418240",
@@ -161,6 +162,22 @@ func (c *Cluster) Run(ctx context.Context, program string, args ...string) (stri
 func (c *Cluster) Access(name string) *berthv1.PoolAccess {
 	spec := &berthv1.RBDPool{Monitors: []string{c.Monitor}, Pool: Pool, User: User, Client: "auto"}
 	return &berthv1.PoolAccess{Name: name, Spec: &berthv1.StoragePool{Rbd: spec}, Credentials: map[string]string{"key": c.Key}}
+}
+
+// StartFilesystem adds a CephFS filesystem, which needs ceph-mds. It returns the key of a new user who
+// can write to it.
+func (c *Cluster) StartFilesystem(ctx context.Context, user string) (key string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	if _, err := c.Run(ctx, "sh", "-ec", `ceph osd pool create meta 8; ceph osd pool create data 8; ceph fs new fs meta data`); err != nil {
+		return "", err
+	}
+	if err := c.spawn("ceph-mds", "a"); err != nil {
+		return "", err
+	}
+	const authorize = `for i in $(seq 300); do ceph mds stat | grep -q up:active && break; sleep 1; done
+		ceph fs authorize fs "$1" / rw >/dev/null; ceph auth get-key "$1"`
+	return c.Run(ctx, "sh", "-ec", authorize, "sh", "client."+user)
 }
 
 // Pause makes the cluster hang until resume is called.

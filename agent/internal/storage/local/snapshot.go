@@ -29,7 +29,7 @@ func (b *Backend) duplicate(ctx context.Context, source storage.Image, s storage
 	}
 	if img.Thick || err != nil {
 		if err = b.reserve(ctx, usage.Used); err == nil {
-			_, err = storage.Run(ctx, "cp", "--sparse=always", "--reflink=never", "--", from, to)
+			err = copySparse(ctx, from, to)
 		}
 	}
 	if err == nil {
@@ -37,6 +37,19 @@ func (b *Backend) duplicate(ctx context.Context, source storage.Image, s storage
 	}
 	if err != nil {
 		_ = os.Remove(to) // an incomplete copy, which would keep the pool full
+	}
+	return err
+}
+
+// copySparse copies a file without allocating its holes and zeros.
+func copySparse(ctx context.Context, from, to string) error {
+	_, err := storage.Run(ctx, "cp", "--sparse=always", "--reflink=never", "--", from, to)
+	if storage.ExitCode(err) <= 0 {
+		return err
+	}
+	// cp fails if it cannot seek to the next data, as on CIFS with Samba 4.17. dd reads the holes too.
+	if err = os.WriteFile(to, nil, 0o600); err == nil {
+		_, err = storage.Run(ctx, "dd", "if="+from, "of="+to, "bs=64K", "conv=sparse", "status=none")
 	}
 	return err
 }

@@ -36,22 +36,80 @@ func TestGuestPool(t *testing.T) {
 	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true}, suite.Full)
 }
 
-func TestKernelRBD(t *testing.T) {
+// enter runs the test on a simulated host, as netnstest.Enter does. It skips the test if a program is missing.
+func enter(t *testing.T, programs ...string) bool {
 	suite.Full(t)
-	if err := cephtest.Available(); err != nil {
-		t.Skip(err)
+	if err := storage.Need(programs...); err != nil {
+		t.Skipf("%v: run BERTH_TEST_FULL=1 make storage", err)
 	}
-	if !netnstest.Enter(t) {
-		return
-	}
+	return netnstest.Enter(t)
+}
+
+// cephCrypto holds the modules that the kernel's Ceph clients load on demand.
+var cephCrypto = []string{"cbc", "aesni_intel", "gcm", "ctr", "ghash_generic", "hmac", "sha256_generic"}
+
+func startCeph(t *testing.T) *cephtest.Cluster {
 	ceph, err := cephtest.Launch(t.Context(), t.TempDir(), netnstest.Address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer ceph.Stop()
-	access := ceph.Access("fast")
+	t.Cleanup(ceph.Stop)
+	return ceph
+}
+
+func TestKernelRBD(t *testing.T) {
+	if !enter(t, "rbd", "ceph-osd") {
+		return
+	}
+	access := startCeph(t).Access("fast")
 	access.Spec.Rbd.Client = "kernel"
-	inGuest(t, access, "Filesystem", "rbd", "cbc", "aesni_intel", "gcm", "ctr", "ghash_generic", "hmac", "sha256_generic")
+	inGuest(t, access, "Filesystem|Fence", append(cephCrypto, "rbd")...)
+}
+
+func TestKernelCephFS(t *testing.T) {
+	if !enter(t, "ceph", "ceph-osd", "ceph-mds") {
+		return
+	}
+	ceph := startCeph(t)
+	key, err := ceph.StartFilesystem(t.Context(), "files")
+	if err != nil {
+		t.Fatal(err)
+	}
+	access := filesystemPool("cephfs", ceph.Monitor+":/", "ms_mode=prefer-crc", "noshare")
+	access.Credentials = map[string]string{"user": "files", "key": key}
+	inGuest(t, access, sharedCases, append(cephCrypto, "ceph")...)
+}
+
+// sharedCases are the cases for a network filesystem. The nodes of a fence run in one guest, so each
+// pool has the option that gives every mount its own caches.
+const sharedCases = "Filesystem|Snapshots|Fence"
+
+// treeOf returns the root of the tree in which a program is installed or unpacked, and a setting for
+// the libraries there.
+func treeOf(program string) (root, libraries string) {
+	path, _ := exec.LookPath(program)
+	root = filepath.Join(filepath.Dir(path), "../..")
+	var dirs []string
+	for _, pattern := range []string{"", "/ganesha", "/*-linux-gnu", "/*-linux-gnu/samba"} {
+		found, _ := filepath.Glob(root + "/usr/lib" + pattern)
+		dirs = append(dirs, found...)
+	}
+	return root, "LD_LIBRARY_PATH=" + strings.Join(dirs, ":")
+}
+
+// serve starts a daemon, and waits until the file ready exists and contains text.
+func serve(t *testing.T, name, ready, text string, line ...string) {
+	d := storage.Daemon("/run/test-" + name)
+	t.Cleanup(func() { _ = d.Stop(context.Background(), time.Second) })
+	var content []byte
+	err := d.Start(t.Context(), "/run", time.Minute, func() bool {
+		_, err := os.Stat(ready)
+		content, _ = os.ReadFile(ready)
+		return err == nil && strings.Contains(string(content), text)
+	}, line...)
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", name, err, content)
+	}
 }
 
 const ganeshaConfig = `
@@ -62,39 +120,57 @@ EXPORT { Export_Id = 1; Path = "%s"; Pseudo = /export; Access_Type = RW; Squash 
 `
 
 func TestKernelNFS(t *testing.T) {
-	suite.Full(t)
-	ganesha, err := exec.LookPath("ganesha.nfsd")
-	if err != nil {
-		t.Skip("ganesha.nfsd is not in PATH: run make storage")
-	}
-	if !netnstest.Enter(t) {
+	if !enter(t, "ganesha.nfsd", "rpcbind") {
 		return
 	}
-	root := filepath.Join(filepath.Dir(ganesha), "../..")
+	root, libraries := treeOf("ganesha.nfsd")
 	plugin, _ := filepath.Glob(root + "/usr/lib/*/ganesha/libfsalvfs.so")
-	export := t.TempDir()
-	if len(plugin) == 0 || os.WriteFile("/run/ganesha.conf", fmt.Appendf(nil, ganeshaConfig, filepath.Dir(plugin[0]), export), 0o600) != nil {
+	if len(plugin) == 0 || os.WriteFile("/run/ganesha.conf", fmt.Appendf(nil, ganeshaConfig, filepath.Dir(plugin[0]), markedDir(t)), 0o600) != nil {
 		t.Skip("needs nfs-ganesha-vfs")
 	}
 	netnstest.Shell(t, `mkdir /run/rpcbind /run/recovery; (cat /etc/passwd; echo _rpc:x:0:0::/run/rpcbind:/bin/false) >/run/passwd; mount --bind /run/passwd /etc/passwd`)
-	start := func(name string, ready func() bool, line ...string) {
-		d := storage.Daemon("/run/test-" + name)
-		t.Cleanup(func() { d.Stop(context.Background(), 0) })
-		if err := d.Start(t.Context(), "/run", time.Minute, ready, line...); err != nil {
-			log, _ := os.ReadFile("/run/ganesha.log")
-			t.Fatalf("%s: %v\n%s", name, err, log)
-		}
-	}
-	start("rpcbind", func() bool { _, err := os.Stat("/run/rpcbind.sock"); return err == nil }, root+"/sbin/rpcbind", "-f")
-	start("ganesha", func() bool {
-		log, _ := os.ReadFile("/run/ganesha.log")
-		return strings.Contains(string(log), "SERVER INITIALIZED")
-	}, "env", "LD_LIBRARY_PATH="+root+"/usr/lib/ganesha:"+root+"/usr/lib:"+filepath.Dir(filepath.Dir(plugin[0])), ganesha, "-F", "-f", "/run/ganesha.conf", "-L", "/run/ganesha.log", "-p", "/run/ganesha.pid")
+	serve(t, "rpcbind", "/run/rpcbind.sock", "", "rpcbind", "-f")
+	serve(t, "ganesha", "/run/ganesha.log", "SERVER INITIALIZED",
+		"env", libraries, "ganesha.nfsd", "-F", "-f", "/run/ganesha.conf", "-L", "/run/ganesha.log", "-p", "/run/ganesha.pid")
 	source, modules := netnstest.Address+":/export", []string{"nfsv3", "nfsv4"}
-	t.Run("4.1", func(t *testing.T) { inGuest(t, filesystemPool("nfs", source), "Filesystem", modules...) })
+	t.Run("4.1", func(t *testing.T) { inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases, modules...) })
 	t.Run("3", func(t *testing.T) {
-		inGuest(t, filesystemPool("nfs", source, "vers=3", "port=2049", "mountport=20048", "mountproto=tcp"), "Filesystem", modules...)
+		inGuest(t, filesystemPool("nfs", source, "nosharecache", "vers=3", "port=2049", "mountport=20048", "mountproto=tcp"), sharedCases, modules...)
 	})
+}
+
+const sambaConfig = `
+[global]
+server role = standalone server
+smb ports = 445
+load printers = no
+log file = /run/samba/log
+passdb backend = smbpasswd:/run/samba/passwords
+private dir = /run/samba
+lock directory = /run/samba
+state directory = /run/samba
+cache directory = /run/samba
+pid directory = /run/samba
+ncalrpc dir = /run/samba/rpc
+[export]
+path = %s
+read only = no
+`
+
+func TestKernelCIFS(t *testing.T) {
+	if !enter(t, "smbd", "smbpasswd") {
+		return
+	}
+	const password = "with, a comma"
+	_, libraries := treeOf("smbd")
+	if err := os.WriteFile("/run/smb.conf", fmt.Appendf(nil, sambaConfig, markedDir(t)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	netnstest.Shell(t, fmt.Sprintf(`mkdir /run/samba; printf '%%s\n' %[1]q %[1]q | env %q smbpasswd -c /run/smb.conf -s -a root`, password, libraries))
+	serve(t, "samba", "/proc/net/tcp", ":01BD ", "env", libraries, "smbd", "-F", "--no-process-group", "-s", "/run/smb.conf", "-l", "/run/samba") // port 445
+	access := filesystemPool("cifs", "//"+netnstest.Address+"/export", "nosharesock")
+	access.Credentials = map[string]string{"user": "root", "password": password}
+	inGuest(t, access, sharedCases+"|Image", "cifs", "nls_utf8", "md5", "cmac", "ccm", "gcm", "ctr", "ghash_generic", "ecb", "aesni_intel", "sha256_generic", "sha512_generic")
 }
 
 func TestKernelCrypt(t *testing.T) {

@@ -9,12 +9,14 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
 const (
 	kernelDevices = "/sys/bus/rbd/devices"
-	// mappingFile, in Use.Dir, records that the kernel may have mapped the image.
+	// mappingFile, in Use.Dir, records that the kernel may have mapped the image. It holds the device's
+	// path once that is known.
 	mappingFile = "rbd-mapping"
 )
 
@@ -67,7 +69,8 @@ func (b *Backend) mapImage(ctx context.Context, img storage.Image, use storage.U
 	for _, options := range []string{"noshare,noudev,ms_mode=prefer-crc", "noshare,noudev"} { // ms_mode needs Linux 5.11
 		out, err := b.run(ctx, "rbd", "device", "map", "--options="+options, b.spec(img, ""))
 		if err == nil {
-			return storage.Device{Path: strings.TrimSpace(string(out))}, nil
+			path := strings.TrimSpace(string(out))
+			return storage.Device{Path: path}, atomicfile.Write(filepath.Join(use.Dir, mappingFile), []byte(path), 0o600, atomicfile.NoSync)
 		}
 		failures = errors.Join(failures, err)
 	}
@@ -76,11 +79,15 @@ func (b *Backend) mapImage(ctx context.Context, img storage.Image, use storage.U
 
 // Detach implements storage.Backend. It needs no contact with the cluster.
 func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use) error {
-	if _, err := os.Stat(filepath.Join(use.Dir, mappingFile)); err != nil {
+	mapped, err := os.ReadFile(filepath.Join(use.Dir, mappingFile))
+	if err != nil {
 		return nil
 	}
 	devices, _ := os.ReadDir(kernelDevices)
 	for _, d := range devices {
+		if len(mapped) > 0 && string(mapped) != "/dev/rbd"+d.Name() {
+			continue // another agent on this kernel may have mapped the same image
+		}
 		attribute := func(name string) string {
 			value, _ := os.ReadFile(filepath.Join(kernelDevices, d.Name(), name))
 			return strings.TrimSpace(string(value))

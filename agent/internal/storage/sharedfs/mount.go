@@ -121,11 +121,13 @@ func (b *Backend) mountArguments(ctx context.Context) (kind, source string, opti
 	if !found || host == "" {
 		return "", "", nil, problem.New(problem.Invalid, "filesystem.source", "invalid source %q", source).WithRemedy(`use "HOST:/PATH", or "//HOST/SHARE" for CIFS`)
 	}
-	var address string
-	if kind != "cephfs" {
-		if address, err = resolve(ctx, host); err != nil {
-			return "", "", nil, err
-		}
+	lookup := resolve
+	if kind == "cephfs" {
+		lookup = resolveMonitors
+	}
+	address, err := lookup(ctx, host)
+	if err != nil {
+		return "", "", nil, err
 	}
 	credentials := map[string]string{} // mount option by item
 	switch kind {
@@ -137,9 +139,11 @@ func (b *Backend) mountArguments(ctx context.Context) (kind, source string, opti
 		}
 		options = append(options, "addr="+address)
 	case "cifs":
-		options, credentials = append(options, "ip="+address), map[string]string{"user": "username", "password": "password", "domain": "domain"}
+		// SMB's byte-range locks are mandatory, so QEMU's own would block its writes to the first sector.
+		options, credentials = append(options, "nobrl", "ip="+address), map[string]string{"user": "username", "password": "password", "domain": "domain"}
 	case "cephfs":
-		kind, credentials = "ceph", map[string]string{"user": "name", "key": "secret"}
+		kind, source = "ceph", address+strings.TrimPrefix(source, host)
+		credentials = map[string]string{"user": "name", "key": "secret"}
 	default:
 		return "", "", nil, problem.New(problem.Unsupported, "filesystem.type", "unknown filesystem type %q", kind)
 	}
@@ -160,6 +164,28 @@ func resolve(ctx context.Context, host string) (string, error) {
 		return "", problem.New(problem.Unavailable, "", "cannot resolve the file server: %w", err)
 	}
 	return addresses[0], nil
+}
+
+// resolveMonitors replaces the names in a list of HOST or HOST:PORT with addresses, since the kernel
+// cannot resolve names without a helper program. It leaves out unresolvable monitors if others remain.
+func resolveMonitors(ctx context.Context, list string) (string, error) {
+	var monitors []string
+	var failure error
+	for monitor := range strings.SplitSeq(list, ",") {
+		host, port, err := net.SplitHostPort(monitor)
+		if err != nil {
+			host = monitor
+		}
+		if address, err := resolve(ctx, host); err != nil {
+			failure = err
+		} else {
+			monitors = append(monitors, strings.TrimSuffix(net.JoinHostPort(address, port), ":"))
+		}
+	}
+	if len(monitors) == 0 {
+		return "", failure
+	}
+	return strings.Join(monitors, ","), nil
 }
 
 // term returns the lease term. The marker file sets it, and is optional if Berth mounts the filesystem.

@@ -28,7 +28,7 @@ func openDevice(path string, directIO bool) (*os.File, error) {
 	}
 	defer control.Close()
 	config := unix.LoopConfig{Fd: uint32(backing), Size: 512, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
-	if directIO {
+	if directIO && !onCIFS(backing) {
 		config.Info.Flags |= unix.LO_FLAGS_DIRECT_IO
 	}
 	for range 100 {
@@ -53,6 +53,13 @@ func openDevice(path string, directIO bool) (*os.File, error) {
 		}
 	}
 	return nil, errors.New("other processes keep taking the free loop devices")
+}
+
+// onCIFS reports whether a file is on CIFS. The kernel accepts a loop device with direct I/O there, and
+// then fails its requests.
+func onCIFS(fd int) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(fd, &st) == nil && (uint32(st.Type) == unix.SMB2_SUPER_MAGIC || uint32(st.Type) == unix.CIFS_SUPER_MAGIC)
 }
 
 // loopOf returns the loop device of a file, or "".

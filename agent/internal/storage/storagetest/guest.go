@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers/qemu/guest"
 )
 
@@ -54,8 +55,8 @@ func InGuest(t *testing.T, pattern string, modules []string, env ...string) {
 		"-kernel", g.Kernel, "-initrd", g.Initrd,
 		"-append", "no_timer_check panic=-1 "+g.Cmdline("sh /test.sh && echo GUEST TESTS PASSED || dmesg | tail", "poweroff -f"))
 	var console strings.Builder
-	cmd.Stdout, cmd.Stderr = io.MultiWriter(&console, t.Output()), t.Output()
-	if err := cmd.Run(); err != nil || !strings.Contains(console.String(), "\nGUEST TESTS PASSED") || strings.Contains(console.String(), "--- SKIP") || !strings.Contains(console.String(), "--- PASS") {
+	cmd.Stdout = io.MultiWriter(&console, t.Output())
+	if err := storage.Wait(ctx, cmd); err != nil || !strings.Contains(console.String(), "\nGUEST TESTS PASSED") || strings.Contains(console.String(), "--- SKIP") || !strings.Contains(console.String(), "--- PASS") {
 		t.Fatalf("the tests in the guest did not pass (QEMU: %v)", err)
 	}
 }
