@@ -77,6 +77,13 @@ func TestCloudFaults(t *testing.T) {
 	}
 }
 
+// TestBalancerFailover moves the addresses of load balancers between the hosts of a lab.
+func TestBalancerFailover(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, append(labPrograms, "haproxy", "wrk", "iptables")...)
+	runLabScript(t, "testdata/cloud/balancer_failover.sh")
+}
+
 // TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch and Geneve. The guest
 // reads OVN and its libraries from the host.
 func TestKernelDatapathGuest(t *testing.T) {

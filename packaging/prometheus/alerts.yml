@@ -97,6 +97,27 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
 
+      - alert: BerthLoadBalancerDown
+        expr: berth_job_instances_ready{workload=~"berth-lb-.+"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Job {{ $labels.namespace }}/{{ $labels.workload }} of a load balancer has no ready replica.
+
+      - alert: BerthLoadBalancerDegraded
+        expr: 0 < berth_job_instances_ready{workload=~"berth-lb-.+"} < berth_job_instances_desired
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Job {{ $labels.namespace }}/{{ $labels.workload }} of a load balancer lacks a replica.
+
+      - alert: BerthLoadBalancerNotReady
+        expr: berth_resources{kind="load_balancer", ready="false"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} load balancers are not ready. Run berth get load_balancer -A.'
+
       - alert: BerthCertificateProblem
         expr: berth_certificate_problem == 1
         for: 1h

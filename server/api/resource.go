@@ -139,7 +139,7 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	resp := &berthv1.SetResourceResponse{Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec())}
 	if ref.GetKind() == resource.LoadBalancer.Name && !resp.GetUnchanged() {
 		r := &berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Spec: set.GetSpec(), Status: stored.GetStatus(), ByTenant: set.GetByTenant()}
-		if err := balancer.Admit(view, r, resource.LoadBalancer.Spec(r)); err != nil {
+		if err := balancer.Admit(view, r, planned); err != nil {
 			return nil, err
 		}
 	}

@@ -91,7 +91,11 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 	if ns := h.def.About().Ref(c.Namespace, c.Name).GetNamespace(); p.creates(ID{Kind: "namespace", Name: ns}) {
 		q.Planned = append(q.Planned, &berthv1.ResourceRef{Kind: "namespace", Name: ns})
 	}
-	for _, id := range c.references() {
+	ids := c.references()
+	if c.Kind == resource.LoadBalancer.Name { // it uses this pool without naming it
+		ids = append(ids, ID{Kind: resource.AddressPool.Name, Name: resource.DefaultAddressPool})
+	}
+	for _, id := range ids {
 		if p.creates(id) {
 			q.Planned = append(q.Planned, resource.Lookup(id.Kind).About().Ref(id.Namespace, id.Name))
 		}

@@ -32,9 +32,10 @@ const (
 // both are empty, on its nodes' addresses.
 type placement struct{ network, pool string }
 
-// Admit refuses a spec that the controller would not run. r has only a name, a status and ByTenant.
-// A load balancer whose network is not known yet passes, and the controller checks it later.
-func Admit(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer) error {
+// Admit refuses a spec that the controller would not run. planned is as in SetResourceRequest.
+// A load balancer whose network or pool is not known yet passes, and the controller checks it later.
+func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error {
+	spec := resource.LoadBalancer.Spec(r)
 	for _, l := range spec.GetListeners() {
 		for _, host := range resource.RoutedHosts(l) {
 			// The list changes with Berth's version, so the FSM cannot use it.
@@ -44,6 +45,9 @@ func Admit(view *state.View, r *berthv1.Resource, spec *berthv1.LoadBalancer) er
 					WithRemedy("use a domain of your own")
 			}
 		}
+	}
+	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool { return ref.GetKind() == resource.AddressPool.Name }) {
+		return nil
 	}
 	b := load(view, r, spec)
 	known := slices.ContainsFunc(b.services, func(s service) bool { return s.declared })
