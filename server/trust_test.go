@@ -166,6 +166,7 @@ func TestNodeIsLimitedToItsAllocations(t *testing.T) {
 	s.want(errorOf(orPanic(rpc.FetchDisk(s.ctx, &berthv1.FetchDiskRequest{NodeId: owner.id, AllocId: alloc})).Recv()), wrongNode)
 	s.want(errorOf(rpc.AnnounceRestart(s.ctx, &berthv1.AnnounceRestartRequest{NodeId: owner.id})), wrongNode)
 	s.want(errorOf(rpc.SignChassis(s.ctx, &berthv1.SignChassisRequest{NodeId: owner.id})), wrongNode)
+	s.want(errorOf(orPanic(rpc.DrainAlloc(s.ctx, &berthv1.DrainAllocRequest{NodeId: owner.id, AllocId: alloc})).Recv()), wrongNode)
 	migration := orPanic(rpc.TakeOver(s.ctx))
 	_ = migration.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_TakeOver{TakeOver: &berthv1.TakeOverRequest{NodeId: owner.id, AllocId: alloc}}})
 	s.want(errorOf(migration.Recv()), wrongNode)

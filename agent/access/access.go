@@ -40,6 +40,7 @@ type Server struct {
 	log     *slog.Logger
 
 	conductor Conductor
+	balancers Balancers
 
 	networks   Networks
 	capturesMu sync.Mutex
@@ -135,6 +136,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.serveMetal(ctx, o.Machine, out, in)
 	case *berthv1.StreamOrder_CapturePackets:
 		return s.capturePackets(ctx, o.CapturePackets, out)
+	case *berthv1.StreamOrder_Drain:
+		return s.drain(ctx, o.Drain)
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}

@@ -132,7 +132,7 @@ func (m *Manager) Restart(prefix, name string) error {
 		return problem.New(problem.Conflict, a.id, "the allocation has terminated and cannot be restarted")
 	}
 	for _, t := range ts {
-		t.updateAndWake(func() { t.restart = "requested by a user" })
+		t.updateAndWake(func() { t.restart = reasonUserRestart })
 	}
 	return nil
 }

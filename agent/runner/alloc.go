@@ -31,6 +31,7 @@ type alloc struct {
 	stopReason string
 	// interrupted is the stopReason that cut a main task short. Unlike stopReason, it is stored.
 	interrupted string
+	drain       drainState
 	monitor     monitor
 	status      berthv1.Alloc_Status
 	statusSince time.Time // time of the last status change

@@ -28,6 +28,7 @@ func (a *alloc) stop(reason string, graceful bool) {
 	} else if !graceful {
 		a.monitor.stopAt = now
 	}
+	a.limitDrain(graceful, now)
 	a.syncChecks()
 	if a.monitor.active && a.monitor.hasServices {
 		a.reportIfChanged(true)

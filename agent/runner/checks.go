@@ -198,7 +198,7 @@ func (a *alloc) onCheckResult(key checkKey, rc *runningCheck, s health.State) {
 
 // snapshot returns the inputs of readiness and health. It is called with mu held.
 func (a *alloc) snapshot() groupSnapshot {
-	c := groupSnapshot{stopping: a.stopReason, group: a.members(), checks: make(map[checkKey]health.State, len(a.monitor.checks))}
+	c := groupSnapshot{stopping: a.stopReason, restarting: a.restartingTask(), group: a.members(), checks: make(map[checkKey]health.State, len(a.monitor.checks))}
 	for key, rc := range a.monitor.checks {
 		c.checks[key] = rc.state
 	}

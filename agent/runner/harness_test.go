@@ -25,6 +25,7 @@ import (
 
 // node is an agent's disk and host, which survive agent restarts.
 type node struct {
+	drainer func() Drainer
 	address atomic.Value // replaces the node's address
 
 	t        *testing.T
@@ -74,7 +75,8 @@ func (n *node) load() {
 	n.driver = &recorder{Driver: mock.New(n.host), pids: map[string][]int{}, last: map[string]*drivers.Task{}}
 	n.catalog = discovery.New()
 	n.m = New(Config{
-		Store: st, Layout: Layout{Data: n.dir, Secrets: n.dir + "/run/node/secrets"}, Reporter: n.reports, Log: log, Rebooted: n.rebooted,
+		Drainer: n.drainer,
+		Store:   st, Layout: Layout{Data: n.dir, Secrets: n.dir + "/run/node/secrets"}, Reporter: n.reports, Log: log, Rebooted: n.rebooted,
 		Driver: func(name string) drivers.Driver {
 			switch name {
 			case "mock":

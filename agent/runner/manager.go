@@ -52,6 +52,8 @@ type Config struct {
 	ReportDisks func([]*berthv1.RetainedDisk)
 	// TakeOver opens the migration control stream to the agent of an allocation's predecessor.
 	TakeOver func(ctx context.Context, allocID string) (Talk, error)
+	// Drainer returns the client that drains allocations. It may be nil.
+	Drainer func() Drainer
 	// Catalog provides services and variables. It may be nil.
 	Catalog *discovery.Catalog
 	// Hooks run after the directories exist, and before artifacts and templates.

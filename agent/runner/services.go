@@ -150,9 +150,10 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 
 // groupSnapshot is the state of an allocation's tasks and checks at one moment.
 type groupSnapshot struct {
-	stopping string // reason for stopping, or empty
-	group    []member
-	checks   map[checkKey]health.State
+	stopping   string // reason for stopping, or empty
+	restarting string // a task that load balancers have released for a restart, or empty
+	group      []member
+	checks     map[checkKey]health.State
 }
 
 // instances returns copies of the offered instances with their current readiness. It is pure.
@@ -201,6 +202,9 @@ func notReadyReason(def *berthv1.Service, inst *berthv1.ServiceInstance, c group
 		if reason := formatCondition(m.state); reason != "" && m.role == roleMain {
 			return reason
 		}
+	}
+	if c.restarting != "" {
+		return fmt.Sprintf("task %q is restarting", c.restarting)
 	}
 	for i, check := range def.GetChecks() {
 		st := inst.GetChecks()[i]

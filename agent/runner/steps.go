@@ -282,6 +282,9 @@ func (t *task) doStop(ctx context.Context) error {
 		t.retry(ctx, "stop", err)
 		return nil
 	}
+	if !t.drain(ctx) {
+		return nil
+	}
 	dt, _ := t.build()
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {
 		t.mu.Lock()

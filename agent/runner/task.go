@@ -27,6 +27,7 @@ type task struct {
 	unsaved      bool      // rec is newer than what is stored
 	attached     bool      // the driver has started or recovered the task in this agent process
 	stopped      bool      // the driver has stopped the task, and its exit has not been read yet
+	drained      bool      // load balancers have released the current run
 	cpuWaitStart time.Time // when the task began to wait for its CPUs, or zero
 	panics       int       // steps that have panicked
 	retryState

@@ -87,7 +87,7 @@ func (t *task) recordExit(exit *drivers.Exit, kind string) {
 	t.rec.Phase, t.rec.Exit = store.Exited, exit
 	e := t.event(kind, formatExit(exit))
 	e.ExitCode, e.Signal, e.OomKilled = int32(exit.Code), uint32(exit.Signal), exit.OOMKilled
-	t.attached, t.stopped = false, false
+	t.attached, t.stopped, t.drained, t.rec.DrainUntil = false, false, false, time.Time{}
 	t.unwatchCondition()
 	t.rec.State.Condition, t.rec.State.Guest, t.rec.State.Stays = "", nil, nil
 	t.rec.State.Standby, t.standby = nil, standbyState{}

@@ -21,6 +21,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -122,7 +123,8 @@ type Client struct {
 
 	instanceID  string // distinguishes this process from others with the same node id
 	nodeChanged chan struct{}
-	lastServer  string // address that Run dialled last
+	lastServer  string      // address that Run dialled last
+	drainAllocs atomic.Bool // as in the latest Welcome
 
 	mu          sync.Mutex
 	revision    uint64    // revision of the current assignments

@@ -174,6 +174,7 @@ func (s *session) handleWelcome(w *berthv1.Welcome) error {
 		}
 	}
 	s.c.updateServers(w.GetServers())
+	s.c.drainAllocs.Store(w.GetDrainAllocs())
 	if u := s.c.cfg.Usage; u != nil {
 		u.SetPeriod(w.GetUsagePeriod().AsDuration())
 	}
@@ -347,16 +348,19 @@ func (s *session) handleAck(ack *berthv1.ReportAck) {
 
 // openStream serves a stream concurrently with the session.
 func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
-	busy := false
-	select {
-	case s.slots <- struct{}{}:
-	default:
-		busy = true
+	// Drains take no slot, so that users' streams cannot make a stopping instance lose requests.
+	limited, busy := order.GetDrain() == nil, false
+	if limited {
+		select {
+		case s.slots <- struct{}{}:
+		default:
+			busy = true
+		}
 	}
 	s.wg.Go(func() {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if !busy {
+		if limited && !busy {
 			defer func() { <-s.slots }()
 		}
 		stream, err := s.rpc.Stream(ctx)

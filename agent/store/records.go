@@ -74,6 +74,8 @@ type Task struct {
 	// determine the remaining shutdown_delay.
 	GroupStop time.Time `json:"group_stop,omitzero"`
 	Stop      time.Time `json:"stop,omitzero"`
+	// DrainUntil is when the wait for load balancers ends at the latest, or zero.
+	DrainUntil time.Time `json:"drain_until,omitzero"`
 	// GiveUp is the reason not to restart the task, regardless of its policy.
 	GiveUp string `json:"give_up,omitempty"`
 	// Interrupted is the reason for which the allocation was stopped before this main task had exited.

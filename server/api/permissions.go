@@ -224,6 +224,7 @@ var permissions = map[string]rule{
 	"AgentService/AnnounceRestart": peerOnly(identity.Node),
 	"AgentService/FetchImage":      peerOnly(identity.Node),
 	"AgentService/SignChassis":     peerOnly(identity.Node),
+	"AgentService/DrainAlloc":      peerOnly(identity.Node),
 	"AgentService/OpenPool":        peerOnly(identity.Node),
 	"AgentService/OpenVolume":      peerOnly(identity.Node),
 	"AgentService/CloseVolume":     peerOnly(identity.Node),

@@ -25,17 +25,19 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 	var all []allocUpdate
 	var pace pacer
 	bypass := batchLimiter{limit: 100, period: 100 * time.Millisecond}
+	d.updateBalancing()
 	for {
 		// Wake on every change. Otherwise unrelated changes, such as 100,000 node registrations,
 		// could overrun the history and force a full resend to every agent.
 		watch := d.cfg.Store.Watch(state.Topic{Table: state.TableAny})
-		ok := true
+		ok, balancers := true, false
 		for more := true; ok && more; {
 			before := seen
 			all = all[:0]
 			var resources []resourceChange
 			ok = d.cfg.Store.EachChange(seen, feedBatch, func(c *state.Change) {
 				seen, all, resources = c.Revision, appendUpdate(all, c), appendResourceChange(resources, c)
+				balancers = balancers || changesBalancers(c)
 			})
 			if panics.Catch(d.log, panics.Session, func() {
 				for _, c := range resources {
@@ -52,6 +54,9 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 			for _, s := range d.allSessions() {
 				s.markAll()
 			}
+		}
+		if !ok || balancers {
+			d.updateBalancing()
 		}
 		err := waitFor(ctx, watch.C, pace.wake(time.Now()))
 		watch.Close()

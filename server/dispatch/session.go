@@ -51,8 +51,9 @@ type session struct {
 	resourceRevision               uint64 // revision of the last complete resources
 
 	// Only the receiver uses these.
-	follower *follower     // nil if the agent watches no topics
-	period   time.Duration // heartbeat interval last sent to the agent
+	follower    *follower     // nil if the agent watches no topics
+	period      time.Duration // heartbeat interval last sent to the agent
+	drainAllocs bool          // as last sent in a Welcome
 }
 
 type jobVersion struct {
@@ -87,7 +88,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, done: ctx.Done(),
 		clusterID: clusterID, instanceID: hello.GetInstanceId(), protocol: protocol, wantsResources: hello.GetWantsResources(),
 		complete: true, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
-		period: d.heartbeatInterval(),
+		period: d.heartbeatInterval(), drainAllocs: d.balancing.Load(),
 	}
 	_, s.certified = callingNode(ctx)
 	early, err := s.confirmCluster(hello, stream)
@@ -153,6 +154,7 @@ func (s *session) welcome() *berthv1.ServerMessage {
 		Protocol:        s.protocol,
 		HeartbeatPeriod: durationpb.New(s.period),
 		UsagePeriod:     s.server.usagePeriod(s.period),
+		DrainAllocs:     s.drainAllocs,
 		Servers:         s.server.cfg.Cluster.Servers(),
 	}}}
 }
@@ -163,6 +165,14 @@ func (s *session) updateHeartbeatInterval() {
 	period := time.Duration(s.server.period.Load())
 	if period > s.period*5/4 || period < s.period*4/5 && period > 0 {
 		s.period = period
+		s.enqueue(s.welcome())
+	}
+}
+
+// updateDrainAllocs tells the agent that the cluster has got its first load balancer, or lost its last.
+func (s *session) updateDrainAllocs() {
+	if balancing := s.server.balancing.Load(); balancing != s.drainAllocs {
+		s.drainAllocs = balancing
 		s.enqueue(s.welcome())
 	}
 }
@@ -199,6 +209,7 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 			}
 			s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: ack}})
 			s.updateHeartbeatInterval()
+			s.updateDrainAllocs()
 		case *berthv1.AgentMessage_Report: // encoded in several parts
 			if whole, err := proto.Marshal(body.Report); err == nil {
 				s.report(whole, mem.SliceBuffer(whole))

@@ -198,12 +198,22 @@ func (m *Manager) start(t *hook.Task, name string, running bool) (*replica, erro
 // Drain takes an allocation's instances out of the node's replicas. It returns when they have no request
 // left, or the drain timeout of their routes has passed.
 func (m *Manager) Drain(ctx context.Context, allocID string) error {
+	return m.drain(ctx, allocID, false)
+}
+
+// Withdraw is like Drain, and also waits until discovery shows the instances as not ready. An instance
+// that restarts in place afterwards therefore returns as soon as it is ready.
+func (m *Manager) Withdraw(ctx context.Context, allocID string) error {
+	return m.drain(ctx, allocID, true)
+}
+
+func (m *Manager) drain(ctx context.Context, allocID string, confirm bool) error {
 	m.mu.Lock()
 	replicas := slices.Collect(maps.Values(m.replicas))
 	m.mu.Unlock()
 	drains := make([]*drain, len(replicas))
 	for i, r := range replicas {
-		drains[i] = &drain{allocID: allocID, done: make(chan struct{})}
+		drains[i] = &drain{allocID: allocID, confirm: confirm, done: make(chan struct{})}
 		select {
 		case r.drainRequests <- drains[i]:
 		case <-r.done:

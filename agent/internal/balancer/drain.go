@@ -20,6 +20,7 @@ const drainMemory = 30 * time.Second
 // drain takes one allocation out of a replica.
 type drain struct {
 	allocID string
+	confirm bool // wait until offered is empty
 	done    chan struct{}
 
 	deadline time.Time
@@ -105,7 +106,8 @@ func (r *replica) checkDrains(ctx context.Context) {
 	err := r.sample(ctx)
 	down := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
 	for _, d := range r.drains {
-		if !d.finished && (down || err == nil && !r.uses(d.allocID) || time.Now().After(d.deadline)) {
+		confirmed := !d.confirm || len(d.offered) == 0
+		if !d.finished && (down || err == nil && confirmed && !r.uses(d.allocID) || time.Now().After(d.deadline)) {
 			d.finished = true
 			close(d.done)
 		}

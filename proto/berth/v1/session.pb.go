@@ -25,6 +25,129 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type DrainAllocRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	AllocId       string                 `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainAllocRequest) Reset() {
+	*x = DrainAllocRequest{}
+	mi := &file_berth_v1_session_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainAllocRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainAllocRequest) ProtoMessage() {}
+
+func (x *DrainAllocRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainAllocRequest.ProtoReflect.Descriptor instead.
+func (*DrainAllocRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *DrainAllocRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *DrainAllocRequest) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
+type DrainAllocResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the first message: what the server waits for, such as "load_balancer/www", and for how long at most.
+	Resources []string             `protobuf:"bytes,1,rep,name=resources,proto3" json:"resources,omitempty"`
+	Timeout   *durationpb.Duration `protobuf:"bytes,2,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// Set in the last message.
+	Done bool `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	// In the last message: the names of the nodes whose replicas have not confirmed.
+	UnconfirmedNodes []string `protobuf:"bytes,4,rep,name=unconfirmed_nodes,json=unconfirmedNodes,proto3" json:"unconfirmed_nodes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *DrainAllocResponse) Reset() {
+	*x = DrainAllocResponse{}
+	mi := &file_berth_v1_session_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainAllocResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainAllocResponse) ProtoMessage() {}
+
+func (x *DrainAllocResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainAllocResponse.ProtoReflect.Descriptor instead.
+func (*DrainAllocResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DrainAllocResponse) GetResources() []string {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+func (x *DrainAllocResponse) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *DrainAllocResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *DrainAllocResponse) GetUnconfirmedNodes() []string {
+	if x != nil {
+		return x.UnconfirmedNodes
+	}
+	return nil
+}
+
 type AnnounceRestartRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -34,7 +157,7 @@ type AnnounceRestartRequest struct {
 
 func (x *AnnounceRestartRequest) Reset() {
 	*x = AnnounceRestartRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[0]
+	mi := &file_berth_v1_session_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -46,7 +169,7 @@ func (x *AnnounceRestartRequest) String() string {
 func (*AnnounceRestartRequest) ProtoMessage() {}
 
 func (x *AnnounceRestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[0]
+	mi := &file_berth_v1_session_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -59,7 +182,7 @@ func (x *AnnounceRestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceRestartRequest.ProtoReflect.Descriptor instead.
 func (*AnnounceRestartRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{0}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AnnounceRestartRequest) GetNodeId() string {
@@ -77,7 +200,7 @@ type AnnounceRestartResponse struct {
 
 func (x *AnnounceRestartResponse) Reset() {
 	*x = AnnounceRestartResponse{}
-	mi := &file_berth_v1_session_proto_msgTypes[1]
+	mi := &file_berth_v1_session_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -89,7 +212,7 @@ func (x *AnnounceRestartResponse) String() string {
 func (*AnnounceRestartResponse) ProtoMessage() {}
 
 func (x *AnnounceRestartResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[1]
+	mi := &file_berth_v1_session_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -102,7 +225,7 @@ func (x *AnnounceRestartResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceRestartResponse.ProtoReflect.Descriptor instead.
 func (*AnnounceRestartResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
 }
 
 type SignChassisRequest struct {
@@ -116,7 +239,7 @@ type SignChassisRequest struct {
 
 func (x *SignChassisRequest) Reset() {
 	*x = SignChassisRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -128,7 +251,7 @@ func (x *SignChassisRequest) String() string {
 func (*SignChassisRequest) ProtoMessage() {}
 
 func (x *SignChassisRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[2]
+	mi := &file_berth_v1_session_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -141,7 +264,7 @@ func (x *SignChassisRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignChassisRequest.ProtoReflect.Descriptor instead.
 func (*SignChassisRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SignChassisRequest) GetNodeId() string {
@@ -169,7 +292,7 @@ type SignChassisResponse struct {
 
 func (x *SignChassisResponse) Reset() {
 	*x = SignChassisResponse{}
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -181,7 +304,7 @@ func (x *SignChassisResponse) String() string {
 func (*SignChassisResponse) ProtoMessage() {}
 
 func (x *SignChassisResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[3]
+	mi := &file_berth_v1_session_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -194,7 +317,7 @@ func (x *SignChassisResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignChassisResponse.ProtoReflect.Descriptor instead.
 func (*SignChassisResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SignChassisResponse) GetCertificate() []byte {
@@ -228,7 +351,7 @@ type AgentMessage struct {
 
 func (x *AgentMessage) Reset() {
 	*x = AgentMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -240,7 +363,7 @@ func (x *AgentMessage) String() string {
 func (*AgentMessage) ProtoMessage() {}
 
 func (x *AgentMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[4]
+	mi := &file_berth_v1_session_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -253,7 +376,7 @@ func (x *AgentMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentMessage.ProtoReflect.Descriptor instead.
 func (*AgentMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AgentMessage) GetBody() isAgentMessage_Body {
@@ -381,7 +504,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -393,7 +516,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[5]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -406,7 +529,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Hello) GetNode() *Node {
@@ -468,7 +591,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -480,7 +603,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -493,7 +616,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Heartbeat) GetRevision() uint64 {
@@ -515,7 +638,7 @@ type StatusReport struct {
 
 func (x *StatusReport) Reset() {
 	*x = StatusReport{}
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +650,7 @@ func (x *StatusReport) String() string {
 func (*StatusReport) ProtoMessage() {}
 
 func (x *StatusReport) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +663,7 @@ func (x *StatusReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReport.ProtoReflect.Descriptor instead.
 func (*StatusReport) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StatusReport) GetSequence() uint64 {
@@ -568,7 +691,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +703,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +716,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Watch) GetTopics() []*Topic {
@@ -623,7 +746,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +758,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +771,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Topic) GetTopic() isTopic_Topic {
@@ -797,7 +920,7 @@ type IdentityName struct {
 
 func (x *IdentityName) Reset() {
 	*x = IdentityName{}
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +932,7 @@ func (x *IdentityName) String() string {
 func (*IdentityName) ProtoMessage() {}
 
 func (x *IdentityName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +945,7 @@ func (x *IdentityName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityName.ProtoReflect.Descriptor instead.
 func (*IdentityName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *IdentityName) GetAllocId() string {
@@ -849,7 +972,7 @@ type ServiceName struct {
 
 func (x *ServiceName) Reset() {
 	*x = ServiceName{}
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +984,7 @@ func (x *ServiceName) String() string {
 func (*ServiceName) ProtoMessage() {}
 
 func (x *ServiceName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +997,7 @@ func (x *ServiceName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceName.ProtoReflect.Descriptor instead.
 func (*ServiceName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ServiceName) GetNamespace() string {
@@ -904,7 +1027,7 @@ type InstanceName struct {
 
 func (x *InstanceName) Reset() {
 	*x = InstanceName{}
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1039,7 @@ func (x *InstanceName) String() string {
 func (*InstanceName) ProtoMessage() {}
 
 func (x *InstanceName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1052,7 @@ func (x *InstanceName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceName.ProtoReflect.Descriptor instead.
 func (*InstanceName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *InstanceName) GetNamespace() string {
@@ -963,7 +1086,7 @@ type VariableName struct {
 
 func (x *VariableName) Reset() {
 	*x = VariableName{}
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1098,7 @@ func (x *VariableName) String() string {
 func (*VariableName) ProtoMessage() {}
 
 func (x *VariableName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1111,7 @@ func (x *VariableName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableName.ProtoReflect.Descriptor instead.
 func (*VariableName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VariableName) GetNamespace() string {
@@ -1028,7 +1151,7 @@ type Known struct {
 
 func (x *Known) Reset() {
 	*x = Known{}
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1040,7 +1163,7 @@ func (x *Known) String() string {
 func (*Known) ProtoMessage() {}
 
 func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1053,7 +1176,7 @@ func (x *Known) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Known.ProtoReflect.Descriptor instead.
 func (*Known) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Known) GetTopic() *Topic {
@@ -1133,7 +1256,7 @@ type GangRoster struct {
 
 func (x *GangRoster) Reset() {
 	*x = GangRoster{}
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1268,7 @@ func (x *GangRoster) String() string {
 func (*GangRoster) ProtoMessage() {}
 
 func (x *GangRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1281,7 @@ func (x *GangRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangRoster.ProtoReflect.Descriptor instead.
 func (*GangRoster) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GangRoster) GetRank() uint32 {
@@ -1198,7 +1321,7 @@ type GangMember struct {
 
 func (x *GangMember) Reset() {
 	*x = GangMember{}
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1333,7 @@ func (x *GangMember) String() string {
 func (*GangMember) ProtoMessage() {}
 
 func (x *GangMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1346,7 @@ func (x *GangMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangMember.ProtoReflect.Descriptor instead.
 func (*GangMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GangMember) GetAddress() string {
@@ -1273,7 +1396,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1285,7 +1408,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1298,7 +1421,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -1385,7 +1508,7 @@ type isServerMessage_Body interface {
 }
 
 type ServerMessage_Welcome struct {
-	// The first message. It is sent again when the heartbeat interval changes.
+	// The first message. It is sent again when the heartbeat interval or drain_allocs changes.
 	Welcome *Welcome `protobuf:"bytes,1,opt,name=welcome,proto3,oneof"`
 }
 
@@ -1451,7 +1574,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1586,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1599,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1516,14 +1639,16 @@ type Welcome struct {
 	// Negotiated protocol version; 0 means 1.
 	Protocol uint32 `protobuf:"varint,4,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	// Interval at which the agent samples usage. Absent: the server does not accept UsageReport.
-	UsagePeriod   *durationpb.Duration `protobuf:"bytes,5,opt,name=usage_period,json=usagePeriod,proto3" json:"usage_period,omitempty"`
+	UsagePeriod *durationpb.Duration `protobuf:"bytes,5,opt,name=usage_period,json=usagePeriod,proto3" json:"usage_period,omitempty"`
+	// The cluster has load balancers or virtual IPs, so the agent calls DrainAlloc before it stops a task.
+	DrainAllocs   bool `protobuf:"varint,6,opt,name=drain_allocs,json=drainAllocs,proto3" json:"drain_allocs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1535,7 +1660,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1548,7 +1673,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1586,6 +1711,13 @@ func (x *Welcome) GetUsagePeriod() *durationpb.Duration {
 	return nil
 }
 
+func (x *Welcome) GetDrainAllocs() bool {
+	if x != nil {
+		return x.DrainAllocs
+	}
+	return false
+}
+
 type HeartbeatAck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The server's time, with which the agent detects clock skew.
@@ -1600,7 +1732,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1744,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1757,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1660,7 +1792,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1672,7 +1804,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1685,7 +1817,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1711,7 +1843,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1855,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1868,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1765,7 +1897,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +1909,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +1922,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -1876,6 +2008,7 @@ type StreamOrder struct {
 	//	*StreamOrder_Machine
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
+	//	*StreamOrder_Drain
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1883,7 +2016,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2028,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2041,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -2229,6 +2362,15 @@ func (x *StreamOrder) GetVolume() *VolumeOrder {
 	return nil
 }
 
+func (x *StreamOrder) GetDrain() *DrainAllocRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Drain); ok {
+			return x.Drain
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -2367,6 +2509,11 @@ type StreamOrder_Volume struct {
 	Volume *VolumeOrder `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
 }
 
+type StreamOrder_Drain struct {
+	// Take the allocation out of the node's load balancer replicas, and wait for its requests.
+	Drain *DrainAllocRequest `protobuf:"bytes,82,opt,name=drain,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -2433,6 +2580,8 @@ func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 
 func (*StreamOrder_Volume) isStreamOrder_Order() {}
 
+func (*StreamOrder_Drain) isStreamOrder_Order() {}
+
 // SendDiskOrder requests the alloc/data directory of an allocation.
 type SendDiskOrder struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2446,7 +2595,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2458,7 +2607,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2471,7 +2620,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -2502,7 +2651,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2663,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2676,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -2562,7 +2711,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2574,7 +2723,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2587,7 +2736,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -2615,7 +2764,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2776,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2789,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -2675,7 +2824,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2836,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2849,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -2785,7 +2934,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2797,7 +2946,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2810,7 +2959,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -2856,7 +3005,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +3017,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +3030,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -3284,7 +3433,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3296,7 +3445,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3309,7 +3458,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3330,7 +3479,15 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"1\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x11DrainAllocRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
+	"\x12DrainAllocResponse\x12\x1c\n" +
+	"\tresources\x18\x01 \x03(\tR\tresources\x123\n" +
+	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\x12+\n" +
+	"\x11unconfirmed_nodes\x18\x04 \x03(\tR\x10unconfirmedNodes\"1\n" +
 	"\x16AnnounceRestartRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x19\n" +
 	"\x17AnnounceRestartResponse\"L\n" +
@@ -3424,14 +3581,15 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bcomplete\x18\x01 \x01(\bR\bcomplete\x120\n" +
 	"\tresources\x18\x02 \x03(\v2\x12.berth.v1.ResourceR\tresources\x12/\n" +
 	"\aremoved\x18\x03 \x03(\v2\x15.berth.v1.ResourceRefR\aremoved\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xe2\x01\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\x85\x02\n" +
 	"\aWelcome\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fheartbeatPeriod\x12\x18\n" +
 	"\aservers\x18\x03 \x03(\tR\aservers\x12\x1a\n" +
 	"\bprotocol\x18\x04 \x01(\rR\bprotocol\x12<\n" +
-	"\fusage_period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vusagePeriod\"\x92\x01\n" +
+	"\fusage_period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vusagePeriod\x12!\n" +
+	"\fdrain_allocs\x18\x06 \x01(\bR\vdrainAllocs\"\x92\x01\n" +
 	"\fHeartbeatAck\x12;\n" +
 	"\vserver_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"serverTime\x12\x18\n" +
@@ -3450,7 +3608,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xb5\x10\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xea\x10\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
@@ -3492,7 +3650,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
 	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
-	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volumeB\a\n" +
+	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
+	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drainB\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
@@ -3553,7 +3712,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12+\n" +
-	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xfa\x05\n" +
+	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xc5\x06\n" +
 	"\fAgentService\x12>\n" +
 	"\aSession\x12\x16.berth.v1.AgentMessage\x1a\x17.berth.v1.ServerMessage(\x010\x01\x12:\n" +
 	"\x06Stream\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
@@ -3567,7 +3726,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bOpenPool\x12\x19.berth.v1.OpenPoolRequest\x1a\x14.berth.v1.PoolAccess\x12A\n" +
 	"\n" +
 	"OpenVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12I\n" +
-	"\vCloseVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\vCloseVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12I\n" +
+	"\n" +
+	"DrainAlloc\x12\x1b.berth.v1.DrainAllocRequest\x1a\x1c.berth.v1.DrainAllocResponse0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_session_proto_rawDescOnce sync.Once
@@ -3581,237 +3742,243 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_berth_v1_session_proto_goTypes = []any{
-	(*AnnounceRestartRequest)(nil),     // 0: berth.v1.AnnounceRestartRequest
-	(*AnnounceRestartResponse)(nil),    // 1: berth.v1.AnnounceRestartResponse
-	(*SignChassisRequest)(nil),         // 2: berth.v1.SignChassisRequest
-	(*SignChassisResponse)(nil),        // 3: berth.v1.SignChassisResponse
-	(*AgentMessage)(nil),               // 4: berth.v1.AgentMessage
-	(*Hello)(nil),                      // 5: berth.v1.Hello
-	(*Heartbeat)(nil),                  // 6: berth.v1.Heartbeat
-	(*StatusReport)(nil),               // 7: berth.v1.StatusReport
-	(*Watch)(nil),                      // 8: berth.v1.Watch
-	(*Topic)(nil),                      // 9: berth.v1.Topic
-	(*IdentityName)(nil),               // 10: berth.v1.IdentityName
-	(*ServiceName)(nil),                // 11: berth.v1.ServiceName
-	(*InstanceName)(nil),               // 12: berth.v1.InstanceName
-	(*VariableName)(nil),               // 13: berth.v1.VariableName
-	(*Known)(nil),                      // 14: berth.v1.Known
-	(*GangRoster)(nil),                 // 15: berth.v1.GangRoster
-	(*GangMember)(nil),                 // 16: berth.v1.GangMember
-	(*ServerMessage)(nil),              // 17: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),             // 18: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                    // 19: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 20: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 21: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 22: berth.v1.Redirect
-	(*Assignments)(nil),                // 23: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 24: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 25: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 26: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 27: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 28: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 29: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 30: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 31: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 32: berth.v1.RelayOrder
-	(*Node)(nil),                       // 33: berth.v1.Node
-	(*UsageReport)(nil),                // 34: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),          // 35: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 36: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 37: berth.v1.Variable
-	(*Resource)(nil),                   // 38: berth.v1.Resource
-	(*ResourceRef)(nil),                // 39: berth.v1.ResourceRef
-	(*durationpb.Duration)(nil),        // 40: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 41: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 42: berth.v1.Problem
-	(*Job)(nil),                        // 43: berth.v1.Job
-	(*Alloc)(nil),                      // 44: berth.v1.Alloc
-	(*BackupAccess)(nil),               // 45: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                // 46: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 47: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 48: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 49: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 50: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 51: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 52: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 53: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 54: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 55: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 56: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 57: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 58: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 59: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 60: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 61: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 62: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 63: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 64: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 65: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 66: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 67: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 68: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 69: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 70: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 71: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 72: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),      // 73: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                // 74: berth.v1.VolumeOrder
-	(*Migration)(nil),                  // 75: berth.v1.Migration
-	(*LogFrame)(nil),                   // 76: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 77: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 78: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 79: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 80: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 81: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 82: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 83: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 84: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 85: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 86: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 87: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 88: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 89: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 90: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 91: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 92: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 93: berth.v1.BmcReport
-	(*VolumeResult)(nil),               // 94: berth.v1.VolumeResult
-	(*ResolveImageRequest)(nil),        // 95: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 96: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),            // 97: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),          // 98: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                      // 99: berth.v1.Image
-	(*ImageChunk)(nil),                 // 100: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                 // 101: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),               // 102: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),        // 103: berth.v1.CloseVolumeResponse
+	(*DrainAllocRequest)(nil),          // 0: berth.v1.DrainAllocRequest
+	(*DrainAllocResponse)(nil),         // 1: berth.v1.DrainAllocResponse
+	(*AnnounceRestartRequest)(nil),     // 2: berth.v1.AnnounceRestartRequest
+	(*AnnounceRestartResponse)(nil),    // 3: berth.v1.AnnounceRestartResponse
+	(*SignChassisRequest)(nil),         // 4: berth.v1.SignChassisRequest
+	(*SignChassisResponse)(nil),        // 5: berth.v1.SignChassisResponse
+	(*AgentMessage)(nil),               // 6: berth.v1.AgentMessage
+	(*Hello)(nil),                      // 7: berth.v1.Hello
+	(*Heartbeat)(nil),                  // 8: berth.v1.Heartbeat
+	(*StatusReport)(nil),               // 9: berth.v1.StatusReport
+	(*Watch)(nil),                      // 10: berth.v1.Watch
+	(*Topic)(nil),                      // 11: berth.v1.Topic
+	(*IdentityName)(nil),               // 12: berth.v1.IdentityName
+	(*ServiceName)(nil),                // 13: berth.v1.ServiceName
+	(*InstanceName)(nil),               // 14: berth.v1.InstanceName
+	(*VariableName)(nil),               // 15: berth.v1.VariableName
+	(*Known)(nil),                      // 16: berth.v1.Known
+	(*GangRoster)(nil),                 // 17: berth.v1.GangRoster
+	(*GangMember)(nil),                 // 18: berth.v1.GangMember
+	(*ServerMessage)(nil),              // 19: berth.v1.ServerMessage
+	(*ResourceUpdate)(nil),             // 20: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                    // 21: berth.v1.Welcome
+	(*HeartbeatAck)(nil),               // 22: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                  // 23: berth.v1.ReportAck
+	(*Redirect)(nil),                   // 24: berth.v1.Redirect
+	(*Assignments)(nil),                // 25: berth.v1.Assignments
+	(*StreamOrder)(nil),                // 26: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),              // 27: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),           // 28: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),            // 29: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),              // 30: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                  // 31: berth.v1.MoveFrame
+	(*HandedOver)(nil),                 // 32: berth.v1.HandedOver
+	(*StreamFrame)(nil),                // 33: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                 // 34: berth.v1.RelayOrder
+	(*durationpb.Duration)(nil),        // 35: google.protobuf.Duration
+	(*Node)(nil),                       // 36: berth.v1.Node
+	(*UsageReport)(nil),                // 37: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),          // 38: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 39: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 40: berth.v1.Variable
+	(*Resource)(nil),                   // 41: berth.v1.Resource
+	(*ResourceRef)(nil),                // 42: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),      // 43: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 44: berth.v1.Problem
+	(*Job)(nil),                        // 45: berth.v1.Job
+	(*Alloc)(nil),                      // 46: berth.v1.Alloc
+	(*BackupAccess)(nil),               // 47: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                // 48: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 49: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 50: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 51: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 52: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 53: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 54: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 55: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 56: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 57: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 58: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 59: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 60: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 61: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 62: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 63: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 64: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 65: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 66: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 67: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 68: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 69: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 70: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),       // 71: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 72: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 73: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 74: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),      // 75: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                // 76: berth.v1.VolumeOrder
+	(*Migration)(nil),                  // 77: berth.v1.Migration
+	(*LogFrame)(nil),                   // 78: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 79: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 80: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 81: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 82: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 83: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 84: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 85: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 86: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 87: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 88: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 89: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 90: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 91: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 92: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 93: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 94: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                  // 95: berth.v1.BmcReport
+	(*VolumeResult)(nil),               // 96: berth.v1.VolumeResult
+	(*ResolveImageRequest)(nil),        // 97: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 98: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),            // 99: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),          // 100: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                      // 101: berth.v1.Image
+	(*ImageChunk)(nil),                 // 102: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                 // 103: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 104: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),        // 105: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	5,   // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
-	6,   // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
-	7,   // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	33,  // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
-	8,   // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	34,  // 5: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
-	33,  // 6: berth.v1.Hello.node:type_name -> berth.v1.Node
-	35,  // 7: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
-	9,   // 8: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	11,  // 9: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	13,  // 10: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	10,  // 11: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
-	12,  // 12: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	9,   // 13: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	36,  // 14: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	37,  // 15: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	14,  // 16: berth.v1.Known.zone:type_name -> berth.v1.Known
-	15,  // 17: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	16,  // 18: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	19,  // 19: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	23,  // 20: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	21,  // 21: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	20,  // 22: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	24,  // 23: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	22,  // 24: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	14,  // 25: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	18,  // 26: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	38,  // 27: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	39,  // 28: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	40,  // 29: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	40,  // 30: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	41,  // 31: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	42,  // 32: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	43,  // 33: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	44,  // 34: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	45,  // 35: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	46,  // 36: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	47,  // 37: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	48,  // 38: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	49,  // 39: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	50,  // 40: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	51,  // 41: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	52,  // 42: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	25,  // 43: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	53,  // 44: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	54,  // 45: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	55,  // 46: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	56,  // 47: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	57,  // 48: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	58,  // 49: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	59,  // 50: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	28,  // 51: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	60,  // 52: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	61,  // 53: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	62,  // 54: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	63,  // 55: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	63,  // 56: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	64,  // 57: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	63,  // 58: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	65,  // 59: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	66,  // 60: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	67,  // 61: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	68,  // 62: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	69,  // 63: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	70,  // 64: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	71,  // 65: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	72,  // 66: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	73,  // 67: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	74,  // 68: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	75,  // 69: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	30,  // 70: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	40,  // 71: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	76,  // 72: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	77,  // 73: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	78,  // 74: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	79,  // 75: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	80,  // 76: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	42,  // 77: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	32,  // 78: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	81,  // 79: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	82,  // 80: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	83,  // 81: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	84,  // 82: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	27,  // 83: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	29,  // 84: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	85,  // 85: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	86,  // 86: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	87,  // 87: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	88,  // 88: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	89,  // 89: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	90,  // 90: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	91,  // 91: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	92,  // 92: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	93,  // 93: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	94,  // 94: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	24,  // 95: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	4,   // 96: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	31,  // 97: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	26,  // 98: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	31,  // 99: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	95,  // 100: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	96,  // 101: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	0,   // 102: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	2,   // 103: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	97,  // 104: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	98,  // 105: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	98,  // 106: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	17,  // 107: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	31,  // 108: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	80,  // 109: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	31,  // 110: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	99,  // 111: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	100, // 112: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	1,   // 113: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	3,   // 114: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	101, // 115: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	102, // 116: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	103, // 117: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	107, // [107:118] is the sub-list for method output_type
-	96,  // [96:107] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
+	7,   // 1: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
+	8,   // 2: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
+	9,   // 3: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
+	36,  // 4: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	10,  // 5: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
+	37,  // 6: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	36,  // 7: berth.v1.Hello.node:type_name -> berth.v1.Node
+	38,  // 8: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	11,  // 9: berth.v1.Watch.topics:type_name -> berth.v1.Topic
+	13,  // 10: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	15,  // 11: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	12,  // 12: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	14,  // 13: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
+	11,  // 14: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	39,  // 15: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	40,  // 16: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	16,  // 17: berth.v1.Known.zone:type_name -> berth.v1.Known
+	17,  // 18: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	18,  // 19: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	21,  // 20: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	25,  // 21: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	23,  // 22: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	22,  // 23: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	26,  // 24: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	24,  // 25: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 26: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	20,  // 27: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	41,  // 28: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	42,  // 29: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	35,  // 30: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	35,  // 31: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	43,  // 32: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	44,  // 33: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	45,  // 34: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	46,  // 35: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	47,  // 36: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	48,  // 37: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	49,  // 38: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	50,  // 39: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	51,  // 40: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	52,  // 41: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	53,  // 42: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	54,  // 43: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	27,  // 44: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	55,  // 45: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	56,  // 46: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	57,  // 47: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	58,  // 48: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	59,  // 49: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	60,  // 50: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	61,  // 51: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	30,  // 52: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	62,  // 53: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	63,  // 54: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	64,  // 55: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	65,  // 56: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	65,  // 57: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	66,  // 58: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	65,  // 59: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	67,  // 60: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	68,  // 61: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	69,  // 62: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	70,  // 63: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	71,  // 64: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	72,  // 65: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	73,  // 66: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	74,  // 67: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	75,  // 68: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	76,  // 69: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 70: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	77,  // 71: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 72: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 73: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	78,  // 74: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	79,  // 75: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	80,  // 76: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	81,  // 77: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	82,  // 78: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 79: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 80: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	83,  // 81: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	84,  // 82: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	85,  // 83: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	86,  // 84: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 85: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 86: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	87,  // 87: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	88,  // 88: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	89,  // 89: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	90,  // 90: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	91,  // 91: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	92,  // 92: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	93,  // 93: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	94,  // 94: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	95,  // 95: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	96,  // 96: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	26,  // 97: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 98: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 99: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 100: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 101: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	97,  // 102: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	98,  // 103: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 104: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	4,   // 105: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	99,  // 106: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	100, // 107: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	100, // 108: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 109: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 110: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 111: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	82,  // 112: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 113: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	101, // 114: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	102, // 115: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 116: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	5,   // 117: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	103, // 118: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	104, // 119: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	105, // 120: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 121: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	110, // [110:122] is the sub-list for method output_type
+	98,  // [98:110] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3838,7 +4005,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
 	file_berth_v1_volume_order_proto_init()
-	file_berth_v1_session_proto_msgTypes[4].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[6].OneofWrappers = []any{
 		(*AgentMessage_Hello)(nil),
 		(*AgentMessage_Heartbeat)(nil),
 		(*AgentMessage_Report)(nil),
@@ -3846,7 +4013,7 @@ func file_berth_v1_session_proto_init() {
 		(*AgentMessage_Watch)(nil),
 		(*AgentMessage_Usage)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[9].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[11].OneofWrappers = []any{
 		(*Topic_Service)(nil),
 		(*Topic_Address)(nil),
 		(*Topic_Node)(nil),
@@ -3856,7 +4023,7 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_GangOf)(nil),
 		(*Topic_Instance)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[17].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[19].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -3866,7 +4033,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Known)(nil),
 		(*ServerMessage_Resources)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[24].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[26].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -3900,14 +4067,15 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_Machine)(nil),
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
+		(*StreamOrder_Drain)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[29].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[31].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[31].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -3940,7 +4108,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,7 @@ const (
 	AgentService_OpenPool_FullMethodName        = "/berth.v1.AgentService/OpenPool"
 	AgentService_OpenVolume_FullMethodName      = "/berth.v1.AgentService/OpenVolume"
 	AgentService_CloseVolume_FullMethodName     = "/berth.v1.AgentService/CloseVolume"
+	AgentService_DrainAlloc_FullMethodName      = "/berth.v1.AgentService/DrainAlloc"
 )
 
 // AgentServiceClient is the client API for AgentService service.
@@ -68,6 +69,10 @@ type AgentServiceClient interface {
 	OpenVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
 	// CloseVolume reports that the node can no longer write to a volume for an allocation.
 	CloseVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
+	// DrainAlloc takes an allocation of the calling node out of the load balancers and virtual IPs that
+	// lead to it. The server sends one message before it waits, and one with the result. It sends none
+	// if nothing leads to the allocation. The agent must report the allocation's services as not ready.
+	DrainAlloc(ctx context.Context, in *DrainAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DrainAllocResponse], error)
 }
 
 type agentServiceClient struct {
@@ -215,6 +220,25 @@ func (c *agentServiceClient) CloseVolume(ctx context.Context, in *OpenVolumeRequ
 	return out, nil
 }
 
+func (c *agentServiceClient) DrainAlloc(ctx context.Context, in *DrainAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DrainAllocResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &AgentService_ServiceDesc.Streams[5], AgentService_DrainAlloc_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DrainAllocRequest, DrainAllocResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AgentService_DrainAllocClient = grpc.ServerStreamingClient[DrainAllocResponse]
+
 // AgentServiceServer is the server API for AgentService service.
 // All implementations must embed UnimplementedAgentServiceServer
 // for forward compatibility.
@@ -249,6 +273,10 @@ type AgentServiceServer interface {
 	OpenVolume(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
 	// CloseVolume reports that the node can no longer write to a volume for an allocation.
 	CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
+	// DrainAlloc takes an allocation of the calling node out of the load balancers and virtual IPs that
+	// lead to it. The server sends one message before it waits, and one with the result. It sends none
+	// if nothing leads to the allocation. The agent must report the allocation's services as not ready.
+	DrainAlloc(*DrainAllocRequest, grpc.ServerStreamingServer[DrainAllocResponse]) error
 	mustEmbedUnimplementedAgentServiceServer()
 }
 
@@ -291,6 +319,9 @@ func (UnimplementedAgentServiceServer) OpenVolume(context.Context, *OpenVolumeRe
 }
 func (UnimplementedAgentServiceServer) CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CloseVolume not implemented")
+}
+func (UnimplementedAgentServiceServer) DrainAlloc(*DrainAllocRequest, grpc.ServerStreamingServer[DrainAllocResponse]) error {
+	return status.Error(codes.Unimplemented, "method DrainAlloc not implemented")
 }
 func (UnimplementedAgentServiceServer) mustEmbedUnimplementedAgentServiceServer() {}
 func (UnimplementedAgentServiceServer) testEmbeddedByValue()                      {}
@@ -464,6 +495,17 @@ func _AgentService_CloseVolume_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentService_DrainAlloc_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DrainAllocRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AgentServiceServer).DrainAlloc(m, &grpc.GenericServerStream[DrainAllocRequest, DrainAllocResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type AgentService_DrainAllocServer = grpc.ServerStreamingServer[DrainAllocResponse]
+
 // AgentService_ServiceDesc is the grpc.ServiceDesc for AgentService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -523,6 +565,11 @@ var AgentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "FetchImage",
 			Handler:       _AgentService_FetchImage_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DrainAlloc",
+			Handler:       _AgentService_DrainAlloc_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -1,0 +1,10 @@
+package agent
+
+import "github.com/berthd/berth/agent/runner"
+
+// drainer returns the session's client, which is created after the runner and before it runs.
+func (a *Agent) drainer() runner.Drainer {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.client
+}

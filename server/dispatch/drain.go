@@ -1,0 +1,167 @@
+package dispatch
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// maxDrainOrders limits the unanswered orders to one node, so that a mass stop cannot fill its outbox.
+	maxDrainOrders = 64
+	drainRetry     = 500 * time.Millisecond
+)
+
+// balancerKinds are the kinds of resources that lead to service instances.
+var balancerKinds = []string{resource.LoadBalancer.Name}
+
+func changesBalancers(c *state.Change) bool {
+	if c.Table != state.TableResources || c.Kind != state.Created && c.Kind != state.Deleted {
+		return false
+	}
+	kind, _, _ := strings.Cut(c.Key(), "/")
+	return slices.Contains(balancerKinds, kind)
+}
+
+func (d *Dispatcher) updateBalancing() {
+	view, found := d.cfg.Store.View(), false
+	for _, kind := range balancerKinds {
+		for range view.Resources(kind, "") {
+			found = true
+			break
+		}
+	}
+	d.balancing.Store(found)
+}
+
+// drainPlan is what an allocation waits for before it stops.
+type drainPlan struct {
+	resources []string
+	nodes     []string
+	timeout   time.Duration
+}
+
+func planDrain(view *state.View, namespace, allocID string) (p drainPlan) {
+	services := map[string]bool{}
+	for i := range view.ServicesOfAlloc(allocID) {
+		services[i.GetService()] = true
+	}
+	if len(services) == 0 {
+		return p
+	}
+	for r := range view.Resources(resource.LoadBalancer.Name, namespace) {
+		nodes := r.GetStatus().GetNodeIds()
+		if timeout := drainTimeout(resource.LoadBalancer.Spec(r), services); timeout > 0 && len(nodes) > 0 {
+			p.resources, p.nodes, p.timeout = append(p.resources, r.GetKind()+"/"+r.GetName()), append(p.nodes, nodes...), max(p.timeout, timeout)
+		}
+	}
+	slices.Sort(p.nodes)
+	p.nodes = slices.Compact(p.nodes)
+	return p
+}
+
+// drainTimeout returns the longest timeout of the routes to some services, or 0 if there is no route.
+func drainTimeout(lb *berthv1.LoadBalancer, services map[string]bool) (timeout time.Duration) {
+	for _, l := range lb.GetListeners() {
+		for _, route := range l.GetRoutes() {
+			if slices.ContainsFunc(resource.RouteBackends(route), func(b *berthv1.RouteBackend) bool { return services[b.GetService()] }) {
+				timeout = max(timeout, route.GetDrainTimeout().AsDuration())
+			}
+		}
+	}
+	return timeout
+}
+
+// DrainAlloc implements berthv1.AgentServiceServer.
+func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerStreamingServer[berthv1.DrainAllocResponse]) error {
+	if err := checkNode(to.Context(), req.GetNodeId()); err != nil {
+		return problem.Wire(err)
+	}
+	view := d.cfg.Store.View()
+	row := view.AllocRow(req.GetAllocId())
+	if !row.Exists() || row.NodeID() != req.GetNodeId() {
+		return problem.Wire(problem.New(problem.Denied, "alloc_id", "the allocation does not belong to this node"))
+	}
+	plan := planDrain(view, row.Namespace(), req.GetAllocId())
+	if len(plan.resources) == 0 {
+		return nil
+	}
+	if err := to.Send(&berthv1.DrainAllocResponse{Resources: plan.resources, Timeout: durationpb.New(plan.timeout)}); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(to.Context(), plan.timeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	unconfirmed := make([]string, len(plan.nodes))
+	for i, id := range plan.nodes {
+		wg.Go(func() {
+			if !d.drainOn(ctx, id, req) {
+				unconfirmed[i] = view.Node(id).GetName()
+			}
+		})
+	}
+	wg.Wait()
+	return to.Send(&berthv1.DrainAllocResponse{Done: true, UnconfirmedNodes: slices.DeleteFunc(unconfirmed, func(name string) bool { return name == "" })})
+}
+
+// drainOn reports whether a node's replicas have released an allocation. HAProxy outlives its agent, so
+// drainOn retries until the node is down.
+func (d *Dispatcher) drainOn(ctx context.Context, nodeID string, req *berthv1.DrainAllocRequest) bool {
+	for ctx.Err() == nil && !d.isDown(nodeID) {
+		attempt, cancel := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		wg.Go(func() { // a partitioned node's stream does not fail
+			for sleep(attempt, drainRetry); attempt.Err() == nil && !d.isDown(nodeID); {
+				sleep(attempt, drainRetry)
+			}
+			cancel()
+		})
+		err := d.orderDrain(attempt, nodeID, req)
+		cancel()
+		if wg.Wait(); err == nil {
+			return true
+		}
+		sleep(ctx, drainRetry)
+	}
+	return false
+}
+
+func (d *Dispatcher) isDown(nodeID string) bool {
+	node := d.cfg.Store.NodesOf([]string{nodeID})[0]
+	return node == nil || node.GetStatus() == berthv1.Node_down
+}
+
+func (d *Dispatcher) orderDrain(ctx context.Context, nodeID string, req *berthv1.DrainAllocRequest) error {
+	stored, _ := d.drainSlots.LoadOrStore(nodeID, make(chan struct{}, maxDrainOrders))
+	slots := stored.(chan struct{})
+	select {
+	case slots <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	// Opening a relayed stream does not wait for the agent, so the slot is held for a while in any case.
+	release := sync.OnceFunc(func() { <-slots })
+	defer release()
+	stream, err := d.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Drain{Drain: req}})
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	defer time.AfterFunc(drainRetry, release).Stop()
+	defer context.AfterFunc(ctx, func() { _ = stream.Close() })()
+	frame, err := stream.Recv()
+	if err == nil && !frame.GetDone() {
+		return problem.New(problem.Unavailable, "", "%s", frame.GetProblem().GetReason())
+	}
+	return err
+}
