@@ -90,6 +90,27 @@ groups:
         annotations:
           summary: GPU {{ $labels.id }} on {{ $labels.instance }} is above 85 °C.
 
+      - alert: BerthAutoscalerAtMax
+        expr: berth_autoscaler_at_max == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Group {{ $labels.group }} of job {{ $labels.namespace }}/{{ $labels.workload }} needs more instances than its max.
+
+      - alert: BerthAutoscalerMetricsMissing
+        expr: berth_autoscaler_metrics_missing == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Group {{ $labels.group }} of job {{ $labels.namespace }}/{{ $labels.workload }} lacks a metric and cannot scale down.
+
+      - alert: BerthAutoscalerRefused
+        expr: berth_autoscaler_refused == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Group {{ $labels.group }} of job {{ $labels.namespace }}/{{ $labels.workload }} cannot be scaled; see berth job scale -status.
+
       - alert: BerthVolumeBackupLate
         expr: berth_volume_backup_overdue_seconds > 3600
         for: 1m

@@ -23,6 +23,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/rows"
 	"github.com/berthd/berth/server/state"
 )
@@ -107,7 +108,7 @@ func newWorld(t *testing.T) (*world, map[string]*Dispatcher) {
 	servers := map[string]*Dispatcher{}
 	for _, id := range []string{"s1", "s2"} {
 		m := member{w, id}
-		d := New(Config{ServerID: id, Store: w.store, Proposer: w, Cluster: m, Logger: slog.New(slog.DiscardHandler)})
+		d := New(Config{ServerID: id, Store: w.store, Proposer: w, Cluster: m, Telemetry: telemetry.New(), Logger: slog.New(slog.DiscardHandler)})
 		g, l := grpc.NewServer(grpc.ForceServerCodecV2(Codec())), bufconn.Listen(1<<16)
 		d.Register(g)
 		wg.Go(func() { _ = g.Serve(l) })

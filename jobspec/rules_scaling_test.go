@@ -1,0 +1,47 @@
+package jobspec
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestScalingRules(t *testing.T) {
+	const cpu, daily = "target \"cpu\" { percent = 70 }\n", "schedule \"s\" {\ncron = \"@daily\"\nduration = \"1h\"\n"
+	for _, c := range []struct{ job, group, scaling, problem, warning string }{
+		{scaling: cpu + `min = 1`},
+		{scaling: daily + "min = 8\nmax = 9\n}", group: "count = 9"},
+		{scaling: cpu, warning: "keeps 1 instance although min is 0"},
+		{scaling: cpu, job: "protected = true", warning: "never scales down a protected job"},
+		{scaling: cpu, group: "stateful { sticky_disk = true }", warning: "recycle bin"},
+		{scaling: cpu, job: `type = "batch"`, problem: "a batch job cannot be autoscaled"},
+		{scaling: cpu, group: "gang = true", problem: "a gang cannot be autoscaled"},
+		{scaling: cpu + cpu, problem: "cpu"},
+		{scaling: `target "disk" { percent = 1 }`, problem: "disk"},
+		{scaling: `target "cpu" { per_instance = 1 }`, problem: "percentage of the request"},
+		{scaling: `target "gpu" { percent = 50 }`, problem: `needs a device "gpu"`},
+		{scaling: `target "gpu" { percent = 100 }`, problem: "below 100"},
+		{scaling: `target "requests" { per_instance = 1 }`, problem: "needs a service"},
+		{scaling: `target "requests" { per_instance = -1 }`, problem: "per_instance"},
+		{scaling: `target "requests" { percent = 1 }`, problem: "has no percent"},
+		{scaling: `target "prometheus" { per_instance = 1 }`, problem: "needs a query"},
+		{scaling: "target \"prometheus\" {\nper_instance = 1\nquery = \"q\"\nsource = \"http://x\"\n}", problem: "invalid source"},
+		{scaling: "target \"cpu\" {\npercent = 1\nquery = \"q\"\n}", problem: "only a prometheus target"},
+		{scaling: daily + "}", problem: "needs min or max"},
+		{scaling: daily + "min = 6\n}", problem: "min 6 is greater than max 5"},
+		{scaling: daily + "min = 1\ntime_zone = \"Mars\"\n}", problem: "unknown time_zone"},
+		{scaling: strings.Replace(daily, "1h", "1s", 1) + "min = 1\n}", problem: "duration must be from 1m"},
+		{scaling: strings.Replace(daily, "@daily", "x", 1) + "min = 1\n}", problem: "cron expression"},
+		{scaling: `stabilization = "1m"`, problem: "stabilization needs a target or a schedule"},
+		{scaling: cpu + `stabilization = "25h"`, problem: "stabilization must be from"},
+		{scaling: cpu + "min = 1\nidle_after = \"1m\"", problem: "idle_after needs a target and min = 0"},
+	} {
+		text := fmt.Sprintf("job \"j\" {\n%s\ngroup \"g\" {\n%s\nscaling {\nmax = 5\n%s\n}\ntask \"t\" { driver = \"mock\" }\n}\n}", c.job, c.group, c.scaling)
+		job, err := Parse([]byte(text), Options{Filename: "j.hcl"})
+		if (err == nil) != (c.problem == "") || err != nil && !strings.Contains(err.Error(), c.problem) {
+			t.Errorf("%s\ngot %v, want %q", text, err, c.problem)
+		} else if w := strings.Join(Warnings(job), "\n"); err == nil && ((w == "") != (c.warning == "") || !strings.Contains(w, c.warning)) {
+			t.Errorf("%s\ngot warnings %q, want %q", text, w, c.warning)
+		}
+	}
+}
