@@ -165,7 +165,7 @@ job "example" {
       idle_after    = "5m"  # while min is 0: time without requests until standby
       stop_after    = "1h"  # further time until the standby instances stop
 
-      target "cpu" { percent = 70 } # of the request; also "memory" and "gpu"
+      target "cpu" { percent = 70 }           # of the request; also "memory" and "gpu"
       target "requests" { per_instance = 50 } # per second, through load balancers
       # target "prometheus" {
       #   query        = "sum(queue_length)"
