@@ -73,6 +73,8 @@ type observation struct {
 	measurements []measurement
 	activity     activity
 	protected    bool
+	// noStandby is set if the group cannot have standby instances.
+	noStandby bool
 	// rolloutFloor is the count that an active deployment needs, or 0.
 	rolloutFloor uint32
 }
@@ -247,7 +249,7 @@ func followActivity(o observation, m memory, d decision) decision {
 		return decision{standby: new(uint32(0)), reason: "on standby without work for " + FormatDuration(stopAfter(s))}
 	case quiet >= idleAfter(s) && !busy:
 		standby := max(s.GetStandby(), 1)
-		if stopAfter(s) == 0 {
+		if stopAfter(s) == 0 || o.noStandby {
 			standby = 0
 		}
 		return decision{standby: &standby, reason: "no work for " + FormatDuration(idleAfter(s))}

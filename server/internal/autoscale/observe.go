@@ -14,6 +14,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 	if d := view.DeploymentOf(job.GetNamespace(), job.GetName(), job.GetVersion()); d != nil && d.Active() && d.GroupNamed(g.GetName()) != nil {
 		o.rolloutFloor = max(1, d.GroupNamed(g.GetName()).GetCanaries()) // a promoted canary takes over an index
 	}
+	o.noStandby = job.StandbyObstacle(g) != ""
 	s := g.GetScaling()
 	var requests traffic
 	if s.Target(berthv1.MetricRequests) != nil || o.bounds.Min == 0 {
