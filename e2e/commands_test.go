@@ -47,6 +47,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"console":  cmdConsole,
 	"image":    cmdImage,
 	"guest":    cmdGuest,
+	"pebble":   cmdPebble,
 	"registry": cmdRegistry,
 	"reboot":   cmdReboot,
 }

@@ -1,6 +1,7 @@
 // Command hello is the web service used by the examples. It listens on the port that Berth assigns
-// and responds with the name of its instance. VERSION sets the version that it reports, and
-// BROKEN=true makes its health check fail. It finishes requests in flight before it exits.
+// and responds with the name of its instance. VERSION sets the version that it reports,
+// BROKEN=true makes its health check fail, and FAILING=true all other requests. It finishes requests
+// in flight before it exits.
 package main
 
 import (
@@ -24,7 +25,12 @@ func main() {
 		greeting += ", " + version
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, greeting) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		if os.Getenv("FAILING") == "true" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+		fmt.Fprintln(w, greeting)
+	})
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
 		if os.Getenv("BROKEN") == "true" {
 			http.Error(w, "broken", http.StatusServiceUnavailable)

@@ -3,9 +3,12 @@ package dispatch
 import (
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/varuse"
+	"github.com/berthd/berth/server/state"
 )
 
 func TestVariablesOf(t *testing.T) {
@@ -21,6 +24,28 @@ func TestVariablesOf(t *testing.T) {
 	} {
 		if got := varuse.Of(&berthv1.Task{Templates: []*berthv1.Template{template}}); !slices.Equal(got, want) {
 			t.Errorf("Of(%v) = %q, want %q", template, got, want)
+		}
+	}
+}
+
+func TestOnlyReplicasGetCertificates(t *testing.T) {
+	const listed = "@lb/www/cluster/https"
+	store := state.New()
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		details := resource.Encode(&berthv1.LoadBalancerStatus{Certificates: []*berthv1.CertificateStatus{{Variable: listed}}})
+		tx.PutResource(&berthv1.Resource{
+			Kind: resource.LoadBalancer.Name, Namespace: "default", Name: "www", Status: &berthv1.ResourceStatus{NodeIds: []string{"n1"}, Details: details},
+		})
+	})
+	topics := []*berthv1.Topic{
+		berthv1.VariableTopic("default", listed), berthv1.VariableTopic("shop", listed),
+		berthv1.VariableTopic("default", "@lb/other/cluster/https"), berthv1.VariableTopic("default", "@issuing-ca"),
+	}
+	for _, certified := range []bool{true, false} {
+		for node, want := range map[string][]*berthv1.Topic{"n1": topics[:1], "n2": nil} {
+			if got := (&session{nodeID: node, certified: certified}).permittedTopics(store.View(), topics); !slices.Equal(got, want) {
+				t.Errorf("%s, certified %t: got %v, want %v", node, certified, got, want)
+			}
 		}
 	}
 }
