@@ -3,7 +3,7 @@
 #   go build -o /tmp/hello ./examples/hello
 #   berth apply -var hello=/tmp/hello -f examples/apply/canary.hcl
 #   berth certificate ca >ca.pem
-#   while sleep 0.02; do curl -s --cacert ca.pem https://127.0.0.1:8443/; done
+#   while sleep 0.02; do curl -s --cacert ca.pem URL; done   # the URL that apply printed
 #
 # In another terminal, deploy a version that passes its health check but fails requests. It is reverted:
 #

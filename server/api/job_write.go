@@ -98,10 +98,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			}, err
 		}
 		view := s.a.store.View()
-		warnings := slices.Concat(lineage.Warnings(view, job), metal.Warnings(view, job))
-		if stored != nil { // a first version has no canaries, and may precede its load balancer
-			warnings = append(warnings, trafficWarnings(view, job)...)
-		}
+		warnings := slices.Concat(lineage.Warnings(view, job), metal.Warnings(view, job), trafficWarnings(view, job))
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
 		if err == nil {
 			resp.Warnings = append(resp.Warnings, warnings...)

@@ -9,8 +9,12 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// trafficWarnings reports the groups whose canaries would wait for requests that no load balancer sends.
+// trafficWarnings reports the groups whose canaries would wait for requests that no load balancer
+// sends. A new job has no canaries, and may precede its load balancer.
 func trafficWarnings(view *state.View, job *berthv1.Job) (warnings []string) {
+	if view.Job(job.GetNamespace(), job.GetName()) == nil {
+		return nil
+	}
 	for _, g := range job.GetGroups() {
 		if g.GetUpdate().GetTraffic() == nil {
 			continue

@@ -1,5 +1,5 @@
 // Package pebbletest runs pebble, the test CA of Let's Encrypt, on loopback. Its private DNS server
-// resolves every name to 127.0.0.1.
+// resolves every name to one address.
 package pebbletest
 
 import (
@@ -13,6 +13,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,8 +31,8 @@ type CA struct {
 }
 
 // Start runs a CA until the test ends, or skips the test. The CA sends HTTP-01 challenges to
-// challengePort, and issues certificates with the given lifetime.
-func Start(t testing.TB, challengePort int, lifetime time.Duration) *CA {
+// challenges, which is an IPv4 address and port, and issues certificates with the given lifetime.
+func Start(t testing.TB, challenges netip.AddrPort, lifetime time.Duration) *CA {
 	t.Helper()
 	for _, program := range []string{"pebble", "pebble-challtestsrv"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -43,13 +44,14 @@ func Start(t testing.TB, challengePort int, lifetime time.Duration) *CA {
 	cert, key := selfSigned(t)
 	config, err := json.Marshal(map[string]any{"pebble": map[string]any{
 		"listenAddress": api, "managementListenAddress": management, "certificate": "cert.pem", "privateKey": "key.pem",
-		"httpPort": challengePort, "tlsPort": challengePort, "certificateValidityPeriod": int(lifetime.Seconds()),
+		"httpPort": challenges.Port(), "tlsPort": challenges.Port(), "certificateValidityPeriod": int(lifetime.Seconds()),
 	}})
 	must(t, err)
 	for name, data := range map[string][]byte{"cert.pem": cert, "key.pem": key, "pebble.json": config} {
 		must(t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
-	run(t, dir, "pebble-challtestsrv", "-dns01", dns, "-management", dnsManagement, "-defaultIPv6", "", "-http01", "", "-https01", "", "-tlsalpn01", "")
+	run(t, dir, "pebble-challtestsrv", "-dns01", dns, "-management", dnsManagement, "-defaultIPv4", challenges.Addr().String(), "-defaultIPv6", "",
+		"-http01", "", "-https01", "", "-tlsalpn01", "")
 	run(t, dir, "pebble", "-config", "pebble.json", "-dnsserver", dns)
 	for _, address := range []string{dns, api, management} {
 		awaitListener(t, address)

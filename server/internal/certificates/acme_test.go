@@ -2,9 +2,9 @@ package certificates
 
 import (
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"path"
 	"strings"
 	"sync/atomic"
@@ -28,7 +28,7 @@ func TestPebble(t *testing.T) {
 		fmt.Fprintf(w, "%s.%s", path.Base(q.URL.Path), f.status().GetAcmeThumbprint())
 	}))
 	defer replica.Close()
-	ca := pebbletest.Start(t, replica.Listener.Addr().(*net.TCPAddr).Port, 9*time.Second)
+	ca := pebbletest.Start(t, netip.MustParseAddrPort(replica.Listener.Addr().String()), 9*time.Second)
 	f.must(f.set(resource.ACMEIssuer, "default", &berthv1.ACMEIssuer{Directory: ca.Directory, Ca: ca.ServerCA, Email: "ops@example.com"}))
 	f.must(f.balance(&berthv1.ListenerTLS{Acme: true}, "elsewhere.example.com", "shop.example.com", "www.example.com"))
 	f.await("the orders", func() bool {
