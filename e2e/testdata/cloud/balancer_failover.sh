@@ -130,13 +130,18 @@ for address in $v4 $v6; do
 done
 
 say 'The holder loses power'
-for _ in 1 2; do
+leads() { [ "$(berth operator raft list -t '{{range .peers}}{{if .leader}}{{.name}}{{end}}{{end}}')" = "$1" ]; }
+lead() { leads "$1" || { berth operator raft transfer "$1" && leads "$1"; }; }
+for role in follower leader; do
 	host=$(holder $v4)
-	leader=$(berth operator raft list -t '{{range .peers}}{{if .leader}}{{.name}}{{end}}{{end}}')
+	leader=$host
+	[ $role = leader ] || leader=h$((${host#h} % 3 + 1))
+	until_true lead "$leader"
+	sleep 8 # a new leader extends the heartbeat timeout
 	start=$(date +%s%3N)
 	cloudlab poweroff "$host"
 	until_true answers $v4
-	note "failover from $host (leader: $leader): $(($(date +%s%3N) - start)) ms"
+	note "failover from a $role: $(($(date +%s%3N) - start)) ms"
 	cloudlab poweron "$host"
 	cloudlab on "$host" ip address add "2001:db8::${host#h}/64" dev eth0 nodad
 	until_true prints '^ready' berth node status -t '{{.status}}' "$host"
