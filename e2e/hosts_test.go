@@ -60,6 +60,7 @@ func TestStandbyGuest(t *testing.T) {
 	}
 	for _, cgroups := range []string{"v2", "v1"} {
 		t.Run(cgroups, func(t *testing.T) {
+			t.Parallel()
 			swap := filepath.Join(t.TempDir(), "swap")
 			if err := errors.Join(os.WriteFile(swap, nil, 0o600), os.Truncate(swap, 256<<20)); err != nil {
 				t.Fatal(err)

@@ -156,6 +156,9 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 	}
 	a.Printf("  %s  %s, %s, %s, %s, %s\n", n.GetArch(), ui.Count(max(n.GetHardware().GetSockets(), 1), "socket"),
 		ui.Count(len(n.GetHardware().GetCells()), "cell"), ui.Count(cores, "core"), ui.Count(threads, "thread"), ui.MiB(memory))
+	if swap := n.GetHardware().GetSwapMib(); swap > 0 {
+		a.Printf("%s of swap for standby instances\n", ui.MiB(swap))
+	}
 	a.printHardwareNotes(n.GetHardware())
 }
 

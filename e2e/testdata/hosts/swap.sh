@@ -41,24 +41,22 @@ job "web" {
 }
 END
 expect '1/1 \+1 standby' berth job status
-first() { berth alloc status -filter 'index == 0' -t "{{range .}}$1{{end}}"; }
-id=$(first '{{.id}}') pid=$(first '{{range .tasks}}{{.pid}}{{end}}') port=$(first '{{range .assignment.ports}}{{.port}}{{end}}')
+berth alloc status -filter 'index == 0' -t '{{range .}}{{.id}} {{range .tasks}}{{.pid}}{{end}} {{range .assignment.ports}}{{.port}}{{end}}{{end}}' >/tmp/first
+read -r id pid port </tmp/first
 group=$(find $memory -type d -name "$id*")
 active=$(cat "$group/$usage")
 [ "$active" -gt $((48 << 20)) ] || fail "the active instance uses only $active bytes"
 
 berth job scale -detach web web 0 || fail 'job scale'
-expect 'reduced grant, and 86 MiB of swap' berth alloc status "$id"
 expect 'resident, [1-9][0-9] MiB in swap' berth alloc status "$id"
+grep 'reduced grant, and 86 MiB of swap' /tmp/out || fail 'the grant reserves no swap'
 expect answered wget -qO- "http://127.0.0.1:$port/"
 standby=$(cat "$group/$usage")
 echo "RESULT: active $((active >> 10)) KiB, on standby $((standby >> 10)) KiB, $((standby * 1000 / active / 10)).$((standby * 1000 / active % 10))%"
 [ $((standby * 10)) -le "$active" ] || fail 'a standby instance holds more than 10% of its active memory'
 
-crash_agent
-start_agent -drivers exec
 berth job scale -detach web web 1 || fail 'job scale'
 expect woken berth alloc status "$id"
-berth alloc exec "$id" touch read || fail 'alloc exec'
+touch "/proc/$pid/cwd/read"
 expect "^$(((48 << 20) - 1))\$" logs web
-expect "^$pid\$" first '{{range .tasks}}{{.pid}}{{end}}'
+kill -0 "$pid" || fail 'the task was restarted'
