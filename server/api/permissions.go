@@ -121,6 +121,9 @@ var permissions = map[string]rule{
 	"NodeService/SetNodeTaints":      inCluster(acl.NodeWrite),
 	"NodeService/RemoveNode":         inCluster(acl.NodeWrite),
 
+	"NodeService/ClearNodeConditions": inCluster(acl.NodeWrite),
+	"NodeService/ListCrashGroups":     inCluster(acl.ClusterRead),
+
 	"UsageService/GetFleetUsage":       inCluster(acl.ClusterRead),
 	"UsageService/ListNodeSummaries":   inCluster(acl.ClusterRead),
 	"UsageService/GetNodeUsageHistory": inCluster(acl.ClusterRead),

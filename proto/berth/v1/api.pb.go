@@ -6282,7 +6282,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6817,14 +6817,16 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tListFiles\x12\x1a.berth.v1.ListFilesRequest\x1a\x1b.berth.v1.ListFilesResponse\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/files\x12]\n" +
 	"\bStatFile\x12\x19.berth.v1.StatFileRequest\x1a\x12.berth.v1.FileInfo\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/stat\x12l\n" +
 	"\fGetDiskUsage\x12\x1d.berth.v1.GetDiskUsageRequest\x1a\x13.berth.v1.DiskUsage\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/allocs/{alloc_id}/disk-usage\x12`\n" +
-	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\xd5\x05\n" +
+	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\xd8\a\n" +
 	"\vNodeService\x12W\n" +
 	"\tListNodes\x12\x1a.berth.v1.ListNodesRequest\x1a\x1b.berth.v1.ListNodesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/nodes\x12P\n" +
 	"\aGetNode\x12\x18.berth.v1.GetNodeRequest\x1a\x0e.berth.v1.Node\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/nodes/{node_id}\x12`\n" +
 	"\fGetNodeUsage\x12\x18.berth.v1.GetNodeRequest\x1a\x13.berth.v1.NodeUsage\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/nodes/{node_id}/usage\x12\x8b\x01\n" +
 	"\x12SetNodeEligibility\x12#.berth.v1.SetNodeEligibilityRequest\x1a$.berth.v1.SetNodeEligibilityResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/nodes/{node_id}/eligibility\x12]\n" +
 	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12f\n" +
-	"\rSetNodeTaints\x12\x1e.berth.v1.SetNodeTaintsRequest\x1a\x0e.berth.v1.Node\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/nodes/{node_id}/taints\x12d\n" +
+	"\rSetNodeTaints\x12\x1e.berth.v1.SetNodeTaintsRequest\x1a\x0e.berth.v1.Node\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/nodes/{node_id}/taints\x12\x93\x01\n" +
+	"\x13ClearNodeConditions\x12$.berth.v1.ClearNodeConditionsRequest\x1a%.berth.v1.ClearNodeConditionsResponse\"/\x82\xd3\xe4\x93\x02):\x01*\"$/v1/nodes/{node_id}/conditions/clear\x12k\n" +
+	"\x0fListCrashGroups\x12 .berth.v1.ListCrashGroupsRequest\x1a!.berth.v1.ListCrashGroupsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/crashes\x12d\n" +
 	"\n" +
 	"RemoveNode\x12\x1b.berth.v1.RemoveNodeRequest\x1a\x1c.berth.v1.RemoveNodeResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/nodes/{node_id}2\xbf\x02\n" +
 	"\x11EvaluationService\x12o\n" +
@@ -7005,24 +7007,28 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*StatFileRequest)(nil),             // 128: berth.v1.StatFileRequest
 	(*GetDiskUsageRequest)(nil),         // 129: berth.v1.GetDiskUsageRequest
 	(*ReadFileRequest)(nil),             // 130: berth.v1.ReadFileRequest
-	(*GetQueueRequest)(nil),             // 131: berth.v1.GetQueueRequest
-	(*PlanRebalanceRequest)(nil),        // 132: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 133: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 134: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 135: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 136: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 137: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 138: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 139: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 140: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 141: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 142: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 143: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 144: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 145: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 146: berth.v1.NodeUsage
-	(*Queue)(nil),                       // 147: berth.v1.Queue
-	(*RebalancePlan)(nil),               // 148: berth.v1.RebalancePlan
+	(*ClearNodeConditionsRequest)(nil),  // 131: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),      // 132: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),             // 133: berth.v1.GetQueueRequest
+	(*PlanRebalanceRequest)(nil),        // 134: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 135: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 136: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 137: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 138: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 139: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 140: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 141: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 142: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 143: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 144: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 145: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 146: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 147: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 148: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil), // 149: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),     // 150: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                       // 151: berth.v1.Queue
+	(*RebalancePlan)(nil),               // 152: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7141,98 +7147,102 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	43,  // 113: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
 	46,  // 114: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
 	45,  // 115: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	47,  // 116: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 117: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 118: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	131, // 119: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 120: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 121: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 122: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 123: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 124: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 125: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 126: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 127: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 128: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 129: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 130: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 131: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	132, // 132: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 133: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 134: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 135: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 136: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 137: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 138: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 139: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 140: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 141: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 142: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 143: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 144: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 145: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 146: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 147: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 148: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 149: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 150: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 151: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 152: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 153: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 154: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 155: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 156: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 157: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 158: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 159: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 160: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	133, // 161: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	134, // 162: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	135, // 163: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	119, // 164: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	120, // 165: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	136, // 166: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	137, // 167: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	138, // 168: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	139, // 169: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	140, // 170: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	141, // 171: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	142, // 172: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	143, // 173: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	144, // 174: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	145, // 175: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 176: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 177: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	146, // 178: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 179: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 180: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 181: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 182: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 183: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 184: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	147, // 185: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 186: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 187: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 188: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 189: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 190: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 191: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 192: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 193: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 194: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 195: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	108, // 196: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	108, // 197: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	148, // 198: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 199: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 200: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 201: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 202: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 203: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 204: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 205: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	140, // [140:206] is the sub-list for method output_type
-	74,  // [74:140] is the sub-list for method input_type
+	131, // 116: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	132, // 117: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 118: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 119: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 120: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	133, // 121: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 122: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 123: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 124: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 125: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 126: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 127: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 128: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 129: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 130: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 131: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 132: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 133: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	134, // 134: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 135: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 136: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 137: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 138: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 139: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 140: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 141: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 142: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 143: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 144: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 145: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 146: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 147: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 148: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 149: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 150: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 151: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 152: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 153: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 154: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 155: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 156: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 157: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 158: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 159: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 160: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 161: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 162: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	135, // 163: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	136, // 164: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	137, // 165: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	119, // 166: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	120, // 167: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	138, // 168: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	139, // 169: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	140, // 170: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	141, // 171: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	142, // 172: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	143, // 173: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	144, // 174: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	145, // 175: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	146, // 176: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	147, // 177: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 178: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 179: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	148, // 180: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 181: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 182: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 183: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	149, // 184: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	150, // 185: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 186: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 187: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 188: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	151, // 189: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 190: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 191: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 192: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 193: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 194: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 195: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 196: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 197: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 198: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 199: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	108, // 200: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	108, // 201: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	152, // 202: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 203: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 204: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 205: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 206: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 207: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 208: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 209: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	142, // [142:210] is the sub-list for method output_type
+	74,  // [74:142] is the sub-list for method input_type
 	74,  // [74:74] is the sub-list for extension type_name
 	74,  // [74:74] is the sub-list for extension extendee
 	0,   // [0:74] is the sub-list for field type_name
@@ -7245,6 +7255,7 @@ func file_berth_v1_api_proto_init() {
 	}
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_condition_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_evaluation_proto_init()
 	file_berth_v1_image_proto_init()

@@ -1604,13 +1604,15 @@ var AllocService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	NodeService_ListNodes_FullMethodName          = "/berth.v1.NodeService/ListNodes"
-	NodeService_GetNode_FullMethodName            = "/berth.v1.NodeService/GetNode"
-	NodeService_GetNodeUsage_FullMethodName       = "/berth.v1.NodeService/GetNodeUsage"
-	NodeService_SetNodeEligibility_FullMethodName = "/berth.v1.NodeService/SetNodeEligibility"
-	NodeService_DrainNode_FullMethodName          = "/berth.v1.NodeService/DrainNode"
-	NodeService_SetNodeTaints_FullMethodName      = "/berth.v1.NodeService/SetNodeTaints"
-	NodeService_RemoveNode_FullMethodName         = "/berth.v1.NodeService/RemoveNode"
+	NodeService_ListNodes_FullMethodName           = "/berth.v1.NodeService/ListNodes"
+	NodeService_GetNode_FullMethodName             = "/berth.v1.NodeService/GetNode"
+	NodeService_GetNodeUsage_FullMethodName        = "/berth.v1.NodeService/GetNodeUsage"
+	NodeService_SetNodeEligibility_FullMethodName  = "/berth.v1.NodeService/SetNodeEligibility"
+	NodeService_DrainNode_FullMethodName           = "/berth.v1.NodeService/DrainNode"
+	NodeService_SetNodeTaints_FullMethodName       = "/berth.v1.NodeService/SetNodeTaints"
+	NodeService_ClearNodeConditions_FullMethodName = "/berth.v1.NodeService/ClearNodeConditions"
+	NodeService_ListCrashGroups_FullMethodName     = "/berth.v1.NodeService/ListCrashGroups"
+	NodeService_RemoveNode_FullMethodName          = "/berth.v1.NodeService/RemoveNode"
 )
 
 // NodeServiceClient is the client API for NodeService service.
@@ -1631,6 +1633,10 @@ type NodeServiceClient interface {
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*Node, error)
 	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(ctx context.Context, in *SetNodeTaintsRequest, opts ...grpc.CallOption) (*Node, error)
+	// ClearNodeConditions ends conditions that the node's agent raised from the kernel log.
+	ClearNodeConditions(ctx context.Context, in *ClearNodeConditionsRequest, opts ...grpc.CallOption) (*ClearNodeConditionsResponse, error)
+	// ListCrashGroups lists the kernel crashes of all nodes, grouped by signature.
+	ListCrashGroups(ctx context.Context, in *ListCrashGroupsRequest, opts ...grpc.CallOption) (*ListCrashGroupsResponse, error)
 	// RemoveNode deletes a node that is down.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 }
@@ -1703,6 +1709,26 @@ func (c *nodeServiceClient) SetNodeTaints(ctx context.Context, in *SetNodeTaints
 	return out, nil
 }
 
+func (c *nodeServiceClient) ClearNodeConditions(ctx context.Context, in *ClearNodeConditionsRequest, opts ...grpc.CallOption) (*ClearNodeConditionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClearNodeConditionsResponse)
+	err := c.cc.Invoke(ctx, NodeService_ClearNodeConditions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) ListCrashGroups(ctx context.Context, in *ListCrashGroupsRequest, opts ...grpc.CallOption) (*ListCrashGroupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListCrashGroupsResponse)
+	err := c.cc.Invoke(ctx, NodeService_ListCrashGroups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveNodeResponse)
@@ -1731,6 +1757,10 @@ type NodeServiceServer interface {
 	DrainNode(context.Context, *DrainNodeRequest) (*Node, error)
 	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(context.Context, *SetNodeTaintsRequest) (*Node, error)
+	// ClearNodeConditions ends conditions that the node's agent raised from the kernel log.
+	ClearNodeConditions(context.Context, *ClearNodeConditionsRequest) (*ClearNodeConditionsResponse, error)
+	// ListCrashGroups lists the kernel crashes of all nodes, grouped by signature.
+	ListCrashGroups(context.Context, *ListCrashGroupsRequest) (*ListCrashGroupsResponse, error)
 	// RemoveNode deletes a node that is down.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
@@ -1760,6 +1790,12 @@ func (UnimplementedNodeServiceServer) DrainNode(context.Context, *DrainNodeReque
 }
 func (UnimplementedNodeServiceServer) SetNodeTaints(context.Context, *SetNodeTaintsRequest) (*Node, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetNodeTaints not implemented")
+}
+func (UnimplementedNodeServiceServer) ClearNodeConditions(context.Context, *ClearNodeConditionsRequest) (*ClearNodeConditionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClearNodeConditions not implemented")
+}
+func (UnimplementedNodeServiceServer) ListCrashGroups(context.Context, *ListCrashGroupsRequest) (*ListCrashGroupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListCrashGroups not implemented")
 }
 func (UnimplementedNodeServiceServer) RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveNode not implemented")
@@ -1893,6 +1929,42 @@ func _NodeService_SetNodeTaints_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_ClearNodeConditions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClearNodeConditionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ClearNodeConditions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ClearNodeConditions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ClearNodeConditions(ctx, req.(*ClearNodeConditionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_ListCrashGroups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListCrashGroupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).ListCrashGroups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_ListCrashGroups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).ListCrashGroups(ctx, req.(*ListCrashGroupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_RemoveNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemoveNodeRequest)
 	if err := dec(in); err != nil {
@@ -1941,6 +2013,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetNodeTaints",
 			Handler:    _NodeService_SetNodeTaints_Handler,
+		},
+		{
+			MethodName: "ClearNodeConditions",
+			Handler:    _NodeService_ClearNodeConditions_Handler,
+		},
+		{
+			MethodName: "ListCrashGroups",
+			Handler:    _NodeService_ListCrashGroups_Handler,
 		},
 		{
 			MethodName: "RemoveNode",

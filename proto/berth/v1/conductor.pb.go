@@ -329,7 +329,9 @@ type ReportMachineRequest struct {
 	// For deploy: addresses of the installed system.
 	Addresses []string `protobuf:"bytes,11,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// For a machine with trust_on_first_use and no tls_fingerprint: the certificate that was trusted.
-	FirstUse      *BmcPin `protobuf:"bytes,12,opt,name=first_use,json=firstUse,proto3" json:"first_use,omitempty"`
+	FirstUse *BmcPin `protobuf:"bytes,12,opt,name=first_use,json=firstUse,proto3" json:"first_use,omitempty"`
+	// Absent: unchanged.
+	Sensors       *BmcAlarmReport `protobuf:"bytes,100,opt,name=sensors,proto3" json:"sensors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -444,6 +446,13 @@ func (x *ReportMachineRequest) GetAddresses() []string {
 func (x *ReportMachineRequest) GetFirstUse() *BmcPin {
 	if x != nil {
 		return x.FirstUse
+	}
+	return nil
+}
+
+func (x *ReportMachineRequest) GetSensors() *BmcAlarmReport {
+	if x != nil {
+		return x.Sensors
 	}
 	return nil
 }
@@ -798,7 +807,7 @@ var File_berth_v1_conductor_proto protoreflect.FileDescriptor
 
 const file_berth_v1_conductor_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/conductor.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x16berth/v1/machine.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x14berth/v1/metal.proto\x1a\x1egoogle/protobuf/duration.proto\"\xf7\x01\n" +
+	"\x18berth/v1/conductor.proto\x12\bberth.v1\x1a\x18berth/v1/condition.proto\x1a\x14berth/v1/image.proto\x1a\x16berth/v1/machine.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x14berth/v1/metal.proto\x1a\x1egoogle/protobuf/duration.proto\"\xf7\x01\n" +
 	"\x13SyncMachinesRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -820,7 +829,7 @@ const file_berth_v1_conductor_proto_rawDesc = "" +
 	"\x06config\x18\x03 \x01(\v2\x15.berth.v1.MetalConfigR\x06config\x12%\n" +
 	"\x05image\x18\x04 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12'\n" +
 	"\x06kernel\x18\x05 \x01(\v2\x0f.berth.v1.ImageR\x06kernel\x12'\n" +
-	"\x06initrd\x18\x06 \x01(\v2\x0f.berth.v1.ImageR\x06initrd\"\xc7\x04\n" +
+	"\x06initrd\x18\x06 \x01(\v2\x0f.berth.v1.ImageR\x06initrd\"\xfb\x04\n" +
 	"\x14ReportMachineRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -835,7 +844,8 @@ const file_berth_v1_conductor_proto_rawDesc = "" +
 	"\tinventory\x18\n" +
 	" \x01(\v2\x1a.berth.v1.MachineInventoryR\tinventory\x12\x1c\n" +
 	"\taddresses\x18\v \x03(\tR\taddresses\x12-\n" +
-	"\tfirst_use\x18\f \x01(\v2\x10.berth.v1.BmcPinR\bfirstUse\"0\n" +
+	"\tfirst_use\x18\f \x01(\v2\x10.berth.v1.BmcPinR\bfirstUse\x122\n" +
+	"\asensors\x18d \x01(\v2\x18.berth.v1.BmcAlarmReportR\asensors\"0\n" +
 	"\x06Result\x12\v\n" +
 	"\arunning\x10\x00\x12\r\n" +
 	"\tsucceeded\x10\x01\x12\n" +
@@ -903,10 +913,11 @@ var file_berth_v1_conductor_proto_goTypes = []any{
 	(Machine_Power)(0),                // 17: berth.v1.Machine.Power
 	(*BmcInfo)(nil),                   // 18: berth.v1.BmcInfo
 	(*MachineInventory)(nil),          // 19: berth.v1.MachineInventory
-	(*PowerMachineRequest)(nil),       // 20: berth.v1.PowerMachineRequest
-	(*GetMachineSensorsRequest)(nil),  // 21: berth.v1.GetMachineSensorsRequest
-	(*MachineConsoleStart)(nil),       // 22: berth.v1.MachineConsoleStart
-	(*CheckMachineRequest)(nil),       // 23: berth.v1.CheckMachineRequest
+	(*BmcAlarmReport)(nil),            // 20: berth.v1.BmcAlarmReport
+	(*PowerMachineRequest)(nil),       // 21: berth.v1.PowerMachineRequest
+	(*GetMachineSensorsRequest)(nil),  // 22: berth.v1.GetMachineSensorsRequest
+	(*MachineConsoleStart)(nil),       // 23: berth.v1.MachineConsoleStart
+	(*CheckMachineRequest)(nil),       // 24: berth.v1.CheckMachineRequest
 }
 var file_berth_v1_conductor_proto_depIdxs = []int32{
 	10, // 0: berth.v1.SyncMachinesRequest.known:type_name -> berth.v1.SyncMachinesRequest.KnownEntry
@@ -924,21 +935,22 @@ var file_berth_v1_conductor_proto_depIdxs = []int32{
 	18, // 12: berth.v1.ReportMachineRequest.bmc_info:type_name -> berth.v1.BmcInfo
 	19, // 13: berth.v1.ReportMachineRequest.inventory:type_name -> berth.v1.MachineInventory
 	5,  // 14: berth.v1.ReportMachineRequest.first_use:type_name -> berth.v1.BmcPin
-	20, // 15: berth.v1.MachineCommand.power:type_name -> berth.v1.PowerMachineRequest
-	21, // 16: berth.v1.MachineCommand.sensors:type_name -> berth.v1.GetMachineSensorsRequest
-	22, // 17: berth.v1.MachineCommand.console:type_name -> berth.v1.MachineConsoleStart
-	23, // 18: berth.v1.MachineCommand.check:type_name -> berth.v1.CheckMachineRequest
-	1,  // 19: berth.v1.ConductorService.SyncMachines:input_type -> berth.v1.SyncMachinesRequest
-	4,  // 20: berth.v1.ConductorService.ReportMachine:input_type -> berth.v1.ReportMachineRequest
-	7,  // 21: berth.v1.ConductorService.IssueMachineToken:input_type -> berth.v1.IssueMachineTokenRequest
-	2,  // 22: berth.v1.ConductorService.SyncMachines:output_type -> berth.v1.SyncMachinesResponse
-	6,  // 23: berth.v1.ConductorService.ReportMachine:output_type -> berth.v1.ReportMachineResponse
-	8,  // 24: berth.v1.ConductorService.IssueMachineToken:output_type -> berth.v1.IssueMachineTokenResponse
-	22, // [22:25] is the sub-list for method output_type
-	19, // [19:22] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	20, // 15: berth.v1.ReportMachineRequest.sensors:type_name -> berth.v1.BmcAlarmReport
+	21, // 16: berth.v1.MachineCommand.power:type_name -> berth.v1.PowerMachineRequest
+	22, // 17: berth.v1.MachineCommand.sensors:type_name -> berth.v1.GetMachineSensorsRequest
+	23, // 18: berth.v1.MachineCommand.console:type_name -> berth.v1.MachineConsoleStart
+	24, // 19: berth.v1.MachineCommand.check:type_name -> berth.v1.CheckMachineRequest
+	1,  // 20: berth.v1.ConductorService.SyncMachines:input_type -> berth.v1.SyncMachinesRequest
+	4,  // 21: berth.v1.ConductorService.ReportMachine:input_type -> berth.v1.ReportMachineRequest
+	7,  // 22: berth.v1.ConductorService.IssueMachineToken:input_type -> berth.v1.IssueMachineTokenRequest
+	2,  // 23: berth.v1.ConductorService.SyncMachines:output_type -> berth.v1.SyncMachinesResponse
+	6,  // 24: berth.v1.ConductorService.ReportMachine:output_type -> berth.v1.ReportMachineResponse
+	8,  // 25: berth.v1.ConductorService.IssueMachineToken:output_type -> berth.v1.IssueMachineTokenResponse
+	23, // [23:26] is the sub-list for method output_type
+	20, // [20:23] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_conductor_proto_init() }
@@ -946,6 +958,7 @@ func file_berth_v1_conductor_proto_init() {
 	if File_berth_v1_conductor_proto != nil {
 		return
 	}
+	file_berth_v1_condition_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_machine_api_proto_init()

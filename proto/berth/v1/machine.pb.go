@@ -327,6 +327,8 @@ type Machine struct {
 	CleanPending bool `protobuf:"varint,27,opt,name=clean_pending,json=cleanPending,proto3" json:"clean_pending,omitempty"`
 	// The record comes from a snapshot and may be outdated. Nothing is erased until an operator confirms it.
 	Restored bool `protobuf:"varint,28,opt,name=restored,proto3" json:"restored,omitempty"`
+	// Set while a sensor of the BMC is critical.
+	Alarm *NodeCondition `protobuf:"bytes,100,opt,name=alarm,proto3" json:"alarm,omitempty"`
 	// The conductor that holds the machine. Absent: none does.
 	Conductor *MachineLease `protobuf:"bytes,30,opt,name=conductor,proto3" json:"conductor,omitempty"`
 	// Incremented whenever the conductor changes. Reports with another epoch are rejected.
@@ -522,6 +524,13 @@ func (x *Machine) GetRestored() bool {
 		return x.Restored
 	}
 	return false
+}
+
+func (x *Machine) GetAlarm() *NodeCondition {
+	if x != nil {
+		return x.Alarm
+	}
+	return nil
 }
 
 func (x *Machine) GetConductor() *MachineLease {
@@ -2203,7 +2212,7 @@ var File_berth_v1_machine_proto protoreflect.FileDescriptor
 
 const file_berth_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\v\n" +
+	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\v\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -2233,7 +2242,8 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"fence_time\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12#\n" +
 	"\rfence_blocked\x18\x1a \x01(\tR\ffenceBlocked\x12#\n" +
 	"\rclean_pending\x18\x1b \x01(\bR\fcleanPending\x12\x1a\n" +
-	"\brestored\x18\x1c \x01(\bR\brestored\x124\n" +
+	"\brestored\x18\x1c \x01(\bR\brestored\x123\n" +
+	"\x05alarm\x18d \x01(\v2\x17.berth.v1.NodeConditionB\x04\xf0\xe0\x18\x03R\x05alarm\x124\n" +
 	"\tconductor\x18\x1e \x01(\v2\x16.berth.v1.MachineLeaseR\tconductor\x12\x14\n" +
 	"\x05epoch\x18\x1f \x01(\x04R\x05epoch\x12%\n" +
 	"\x0eorder_revision\x18  \x01(\x04R\rorderRevision\x12;\n" +
@@ -2494,12 +2504,13 @@ var file_berth_v1_machine_proto_goTypes = []any{
 	nil,                           // 22: berth.v1.MachineInventory.AttributesEntry
 	(*Ciphertext)(nil),            // 23: berth.v1.Ciphertext
 	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
-	(*AttachmentGrant)(nil),       // 25: berth.v1.AttachmentGrant
-	(*durationpb.Duration)(nil),   // 26: google.protobuf.Duration
-	(*Problem)(nil),               // 27: berth.v1.Problem
-	(*Hardware)(nil),              // 28: berth.v1.Hardware
-	(*Node)(nil),                  // 29: berth.v1.Node
-	(*AllocStatusUpdate)(nil),     // 30: berth.v1.AllocStatusUpdate
+	(*NodeCondition)(nil),         // 25: berth.v1.NodeCondition
+	(*AttachmentGrant)(nil),       // 26: berth.v1.AttachmentGrant
+	(*durationpb.Duration)(nil),   // 27: google.protobuf.Duration
+	(*Problem)(nil),               // 28: berth.v1.Problem
+	(*Hardware)(nil),              // 29: berth.v1.Hardware
+	(*Node)(nil),                  // 30: berth.v1.Node
+	(*AllocStatusUpdate)(nil),     // 31: berth.v1.AllocStatusUpdate
 }
 var file_berth_v1_machine_proto_depIdxs = []int32{
 	5,  // 0: berth.v1.Machine.spec:type_name -> berth.v1.MachineSpec
@@ -2515,45 +2526,46 @@ var file_berth_v1_machine_proto_depIdxs = []int32{
 	7,  // 10: berth.v1.Machine.owner:type_name -> berth.v1.MachineOwner
 	8,  // 11: berth.v1.Machine.installation:type_name -> berth.v1.MachineInstallation
 	24, // 12: berth.v1.Machine.fence_time:type_name -> google.protobuf.Timestamp
-	6,  // 13: berth.v1.Machine.conductor:type_name -> berth.v1.MachineLease
-	24, // 14: berth.v1.Machine.create_time:type_name -> google.protobuf.Timestamp
-	21, // 15: berth.v1.MachineSpec.meta:type_name -> berth.v1.MachineSpec.MetaEntry
-	16, // 16: berth.v1.MachineInstallation.root_disk:type_name -> berth.v1.MachineDisk
-	24, // 17: berth.v1.MachineInstallation.time:type_name -> google.protobuf.Timestamp
-	25, // 18: berth.v1.MachineInstallation.attachment:type_name -> berth.v1.AttachmentGrant
-	2,  // 19: berth.v1.MachineOperation.kind:type_name -> berth.v1.MachineOperation.Kind
-	24, // 20: berth.v1.MachineOperation.create_time:type_name -> google.protobuf.Timestamp
-	10, // 21: berth.v1.MachineOperation.disks:type_name -> berth.v1.MachineDiskAction
-	8,  // 22: berth.v1.MachineOperation.installation:type_name -> berth.v1.MachineInstallation
-	26, // 23: berth.v1.MachineOperation.grace:type_name -> google.protobuf.Duration
-	11, // 24: berth.v1.MachineOperation.progress:type_name -> berth.v1.MachineProgress
-	16, // 25: berth.v1.MachineDiskAction.disk:type_name -> berth.v1.MachineDisk
-	3,  // 26: berth.v1.MachineDiskAction.action:type_name -> berth.v1.MachineDiskAction.Action
-	24, // 27: berth.v1.MachineProgress.deadline:type_name -> google.protobuf.Timestamp
-	27, // 28: berth.v1.MachineProgress.last_error:type_name -> berth.v1.Problem
-	12, // 29: berth.v1.MachineProgress.stages:type_name -> berth.v1.MachineStage
-	24, // 30: berth.v1.MachineStage.start_time:type_name -> google.protobuf.Timestamp
-	24, // 31: berth.v1.MachineStage.finish_time:type_name -> google.protobuf.Timestamp
-	27, // 32: berth.v1.MachineFailure.problem:type_name -> berth.v1.Problem
-	24, // 33: berth.v1.MachineFailure.time:type_name -> google.protobuf.Timestamp
-	28, // 34: berth.v1.MachineInventory.hardware:type_name -> berth.v1.Hardware
-	22, // 35: berth.v1.MachineInventory.attributes:type_name -> berth.v1.MachineInventory.AttributesEntry
-	16, // 36: berth.v1.MachineInventory.disks:type_name -> berth.v1.MachineDisk
-	17, // 37: berth.v1.MachineInventory.nics:type_name -> berth.v1.MachineNic
-	24, // 38: berth.v1.MachineInventory.time:type_name -> google.protobuf.Timestamp
-	18, // 39: berth.v1.MachineNic.neighbor:type_name -> berth.v1.LldpNeighbor
-	26, // 40: berth.v1.FencingPolicy.delay:type_name -> google.protobuf.Duration
-	26, // 41: berth.v1.FencingPolicy.window:type_name -> google.protobuf.Duration
-	24, // 42: berth.v1.FencingPolicy.recent:type_name -> google.protobuf.Timestamp
-	4,  // 43: berth.v1.MachineChanged.machine:type_name -> berth.v1.Machine
-	29, // 44: berth.v1.MachineChanged.node:type_name -> berth.v1.Node
-	30, // 45: berth.v1.MachineChanged.allocs:type_name -> berth.v1.AllocStatusUpdate
-	19, // 46: berth.v1.MachineChanged.fencing:type_name -> berth.v1.FencingPolicy
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	25, // 13: berth.v1.Machine.alarm:type_name -> berth.v1.NodeCondition
+	6,  // 14: berth.v1.Machine.conductor:type_name -> berth.v1.MachineLease
+	24, // 15: berth.v1.Machine.create_time:type_name -> google.protobuf.Timestamp
+	21, // 16: berth.v1.MachineSpec.meta:type_name -> berth.v1.MachineSpec.MetaEntry
+	16, // 17: berth.v1.MachineInstallation.root_disk:type_name -> berth.v1.MachineDisk
+	24, // 18: berth.v1.MachineInstallation.time:type_name -> google.protobuf.Timestamp
+	26, // 19: berth.v1.MachineInstallation.attachment:type_name -> berth.v1.AttachmentGrant
+	2,  // 20: berth.v1.MachineOperation.kind:type_name -> berth.v1.MachineOperation.Kind
+	24, // 21: berth.v1.MachineOperation.create_time:type_name -> google.protobuf.Timestamp
+	10, // 22: berth.v1.MachineOperation.disks:type_name -> berth.v1.MachineDiskAction
+	8,  // 23: berth.v1.MachineOperation.installation:type_name -> berth.v1.MachineInstallation
+	27, // 24: berth.v1.MachineOperation.grace:type_name -> google.protobuf.Duration
+	11, // 25: berth.v1.MachineOperation.progress:type_name -> berth.v1.MachineProgress
+	16, // 26: berth.v1.MachineDiskAction.disk:type_name -> berth.v1.MachineDisk
+	3,  // 27: berth.v1.MachineDiskAction.action:type_name -> berth.v1.MachineDiskAction.Action
+	24, // 28: berth.v1.MachineProgress.deadline:type_name -> google.protobuf.Timestamp
+	28, // 29: berth.v1.MachineProgress.last_error:type_name -> berth.v1.Problem
+	12, // 30: berth.v1.MachineProgress.stages:type_name -> berth.v1.MachineStage
+	24, // 31: berth.v1.MachineStage.start_time:type_name -> google.protobuf.Timestamp
+	24, // 32: berth.v1.MachineStage.finish_time:type_name -> google.protobuf.Timestamp
+	28, // 33: berth.v1.MachineFailure.problem:type_name -> berth.v1.Problem
+	24, // 34: berth.v1.MachineFailure.time:type_name -> google.protobuf.Timestamp
+	29, // 35: berth.v1.MachineInventory.hardware:type_name -> berth.v1.Hardware
+	22, // 36: berth.v1.MachineInventory.attributes:type_name -> berth.v1.MachineInventory.AttributesEntry
+	16, // 37: berth.v1.MachineInventory.disks:type_name -> berth.v1.MachineDisk
+	17, // 38: berth.v1.MachineInventory.nics:type_name -> berth.v1.MachineNic
+	24, // 39: berth.v1.MachineInventory.time:type_name -> google.protobuf.Timestamp
+	18, // 40: berth.v1.MachineNic.neighbor:type_name -> berth.v1.LldpNeighbor
+	27, // 41: berth.v1.FencingPolicy.delay:type_name -> google.protobuf.Duration
+	27, // 42: berth.v1.FencingPolicy.window:type_name -> google.protobuf.Duration
+	24, // 43: berth.v1.FencingPolicy.recent:type_name -> google.protobuf.Timestamp
+	4,  // 44: berth.v1.MachineChanged.machine:type_name -> berth.v1.Machine
+	30, // 45: berth.v1.MachineChanged.node:type_name -> berth.v1.Node
+	31, // 46: berth.v1.MachineChanged.allocs:type_name -> berth.v1.AllocStatusUpdate
+	19, // 47: berth.v1.MachineChanged.fencing:type_name -> berth.v1.FencingPolicy
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_machine_proto_init() }
@@ -2562,6 +2574,7 @@ func file_berth_v1_machine_proto_init() {
 		return
 	}
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_condition_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_resources_proto_init()

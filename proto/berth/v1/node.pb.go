@@ -226,8 +226,14 @@ type Node struct {
 	VolumeMib uint64 `protobuf:"varint,71,opt,name=volume_mib,json=volumeMib,proto3" json:"volume_mib,omitempty"`
 	// Addresses of load balancers: "" for one that the node holds, or why it cannot hold one.
 	Announcements map[string]string `protobuf:"bytes,75,rep,name=announcements,proto3" json:"announcements,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Current faults, sorted by type.
+	Conditions []*NodeCondition `protobuf:"bytes,100,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// The latest kernel crashes, newest first; at most 4.
+	Crashes []*NodeCrash `protobuf:"bytes,101,rep,name=crashes,proto3" json:"crashes,omitempty"`
+	// Checks that cannot run, with the reason as their message. They are not faults.
+	UnknownConditions []*NodeCondition `protobuf:"bytes,102,rep,name=unknown_conditions,json=unknownConditions,proto3" json:"unknown_conditions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -473,6 +479,27 @@ func (x *Node) GetVolumeMib() uint64 {
 func (x *Node) GetAnnouncements() map[string]string {
 	if x != nil {
 		return x.Announcements
+	}
+	return nil
+}
+
+func (x *Node) GetConditions() []*NodeCondition {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *Node) GetCrashes() []*NodeCrash {
+	if x != nil {
+		return x.Crashes
+	}
+	return nil
+}
+
+func (x *Node) GetUnknownConditions() []*NodeCondition {
+	if x != nil {
+		return x.UnknownConditions
 	}
 	return nil
 }
@@ -1950,7 +1977,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\f\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xda\r\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1988,7 +2015,12 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\rstorage_pools\x18F \x03(\v2\x12.berth.v1.NodePoolR\fstoragePools\x12\x1d\n" +
 	"\n" +
 	"volume_mib\x18G \x01(\x04R\tvolumeMib\x12G\n" +
-	"\rannouncements\x18K \x03(\v2!.berth.v1.Node.AnnouncementsEntryR\rannouncements\x1a=\n" +
+	"\rannouncements\x18K \x03(\v2!.berth.v1.Node.AnnouncementsEntryR\rannouncements\x127\n" +
+	"\n" +
+	"conditions\x18d \x03(\v2\x17.berth.v1.NodeConditionR\n" +
+	"conditions\x12-\n" +
+	"\acrashes\x18e \x03(\v2\x13.berth.v1.NodeCrashR\acrashes\x12F\n" +
+	"\x12unknown_conditions\x18f \x03(\v2\x17.berth.v1.NodeConditionR\x11unknownConditions\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2209,8 +2241,10 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*Volume)(nil),                // 25: berth.v1.Volume
 	(*RetainedDisk)(nil),          // 26: berth.v1.RetainedDisk
 	(*NodePool)(nil),              // 27: berth.v1.NodePool
-	(*Hugepages)(nil),             // 28: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 29: berth.v1.Alloc
+	(*NodeCondition)(nil),         // 28: berth.v1.NodeCondition
+	(*NodeCrash)(nil),             // 29: berth.v1.NodeCrash
+	(*Hugepages)(nil),             // 30: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 31: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2228,30 +2262,33 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	26, // 12: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
 	27, // 13: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
 	21, // 14: berth.v1.Node.announcements:type_name -> berth.v1.Node.AnnouncementsEntry
-	24, // 15: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	24, // 16: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	24, // 17: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 18: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 19: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 20: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 21: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 22: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 23: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	28, // 24: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 25: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	22, // 26: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 27: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	23, // 28: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 29: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 30: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 31: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	29, // 32: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	28, // 33: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	28, // 15: berth.v1.Node.conditions:type_name -> berth.v1.NodeCondition
+	29, // 16: berth.v1.Node.crashes:type_name -> berth.v1.NodeCrash
+	28, // 17: berth.v1.Node.unknown_conditions:type_name -> berth.v1.NodeCondition
+	24, // 18: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	24, // 19: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	24, // 20: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 21: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 22: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 23: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 24: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 25: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 26: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	30, // 27: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 28: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	22, // 29: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 30: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	23, // 31: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 32: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 33: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 34: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	31, // 35: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	30, // 36: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2260,6 +2297,7 @@ func file_berth_v1_node_proto_init() {
 		return
 	}
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_condition_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_storage_proto_init()

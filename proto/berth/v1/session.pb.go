@@ -2009,6 +2009,7 @@ type StreamOrder struct {
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
 	//	*StreamOrder_Drain
+	//	*StreamOrder_ClearConditions
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2371,6 +2372,15 @@ func (x *StreamOrder) GetDrain() *DrainAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetClearConditions() *ClearNodeConditionsRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_ClearConditions); ok {
+			return x.ClearConditions
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -2514,6 +2524,10 @@ type StreamOrder_Drain struct {
 	Drain *DrainAllocRequest `protobuf:"bytes,82,opt,name=drain,proto3,oneof"`
 }
 
+type StreamOrder_ClearConditions struct {
+	ClearConditions *ClearNodeConditionsRequest `protobuf:"bytes,100,opt,name=clear_conditions,json=clearConditions,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -2581,6 +2595,8 @@ func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 func (*StreamOrder_Volume) isStreamOrder_Order() {}
 
 func (*StreamOrder_Drain) isStreamOrder_Order() {}
+
+func (*StreamOrder_ClearConditions) isStreamOrder_Order() {}
 
 // SendDiskOrder requests the alloc/data directory of an allocation.
 type SendDiskOrder struct {
@@ -2998,6 +3014,7 @@ type StreamFrame struct {
 	//	*StreamFrame_MachineSensors
 	//	*StreamFrame_MachineCheck
 	//	*StreamFrame_Volume
+	//	*StreamFrame_ClearedConditions
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3265,6 +3282,15 @@ func (x *StreamFrame) GetVolume() *VolumeResult {
 	return nil
 }
 
+func (x *StreamFrame) GetClearedConditions() *ClearNodeConditionsResponse {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_ClearedConditions); ok {
+			return x.ClearedConditions
+		}
+	}
+	return nil
+}
+
 type isStreamFrame_Body interface {
 	isStreamFrame_Body()
 }
@@ -3373,6 +3399,10 @@ type StreamFrame_Volume struct {
 	Volume *VolumeResult `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
 }
 
+type StreamFrame_ClearedConditions struct {
+	ClearedConditions *ClearNodeConditionsResponse `protobuf:"bytes,100,opt,name=cleared_conditions,json=clearedConditions,proto3,oneof"`
+}
+
 func (*StreamFrame_StreamId) isStreamFrame_Body() {}
 
 func (*StreamFrame_Log) isStreamFrame_Body() {}
@@ -3422,6 +3452,8 @@ func (*StreamFrame_MachineSensors) isStreamFrame_Body() {}
 func (*StreamFrame_MachineCheck) isStreamFrame_Body() {}
 
 func (*StreamFrame_Volume) isStreamFrame_Body() {}
+
+func (*StreamFrame_ClearedConditions) isStreamFrame_Body() {}
 
 type RelayOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3479,7 +3511,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
@@ -3608,7 +3640,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xea\x10\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbd\x11\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
@@ -3651,7 +3683,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
 	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
-	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drainB\a\n" +
+	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12Q\n" +
+	"\x10clear_conditions\x18d \x01(\v2$.berth.v1.ClearNodeConditionsRequestH\x00R\x0fclearConditionsB\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
@@ -3675,8 +3708,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xcf\n" +
-	"\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xa7\v\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -3707,7 +3739,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
 	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensors\x12:\n" +
 	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x120\n" +
-	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volumeB\x06\n" +
+	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x12V\n" +
+	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditionsB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
@@ -3744,112 +3777,114 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_berth_v1_session_proto_goTypes = []any{
-	(*DrainAllocRequest)(nil),          // 0: berth.v1.DrainAllocRequest
-	(*DrainAllocResponse)(nil),         // 1: berth.v1.DrainAllocResponse
-	(*AnnounceRestartRequest)(nil),     // 2: berth.v1.AnnounceRestartRequest
-	(*AnnounceRestartResponse)(nil),    // 3: berth.v1.AnnounceRestartResponse
-	(*SignChassisRequest)(nil),         // 4: berth.v1.SignChassisRequest
-	(*SignChassisResponse)(nil),        // 5: berth.v1.SignChassisResponse
-	(*AgentMessage)(nil),               // 6: berth.v1.AgentMessage
-	(*Hello)(nil),                      // 7: berth.v1.Hello
-	(*Heartbeat)(nil),                  // 8: berth.v1.Heartbeat
-	(*StatusReport)(nil),               // 9: berth.v1.StatusReport
-	(*Watch)(nil),                      // 10: berth.v1.Watch
-	(*Topic)(nil),                      // 11: berth.v1.Topic
-	(*IdentityName)(nil),               // 12: berth.v1.IdentityName
-	(*ServiceName)(nil),                // 13: berth.v1.ServiceName
-	(*InstanceName)(nil),               // 14: berth.v1.InstanceName
-	(*VariableName)(nil),               // 15: berth.v1.VariableName
-	(*Known)(nil),                      // 16: berth.v1.Known
-	(*GangRoster)(nil),                 // 17: berth.v1.GangRoster
-	(*GangMember)(nil),                 // 18: berth.v1.GangMember
-	(*ServerMessage)(nil),              // 19: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),             // 20: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                    // 21: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 22: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 23: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 24: berth.v1.Redirect
-	(*Assignments)(nil),                // 25: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 26: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 27: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 28: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 29: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 30: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 31: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 32: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 33: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 34: berth.v1.RelayOrder
-	(*durationpb.Duration)(nil),        // 35: google.protobuf.Duration
-	(*Node)(nil),                       // 36: berth.v1.Node
-	(*UsageReport)(nil),                // 37: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),          // 38: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 39: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 40: berth.v1.Variable
-	(*Resource)(nil),                   // 41: berth.v1.Resource
-	(*ResourceRef)(nil),                // 42: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),      // 43: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 44: berth.v1.Problem
-	(*Job)(nil),                        // 45: berth.v1.Job
-	(*Alloc)(nil),                      // 46: berth.v1.Alloc
-	(*BackupAccess)(nil),               // 47: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                // 48: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 49: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 50: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 51: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 52: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 53: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 54: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 55: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 56: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 57: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 58: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 59: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 60: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 61: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 62: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 63: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 64: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 65: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 66: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 67: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 68: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 69: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 70: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),       // 71: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),      // 72: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 73: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 74: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),      // 75: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                // 76: berth.v1.VolumeOrder
-	(*Migration)(nil),                  // 77: berth.v1.Migration
-	(*LogFrame)(nil),                   // 78: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 79: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 80: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 81: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 82: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 83: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 84: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 85: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 86: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 87: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 88: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 89: berth.v1.DiskUsage
-	(*AllocStats)(nil),                 // 90: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),     // 91: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 92: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 93: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 94: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                  // 95: berth.v1.BmcReport
-	(*VolumeResult)(nil),               // 96: berth.v1.VolumeResult
-	(*ResolveImageRequest)(nil),        // 97: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 98: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),            // 99: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),          // 100: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                      // 101: berth.v1.Image
-	(*ImageChunk)(nil),                 // 102: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                 // 103: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),               // 104: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),        // 105: berth.v1.CloseVolumeResponse
+	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
+	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
+	(*AnnounceRestartRequest)(nil),      // 2: berth.v1.AnnounceRestartRequest
+	(*AnnounceRestartResponse)(nil),     // 3: berth.v1.AnnounceRestartResponse
+	(*SignChassisRequest)(nil),          // 4: berth.v1.SignChassisRequest
+	(*SignChassisResponse)(nil),         // 5: berth.v1.SignChassisResponse
+	(*AgentMessage)(nil),                // 6: berth.v1.AgentMessage
+	(*Hello)(nil),                       // 7: berth.v1.Hello
+	(*Heartbeat)(nil),                   // 8: berth.v1.Heartbeat
+	(*StatusReport)(nil),                // 9: berth.v1.StatusReport
+	(*Watch)(nil),                       // 10: berth.v1.Watch
+	(*Topic)(nil),                       // 11: berth.v1.Topic
+	(*IdentityName)(nil),                // 12: berth.v1.IdentityName
+	(*ServiceName)(nil),                 // 13: berth.v1.ServiceName
+	(*InstanceName)(nil),                // 14: berth.v1.InstanceName
+	(*VariableName)(nil),                // 15: berth.v1.VariableName
+	(*Known)(nil),                       // 16: berth.v1.Known
+	(*GangRoster)(nil),                  // 17: berth.v1.GangRoster
+	(*GangMember)(nil),                  // 18: berth.v1.GangMember
+	(*ServerMessage)(nil),               // 19: berth.v1.ServerMessage
+	(*ResourceUpdate)(nil),              // 20: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                     // 21: berth.v1.Welcome
+	(*HeartbeatAck)(nil),                // 22: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                   // 23: berth.v1.ReportAck
+	(*Redirect)(nil),                    // 24: berth.v1.Redirect
+	(*Assignments)(nil),                 // 25: berth.v1.Assignments
+	(*StreamOrder)(nil),                 // 26: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),               // 27: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),            // 28: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),             // 29: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),               // 30: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                   // 31: berth.v1.MoveFrame
+	(*HandedOver)(nil),                  // 32: berth.v1.HandedOver
+	(*StreamFrame)(nil),                 // 33: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                  // 34: berth.v1.RelayOrder
+	(*durationpb.Duration)(nil),         // 35: google.protobuf.Duration
+	(*Node)(nil),                        // 36: berth.v1.Node
+	(*UsageReport)(nil),                 // 37: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),           // 38: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),             // 39: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 40: berth.v1.Variable
+	(*Resource)(nil),                    // 41: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 42: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 43: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 44: berth.v1.Problem
+	(*Job)(nil),                         // 45: berth.v1.Job
+	(*Alloc)(nil),                       // 46: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 47: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                 // 48: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 49: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 50: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 51: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 52: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 53: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 54: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 55: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 56: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 57: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 58: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 59: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 60: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 61: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 62: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 63: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 64: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 65: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 66: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 67: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 68: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),                // 69: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 70: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 71: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 72: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 73: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 74: berth.v1.MachineCommand
+	(*CapturePacketsRequest)(nil),       // 75: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 76: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 77: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 78: berth.v1.Migration
+	(*LogFrame)(nil),                    // 79: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 80: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 81: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 82: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 83: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 84: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 85: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 86: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 87: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 88: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 89: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 90: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 91: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 92: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 93: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 94: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 95: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 96: berth.v1.BmcReport
+	(*VolumeResult)(nil),                // 97: berth.v1.VolumeResult
+	(*ClearNodeConditionsResponse)(nil), // 98: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 99: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 100: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),             // 101: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 102: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 103: berth.v1.Image
+	(*ImageChunk)(nil),                  // 104: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                  // 105: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 106: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 107: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -3923,62 +3958,64 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	75,  // 68: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
 	76,  // 69: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
 	0,   // 70: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	77,  // 71: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 72: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 73: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	78,  // 74: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	79,  // 75: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	80,  // 76: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	81,  // 77: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	82,  // 78: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	44,  // 79: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 80: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	83,  // 81: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	84,  // 82: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	85,  // 83: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	86,  // 84: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 85: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 86: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	87,  // 87: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	88,  // 88: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	89,  // 89: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	90,  // 90: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	91,  // 91: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	92,  // 92: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	93,  // 93: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	94,  // 94: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	95,  // 95: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	96,  // 96: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	26,  // 97: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 98: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 99: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 100: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 101: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	97,  // 102: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	98,  // 103: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 104: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	4,   // 105: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	99,  // 106: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	100, // 107: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	100, // 108: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 109: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 110: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 111: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	82,  // 112: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 113: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	101, // 114: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	102, // 115: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 116: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	5,   // 117: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	103, // 118: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	104, // 119: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	105, // 120: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 121: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	110, // [110:122] is the sub-list for method output_type
-	98,  // [98:110] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	77,  // 71: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	78,  // 72: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 73: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 74: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	79,  // 75: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	80,  // 76: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	81,  // 77: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	82,  // 78: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	83,  // 79: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 80: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 81: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	84,  // 82: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	85,  // 83: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	86,  // 84: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	87,  // 85: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 86: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 87: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	88,  // 88: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	89,  // 89: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	90,  // 90: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	91,  // 91: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	92,  // 92: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	93,  // 93: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	94,  // 94: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	95,  // 95: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	96,  // 96: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	97,  // 97: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	98,  // 98: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 99: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 100: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 101: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 102: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 103: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	99,  // 104: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	100, // 105: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 106: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	4,   // 107: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	101, // 108: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	102, // 109: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	102, // 110: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 111: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 112: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 113: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	83,  // 114: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 115: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	103, // 116: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	104, // 117: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 118: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	5,   // 119: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	105, // 120: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	106, // 121: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	107, // 122: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 123: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	112, // [112:124] is the sub-list for method output_type
+	100, // [100:112] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3989,6 +4026,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_condition_proto_init()
 	file_berth_v1_conductor_proto_init()
 	file_berth_v1_device_proto_init()
 	file_berth_v1_image_proto_init()
@@ -4068,6 +4106,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 		(*StreamOrder_Drain)(nil),
+		(*StreamOrder_ClearConditions)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[31].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
@@ -4101,6 +4140,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_MachineSensors)(nil),
 		(*StreamFrame_MachineCheck)(nil),
 		(*StreamFrame_Volume)(nil),
+		(*StreamFrame_ClearedConditions)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
