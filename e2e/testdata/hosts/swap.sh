@@ -33,7 +33,7 @@ job "web" {
       driver = "exec"
       config {
         command = "/bin/sh"
-        args    = ["-c", "echo answered >index.html; dd if=/dev/urandom bs=48M count=1 iflag=fullblock | { dd bs=1 count=1 of=/dev/null; httpd -p $BERTH_PORT_http; until [ -e read ]; do sleep 5; done; wc -c; sleep 9999; }"]
+        args    = ["-c", "echo answered >index.html; dd if=/dev/urandom bs=48M count=1 iflag=fullblock | { dd bs=1 count=1 of=/dev/null; httpd -p $BERTH_PORT_http; until [ -e read ]; do sleep 5; done; cat >/dev/null && echo read 48 MiB back >result; sleep 9999; }"]
       }
       resources { memory = "96MiB" }
     }
@@ -57,6 +57,6 @@ echo "RESULT: active $((active >> 10)) KiB, on standby $((standby >> 10)) KiB, $
 
 berth job scale -detach web web 1 || fail 'job scale'
 expect woken berth alloc status "$id"
-touch "/proc/$pid/cwd/read"
-expect "^$(((48 << 20) - 1))\$" logs web
+touch "$(dirname "$(find "/data/allocs/$id" -name index.html)")/read"
+expect '^read 48 MiB back$' find "/data/allocs/$id" -name result -exec cat {} +
 kill -0 "$pid" || fail 'the task was restarted'
