@@ -97,7 +97,7 @@ func TestComposeBehaviour(t *testing.T) {
 		{input: "labels: [autoheal=false], healthcheck: {test: ok}}", lacks: `on = "both"`},
 		{input: "healthcheck: {test: ok}, depends_on: [b]}\n  b: {image: willfarrell/autoheal, environment: {AUTOHEAL_CONTAINER_LABEL: all}}", has: `on = "both"`, lacks: "autoheal"},
 		{input: `volumes: ["/var/lib/docker:/d:ro"]}`, differs: "not visible"},
-		{input: "environment: {VIRTUAL_HOST: a.example}}", differs: "nginx-proxy"},
+		{input: "environment: {VIRTUAL_HOST: a.example, NETWORK_ACCESS: internal}}", differs: "nginx-proxy"},
 		{
 			input: `labels: {caddy: a.example, caddy.10_handle.import: auth, caddy.2_handle: /p, caddy.2_handle.reverse_proxy: "{{upstreams http 81}}"}}`,
 			has:   "# a.example { # handle /p { # reverse_proxy http://a.p.default.berth:81 # } # handle { # import auth # } # }",
@@ -139,7 +139,6 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: `|||args = ["http://my_db.prod.service.nomad:1"]`, has: "http://my-db.prod.berth:1"},
 		{input: `|||args = ["http://${attr.unique.network.ip-address}:4646"]`, differs: "Nomad's API"},
 		{input: "||template {\ndestination = \"local/c\"\ndata = \"consul_sd_configs: []\"\n}|", differs: "Consul's API"},
-		{input: `|||args = ["${NOMAD_ALLOC_DIR}/logs/a.stdout.0"]`, differs: "/alloc/logs"},
 		{input: `|||args = ["--listen=:8500", "tensorflow:8500"]`},
 		{input: "||service {\nname = \"s\"\ntags = [\"traefik.port=1\", \"traefik.http.routers.r.tls=true\"]\n}|", has: "routes/s.yaml"},
 		{input: `|||args = ["db.query.consul"]`, differs: "only in Consul"},

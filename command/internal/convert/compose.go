@@ -37,6 +37,10 @@ type compose struct {
 	// routes holds the translated Traefik labels. proxy is the service that gets them, or nil.
 	routes routeTree
 	proxy  *node
+	// routed holds the ports that the load balancer forwards to, by their Berth service.
+	routed map[string]routedPort
+	// hasBalancer is set if a load balancer serves all of the project's routes.
+	hasBalancer bool
 	// swarm is set if the file is written for docker stack deploy.
 	swarm bool
 	// healLabel is the label that selects services for autoheal, or "all".
@@ -74,6 +78,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 		name: dnsLabel(root.get("name").text()), namespace: cmp.Or(base.opts.Namespace, "default"),
 		awaited: map[awaitedCondition]bool{}, groups: map[string]*composeGroup{},
 		mounts: map[string][]composeMount{}, writers: map[string]map[*composeGroup]bool{}, gpuUsers: map[*node]bool{},
+		routed: map[string]routedPort{},
 	}
 	if len(c.services.items()) == 0 {
 		if len(c.unread) > 0 {
@@ -94,6 +99,7 @@ func convertCompose(ctx context.Context, base *converter, src []byte) error {
 	groups := c.survey(job)
 	c.swarm = c.isStack()
 	c.collectRoutes(job)
+	c.loadBalancer(job)
 	for _, g := range groups {
 		c.group(g)
 	}
@@ -178,6 +184,7 @@ func (c *compose) group(g *composeGroup) {
 	b.set("count", cmp.Or(n.block("deploy").get("replicas"), n.get("scale")))
 	c.network(g)
 	c.names(g)
+	c.routedServices(g)
 	if !c.restart(b.section("restart"), n) {
 		b.section("reschedule").setExpr("attempts", "0")
 	}

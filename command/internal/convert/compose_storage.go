@@ -93,8 +93,8 @@ func (c *compose) recordWrites(g *composeGroup, n *node) {
 func (c *compose) storage(g *composeGroup, task *block, n *node) {
 	mounts := c.mountsOf(n)
 	for _, m := range mounts {
-		if n == c.proxy && runtimeSocket.MatchString(m.source) {
-			m.node.ignore() // the routes template replaces it
+		if c.ignoreSocket && runtimeSocket.MatchString(m.source) {
+			m.node.ignore()
 			continue
 		}
 		c.mount(g, task, m)
@@ -180,9 +180,9 @@ func shellWord(text string) string {
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
-// mountCommand returns the command that mounts a volume of Docker's local driver. Docker passes an
+// mountSource returns the source and options of a volume of Docker's local driver. Docker passes an
 // NFS server to the kernel in the option addr, whereas mount.nfs reads it from the device.
-func mountCommand(kind, list, device string) string {
+func mountSource(kind, list, device string) (string, []string) {
 	options := strings.Split(list, ",")
 	i := slices.IndexFunc(options, func(option string) bool { return strings.HasPrefix(option, "addr=") })
 	if export := strings.TrimPrefix(device, ":"); i >= 0 && strings.HasPrefix(kind, "nfs") && path.IsAbs(export) {
@@ -192,6 +192,12 @@ func mountCommand(kind, list, device string) string {
 		}
 		device, options = host+":"+export, slices.Delete(options, i, i+1)
 	}
+	return device, options
+}
+
+// mountCommand returns the command that mounts a volume of Docker's local driver.
+func mountCommand(kind, list, device string) string {
+	device, options := mountSource(kind, list, device)
 	list = mountPassword.ReplaceAllString(cmp.Or(strings.Join(options, ","), "defaults"), "${1}PASSWORD")
 	return fmt.Sprintf("mount -t %s -o %s %s DIRECTORY", shellWord(kind), shellWord(list), shellWord(device))
 }
@@ -217,9 +223,7 @@ func (c *compose) claim(g *composeGroup, m composeMount) *block {
 	}
 	n.get("external")
 	if options := c.project.Volumes[m.source].DriverOpts; options["type"] != "" && options["device"] != "" {
-		b.setText("type", "host")
-		c.once(Step, b, n, "mount the filesystem on the node, and declare its directory as %q in host_volumes of the agent's configuration: %s",
-			source, mountCommand(options["type"], options["o"], options["device"]))
+		c.remoteVolume(b, n, source, options["type"], options["o"], options["device"])
 		n.ignore()
 		return b
 	}

@@ -44,13 +44,18 @@ func (c *compose) task(g *composeGroup, n *node, name string) *block {
 	c.resources(b, n)
 	c.logging(b, n.block("logging"), "driver", "options")
 	c.caddySites(b, n)
-	if host := n.peek("environment").peek("VIRTUAL_HOST"); host != nil {
+	if host := n.peek("environment").peek("VIRTUAL_HOST"); host != nil && !c.hasBalancer {
 		c.note(b, host, "nginx-proxy cannot see Berth's containers; if it serves this host, write a server block that passes requests to %s", c.serviceHost(n))
+	}
+	for _, label := range slices.Concat(n.peek("labels").items(), n.peek("deploy").peek("labels").items()) {
+		label.used = label.used || c.hasBalancer && routingLabel.MatchString(label.name)
 	}
 	c.labels(b, n)
 	c.labels(b, n.block("deploy"))
+	c.shipperStep(b, n, n.peek("image").text())
+	c.ignoreSocket = n == c.proxy || c.labelProxy(b, n)
 	for _, key := range []string{"environment", "command", "entrypoint"} {
-		if values := n.peek(key); values != nil && n != c.proxy {
+		if values := n.peek(key); values != nil && !c.ignoreSocket {
 			values.walk(func(value string) { c.dockerClient(b, values, value) })
 		}
 	}

@@ -3,16 +3,9 @@ package convert
 import (
 	"cmp"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-)
-
-var (
-	traefikImage = regexp.MustCompile(`(^|/)traefik([:@]|$)`)
-	// dockerProviderFlag matches the flags of the provider that the converted routes replace.
-	dockerProviderFlag = regexp.MustCompile(`(?i)^--providers\.(docker|swarm)\b`)
 )
 
 // collectRoutes translates the Traefik labels of all services, and finds the project's own Traefik.
@@ -29,6 +22,8 @@ func (c *compose) collectRoutes(job *block) {
 		if len(labels) == 0 || labels["traefik.enable"] == "false" {
 			continue
 		}
+		balanced, ok := traefikBalancer(labels, dnsLabel(n.name+"-"+c.project.Name))
+		c.recordRoutes("Traefik", n, balanced, ok)
 		routes, ok := traefikRoutes(labels, backend{name: dnsLabel(n.name + "-" + c.project.Name), server: func(port string) string {
 			return c.serviceHost(n) + ":" + c.backendPort(job, n, port)
 		}})
@@ -39,7 +34,7 @@ func (c *compose) collectRoutes(job *block) {
 		}
 	}
 	for _, n := range c.services.children {
-		if len(c.routes) > 0 && traefikImage.MatchString(n.peek("image").text()) {
+		if isTraefik(n.peek("image").text()) && (len(c.routes) > 0 || c.discovers(n)) {
 			c.proxy = n
 		}
 	}
@@ -48,8 +43,8 @@ func (c *compose) collectRoutes(job *block) {
 	}
 }
 
-// backendPort returns the port in a label, or else the lowest one that the service declares.
-func (c *compose) backendPort(job *block, n *node, port string) string {
+// lowestPort returns the lowest port that a service declares, or "".
+func (c *compose) lowestPort(n *node) string {
 	service := c.project.Services[n.name]
 	var ports []int
 	for _, p := range service.Ports {
@@ -60,9 +55,15 @@ func (c *compose) backendPort(job *block, n *node, port string) string {
 			ports = append(ports, number)
 		}
 	}
-	if port == "" && len(ports) > 0 {
-		return strconv.Itoa(slices.Min(ports))
-	} else if port == "" {
+	if len(ports) == 0 {
+		return ""
+	}
+	return strconv.Itoa(slices.Min(ports))
+}
+
+// backendPort returns the port in a label, or else the lowest one that the service declares.
+func (c *compose) backendPort(job *block, n *node, port string) string {
+	if port = cmp.Or(port, c.lowestPort(n)); port == "" {
 		c.once(Step, job, n, "Traefik's route to %s uses port 80; if the image exposes another port, change it in the routes template", n.name)
 	}
 	return cmp.Or(port, "80")
@@ -71,16 +72,15 @@ func (c *compose) backendPort(job *block, n *node, port string) string {
 // proxyArgs gives the project's Traefik its routes, and returns its arguments with the file provider
 // in place of Docker's.
 func (c *compose) proxyArgs(task *block, n *node, args []string) []string {
-	addRoutes(task, c.name, c.routes.template())
-	c.remark(Info, task, n, "Traefik gets this project's labels as a file; the conversion of another project prints the template for its routes")
-	hasFileProvider := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--providers.file") })
-	if hasFileProvider || !slices.ContainsFunc(args, dockerProviderFlag.MatchString) {
-		c.remark(Step, task, n, "in Traefik's configuration, remove the docker provider, replace @docker with @file, set providers.file.directory to %s, and mount any other dynamic configuration there", routesDir)
-		return args
+	data := noRoutes
+	if len(c.routes) > 0 {
+		data = c.routes.template()
 	}
-	args = slices.DeleteFunc(args, dockerProviderFlag.MatchString)
-	for i, arg := range args {
-		args[i] = traefikProvider.ReplaceAllString(arg, "@file")
-	}
-	return append(args, "--providers.file.directory="+routesDir)
+	addRoutes(task, c.name, data)
+	return c.fileProvider(task, n, args, n.flatText())
+}
+
+// discovers reports whether a service may read labels from Docker.
+func (c *compose) discovers(n *node) bool {
+	return discoveryProvider.MatchString(n.flatText()) || slices.ContainsFunc(c.mountsOf(n), func(m composeMount) bool { return runtimeSocket.MatchString(m.source) })
 }

@@ -76,6 +76,9 @@ func Convert(ctx context.Context, src []byte, opts Options) (*Result, error) {
 	}
 	slices.SortStableFunc(c.notes, func(a, b Note) int { return cmp.Compare(a.Line, b.Line) })
 	r := &Result{Spec: c.file.format(), Notes: c.notes}
+	for _, comment := range c.suggested {
+		r.Spec = append(r.Spec, "\n"+comment...)
+	}
 	r.Job, r.Invalid = jobspec.Parse(r.Spec, jobspec.Options{Filename: "output", Format: jobspec.HCL, Variables: c.required})
 	if r.Job != nil {
 		r.Job.Source = &berthv1.JobSource{Format: string(jobspec.HCL), Text: string(r.Spec)}
@@ -101,6 +104,12 @@ type converter struct {
 	// required holds placeholder values for variables without a default, to validate the output.
 	required map[string]string
 	noted    map[string]bool
+	// suggested holds the resources that are printed as comments after the job.
+	suggested []string
+	// balancer collects the routes of labels and tags.
+	balancer balancer
+	// ignoreSocket is set while a task is converted whose use of a runtime's socket a step replaces.
+	ignoreSocket bool
 }
 
 var (

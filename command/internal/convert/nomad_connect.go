@@ -15,7 +15,10 @@ func (s *nomadScope) connect(service *block, n *node) {
 		return
 	}
 	connect := n.block("connect")
-	s.note(service, connect, "Berth has no service mesh: connections are not encrypted, intentions do not apply, and a service that listens only on 127.0.0.1 is unreachable")
+	s.once(Differs, service, connect, "Berth has no service mesh, so connections between services are not encrypted")
+	s.once(Step, service, connect, "callers now connect to a service's own port; if its program listens only on 127.0.0.1, make it listen on 0.0.0.0")
+	var upstreams []string
+	defer func() { s.addToMesh(service, n, upstreams) }()
 	s.omit(Info, service, connect.peek("sidecar_task"), "there is no Envoy task")
 	for _, upstream := range connect.block("sidecar_service").block("proxy").blocks("upstreams") {
 		name, port := s.str(upstream.get("destination_name")), s.str(upstream.get("local_bind_port"))
@@ -23,6 +26,7 @@ func (s *nomadScope) connect(service *block, n *node) {
 			s.drop(service, upstream, "an upstream needs a local_bind_port and a bridge network")
 			continue
 		}
+		upstreams = append(upstreams, dnsLabel(name))
 		for prefix, value := range map[string]string{"IP_": loopback, "PORT_": port, "ADDR_": loopback + ":" + port} {
 			s.group.upstreams["NOMAD_UPSTREAM_"+prefix+envName(name)] = value
 		}

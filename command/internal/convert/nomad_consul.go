@@ -1,7 +1,6 @@
 package convert
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,11 +21,16 @@ var clusterUses = []struct {
 	pattern *regexp.Regexp
 	text    string
 }{
-	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
+	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b|(secrets|SECRETS_DIR\W{0,5})/api\.sock`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
 	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"},
 	{regexp.MustCompile(`\b(consul|nomad)_sd_configs\b`), "Prometheus finds Berth's services with dns_sd_configs: [{names: [_NAME._tcp.NAMESPACE.berth]}], but only their ready instances, and without labels for tags; Berth's own metrics have other names than Nomad's (docs/operate/monitoring.md)"},
-	{regexp.MustCompile(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`), "tasks cannot read each other's logs in /alloc/logs; have the program write a file in /alloc, or ship the output of berth logs -f"},
 }
+
+// discoveryEndpoint matches a proxy's settings for a provider. The URL of a backend does not match,
+// because a route to Nomad's or Consul's UI needs that program.
+var discoveryEndpoint = regexp.MustCompile(`(?im)^.*(consulcatalog|providers[._]nomad|registry[._]consul|\baddress *[=:]).*$|^[^/\s]+:8500$`)
+
+var allocLogs = regexp.MustCompile(`(\balloc|NOMAD_ALLOC_DIR\W{0,4})/logs\b`)
 
 // clusterClient reports the clusterUses in text.
 func (s *nomadScope) clusterClient(b *block, n *node, text string) {
@@ -35,16 +39,24 @@ func (s *nomadScope) clusterClient(b *block, n *node, text string) {
 			s.once(Differs, b, n, "%s", use.text)
 		}
 	}
+	if allocLogs.MatchString(text) {
+		s.once(Step, b, n, `the tasks' logs are not in /alloc/logs; to read them under the same names in /logs, run the task as root, add a mount block to config with host_path = "%s/${BERTH_ALLOC_ID}/logs" and path = "/logs", `+
+			"list %[1]s in the agent's container.host_paths, and change the path in the program's settings", allocsDir)
+	}
 }
 
 // domain returns the DNS domain of the job's services.
 func (c *nomad) domain() string {
-	return cmp.Or(c.str(c.job.peek("namespace")), c.opts.Namespace, "default") + ".berth"
+	return c.namespace() + ".berth"
 }
 
 // dnsNames replaces the names from Consul's and Nomad's DNS in text with Berth's.
 func (s *nomadScope) dnsNames(b *block, n *node, text string) string {
-	s.clusterClient(b, n, text)
+	remaining := text
+	if s.replacesDiscovery {
+		remaining = discoveryEndpoint.ReplaceAllString(text, "")
+	}
+	s.clusterClient(b, n, remaining)
 	text = nomadDNSName.ReplaceAllStringFunc(text, func(name string) string {
 		m := nomadDNSName.FindStringSubmatch(name)
 		renamed := dnsLabel(m[1]) + "." + m[2] + ".berth"
@@ -65,8 +77,10 @@ func (s *nomadScope) dnsNames(b *block, n *node, text string) string {
 		switch {
 		case m[2] == "node":
 			s.once(Info, b, n, "the Consul name %s is now %s", name, renamed)
-		case slices.Contains([]string{"consul", "vault", "nomad", "nomad-client"}, service):
-			s.once(Differs, b, n, "%s resolves only in Consul", name)
+		case slices.Contains(clusterServices, service):
+			if !s.replacesDiscovery || strings.Contains(remaining, name) {
+				s.once(Differs, b, n, "%s resolves only in Consul", name)
+			}
 			return name
 		default:
 			if service != "" && !strings.HasPrefix(service, "_") {

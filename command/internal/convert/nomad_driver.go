@@ -31,7 +31,7 @@ func (s *nomadScope) driver(task *block) {
 		if driver == "raw_exec" {
 			s.remark(Step, task, n, rawExecStep)
 		}
-		s.execConfig(b, config, driver == "java")
+		s.execConfig(task, config, driver == "java")
 	case driver == "qemu":
 		task.setText("driver", "qemu")
 		_, image := taskPath(s.interpolate(b, config.get("image_path")))
@@ -43,8 +43,9 @@ func (s *nomadScope) driver(task *block) {
 	}
 }
 
-func (s *nomadScope) execConfig(b *block, n *node, java bool) {
-	command, args := s.interpolate(b, n.get("command")), s.interpolateList(b, n, "args")
+func (s *nomadScope) execConfig(task *block, n *node, java bool) {
+	b := task.section("config")
+	command, args := s.interpolate(b, n.get("command")), s.proxyArgs(task, s.interpolateList(b, n, "args"))
 	if java {
 		command, args = "java", slices.Concat(s.javaArguments(b, n), args)
 	}
@@ -96,7 +97,7 @@ func (s *nomadScope) containerConfig(task *block, n *node) {
 	s.image(b, n)
 	b.setList("entrypoint", s.interpolateList(b, n, "entrypoint"))
 	b.setText("command", s.interpolate(b, n.get("command")))
-	b.setList("args", s.interpolateList(b, n, "args"))
+	b.setList("args", s.proxyArgs(task, s.interpolateList(b, n, "args")))
 	b.setText("work_dir", absolute(s.interpolate(b, n.get("work_dir", "working_dir", "cwd"))))
 	b.copy(n, "init", "cpu_hard_limit", "tty", "interactive")
 	if runtime := n.get("runtime"); runtime.text() == "nvidia" && s.task.peek("resources").peek("device") == nil {

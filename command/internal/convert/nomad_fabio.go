@@ -2,6 +2,8 @@ package convert
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -27,5 +29,46 @@ func (s *nomadScope) fabioRoutes(b *block, n *node) {
 	if len(lines) > 0 && len(b.listing) == 0 {
 		s.remark(Step, b, n, "Fabio cannot read routes from Berth; add the comment below to a template with the destination routes in Fabio's task in this namespace, and start Fabio with -registry.backend file -registry.file.path /local/routes -registry.file.noroutehtmlpath /dev/null; Fabio restarts when the routes change")
 		b.listing = lines
+	}
+}
+
+// fabioPort is the port on which Fabio serves HTTP by default.
+const fabioPort = 9999
+
+// fabioRoute translates a tag without its prefix. It returns false if an option has no equivalent.
+func fabioRoute(tag string) (route, bool) {
+	fields := strings.Fields(tag)
+	if len(fields) == 0 {
+		return route{}, false
+	}
+	if port, err := strconv.ParseUint(strings.TrimPrefix(fields[0], ":"), 10, 16); err == nil {
+		return route{port: int(port), security: plainTCP}, slices.Equal(fields[1:], []string{"proto=tcp"})
+	}
+	address, path, _ := strings.Cut(fields[0], "/")
+	host, port, _ := strings.Cut(address, ":")
+	r := route{port: fabioPort, host: host, path: "/" + path, priority: specificity(host, path), timeout: noTimeout}
+	if port != "" {
+		r.port, _ = strconv.Atoi(port) // a load balancer with port 0 is invalid
+	}
+	if r.port == 443 {
+		r.security = ownCertificate
+	}
+	for _, option := range fields[1:] {
+		if strip, ok := strings.CutPrefix(option, "strip="); ok && strings.TrimSuffix(strip, "/") == strings.TrimSuffix(r.path, "/") {
+			r.newPath = "/"
+		} else if option != "proto=http" {
+			return r, false
+		}
+	}
+	return r, true
+}
+
+// fabioBalancer records the routes of a service's urlprefix- tags.
+func (s *nomadScope) fabioBalancer(b *block, n *node) {
+	for _, item := range n.all(scalarNode, "tags") {
+		if tag, ok := strings.CutPrefix(s.jobNames().Replace(s.withKnownValues(item.text())), "urlprefix-"); ok {
+			r, ok := fabioRoute(tag)
+			s.recordRoutes("Fabio", b, n, []route{r}, ok)
+		}
 	}
 }

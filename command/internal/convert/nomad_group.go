@@ -70,9 +70,7 @@ func (s *nomadScope) count() {
 	}
 	if scaling := n.block("scaling"); scaling != nil {
 		b.section("scaling").copy(scaling, "min", "max")
-		if scaling.peek("enabled").text() == "true" {
-			scaling.get("enabled")
-		}
+		s.scalingPolicy(b.section("scaling"), scaling)
 		count = cmp.Or(count, scaling.get("min"))
 	}
 	b.set("count", count)
@@ -140,19 +138,5 @@ func (s *nomadScope) volumes() {
 		if b.setText("access", access); access == "shared" {
 			s.sharedData(b, n)
 		}
-	}
-}
-
-// csiVolume replaces a CSI volume with one in a shared pool, which also follows its group between nodes.
-func (s *nomadScope) csiVolume(b *block, n *node, name, mode string) {
-	const pool = "so that the data follows the job between nodes, POOL must be a shared storage pool (docs/operate/storage-pools.md)"
-	n.block("mount_options").ignore()
-	if s.flag(n.peek("per_alloc")) {
-		s.omit(Step, b, n.get("per_alloc"), `add a per_instance block with a size and pool = "POOL", and copy each CSI volume's data to %s-INDEX; %s`, name, pool)
-		return
-	}
-	s.remark(Step, b, n, "create a volume in place of the CSI volume, and copy the data to it: berth volume create -size SIZE -pool POOL %s; %s", name, pool)
-	if strings.HasPrefix(mode, "multi-node-") && strings.HasSuffix(mode, "-writer") {
-		s.note(b, n, `while a volume has a writer, all of its users run on one node; to use several, mount the filesystem on each node, declare it in host_volumes and set type = "host"`)
 	}
 }

@@ -22,6 +22,9 @@ type nomad struct {
 	jobType string
 	// hostNetworks holds the variable that stands for the address of each host network.
 	hostNetworks map[string]*block
+	// withoutBalancer holds the notes for routes, to add if no load balancer can serve them.
+	withoutBalancer []func()
+	mesh            []meshService
 }
 
 // maxParentName leaves space for the suffix of a scheduled or dispatched child.
@@ -140,6 +143,8 @@ func (c *nomad) convertJob() *block {
 	for _, task := range n.blocks("task") { // a task outside a group is wrapped in a new group
 		c.group(b, &node{name: "group", label: task.label, path: task.path, line: task.line, children: []*node{task}}, names)
 	}
+	c.loadBalancer(b)
+	c.isolation(b)
 	c.reportLeftovers(b, n)
 	return b
 }

@@ -58,6 +58,7 @@ func (s *nomadScope) mount(task *block, n *node) {
 		bytes, _ := s.number(n.block("tmpfs_options").get("size"))
 		mode, _ := s.number(n.block("tmpfs_options").get("mode"))
 		addTmpfs(b, target, bytes, mode)
+	case kind == "volume" && source != "" && target != "" && n.peek("volume_options").peek("driver_config") != nil && s.remoteMount(task, n, source, target, readOnly):
 	case kind == "volume" && source != "" && target != "" && !strings.Contains(source, "${"):
 		m := s.namedVolume(task, n, s.inline(source), target, readOnly)
 		if !s.flag(n.block("volume_options").get("no_copy")) {
@@ -66,6 +67,31 @@ func (s *nomadScope) mount(task *block, n *node) {
 	default:
 		s.drop(b, n, "for the mount at %s, use berth volume create with a volume block and volume_mount", target)
 	}
+}
+
+// remoteMount converts a volume that Docker's local driver mounts from a server. It returns false for others.
+func (s *nomadScope) remoteMount(task *block, n *node, source, target string, readOnly bool) bool {
+	driver, options := n.peek("volume_options").peek("driver_config"), map[string]string{}
+	if driver.kind == listNode && len(driver.children) == 1 {
+		driver = driver.children[0]
+	}
+	for _, option := range driver.entries("options") {
+		options[option.name] = s.str(option)
+	}
+	if cmp.Or(s.str(driver.peek("name")), "local") != "local" || !slices.Contains([]string{"nfs", "nfs4", "cifs"}, options["type"]) || options["device"] == "" {
+		return false
+	}
+	n.peek("volume_options").ignore()
+	name := validName(s.inline(source), maxName)
+	if s.group.namedVolumes[name] == "" {
+		b := s.group.out.add("volume", s.group.volumeNames.add(name))
+		s.group.namedVolumes[name] = b.label
+		b.setText("source", name)
+		b.setText("access", "shared")
+		s.remoteVolume(b, n, name, options["type"], options["o"], options["device"])
+	}
+	s.namedVolume(task, n, name, target, readOnly)
+	return true
 }
 
 // namedVolume claims a named volume for the group, and returns its mount in the task.
@@ -120,6 +146,7 @@ func (s *nomadScope) bind(task *block, n *node, source, target string, readOnly 
 	switch {
 	case source == "" || target == "":
 		s.drop(b, n, "a mount needs a source and a target")
+	case s.ignoreSocket && runtimeSocket.MatchString(source):
 	case !inTask && (path.IsAbs(source) || absolute(source) == source):
 		if !readOnly && !runtimeSocket.MatchString(source) {
 			s.sharedData(b, n)

@@ -56,6 +56,10 @@ type nomadScope struct {
 	task  *node
 	// command is the program of an exec task.
 	command string
+	// replacesDiscovery is set if the task is a proxy whose use of Consul or Nomad a step replaces.
+	replacesDiscovery bool
+	// targetFiles counts the task's templates of Prometheus targets.
+	targetFiles int
 	// metaKeys and envKeys cache the keys that the scope defines.
 	metaKeys, envKeys map[string]bool
 }
@@ -198,7 +202,7 @@ func (s *nomadScope) aliasVariables(b *block) {
 	}
 	var unknown []string
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if s.setsEnv(name) {
+		if s.setsEnv(name) || s.replacesDiscovery && slices.Contains([]string{"NOMAD_TOKEN", "NOMAD_ADDR", "NOMAD_UNIX_ADDR"}, name) {
 			continue
 		}
 		value, ok := s.resolve(b, s.task, name)

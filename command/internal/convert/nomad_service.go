@@ -28,7 +28,11 @@ func (s *nomadScope) services(owner *node) {
 		}
 		s.connect(b, n)
 		s.routes(b, n)
-		s.fabioRoutes(b, n)
+		s.fabioBalancer(b, n)
+		if slices.ContainsFunc(n.texts("tags"), func(tag string) bool { return strings.HasPrefix(tag, "caddy") }) {
+			s.balancer.add("Caddy", n, nil, false)
+		}
+		s.withoutBalancer = append(s.withoutBalancer, func() { s.fabioRoutes(b, n); s.unroutedTags(b, n) })
 		s.tags(b, n, "tags")
 		s.tags(b, n, "canary_tags")
 		s.entries(b, n, "meta")
@@ -93,6 +97,8 @@ func (s *nomadScope) routes(b *block, n *node) {
 	if len(labels) == 0 || labels["traefik.enable"] == "false" {
 		return
 	}
+	balanced, ok := traefikBalancer(labels, b.label)
+	s.recordRoutes("Traefik", b, n, balanced, ok)
 	routes, ok := traefikRoutes(labels, backend{name: b.label, server: func(port string) string {
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 			return instanceAddress
@@ -113,14 +119,18 @@ func (s *nomadScope) routes(b *block, n *node) {
 	s.suggestRoutes(b, n, b.label, data, condition)
 }
 
+// unroutedTags adds a step for the tags of a proxy that have not been translated.
+func (s *nomadScope) unroutedTags(b *block, n *node) {
+	if len(b.listing) == 0 && slices.ContainsFunc(n.texts("tags"), func(tag string) bool { return routingLabel.MatchString(tag) && tag != "traefik.enable=false" }) {
+		s.once(Step, b, n, `the proxy cannot read Berth's services; write this service's route into its configuration with a template, and its servers as {{ range tryService %q }}{{ .address }}:{{ .port }}{{ end }}`, b.label)
+	}
+}
+
 func (s *nomadScope) tags(b *block, n *node, name string) {
 	var tags []string
 	for _, item := range n.all(scalarNode, name) {
 		tag := s.interpolate(b, item)
 		routes := routingLabel.MatchString(tag)
-		if routes && len(b.listing) == 0 && name == "tags" && tag != "traefik.enable=false" {
-			s.once(Step, b, n, `the proxy cannot read Berth's services; write this service's route into its configuration with a template, and its servers as {{ range tryService %q }}{{ .address }}:{{ .port }}{{ end }}`, b.label)
-		}
 		if tag == "" || len(tag) > 255 || strings.ContainsFunc(tag, unicode.IsSpace) {
 			s.omit(kindIf(!routes && tag != ""), b, item, "a tag cannot be empty, contain spaces or exceed 255 bytes: %q", tag)
 			continue

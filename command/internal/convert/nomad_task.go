@@ -16,6 +16,8 @@ func (s *nomadScope) convertTask() {
 	n := s.task
 	b := s.group.out.add("task", "")
 	b.label = s.rename(b, n, n.label, s.group.taskNames[n])
+	s.surveyProxy()
+	s.ignoreSocket = s.replacesDiscovery
 	s.driver(b)
 	b.copy(n, "user", "leader", "kill_timeout", "shutdown_delay")
 	s.killSignal(b, n.get("kill_signal"), s.str(n.get("kill_signal")))
@@ -27,6 +29,8 @@ func (s *nomadScope) convertTask() {
 		s.setEnv(b, entry, notInVariable.ReplaceAllString(entry.name, "_"), s.interpolate(b, entry))
 	}
 	s.aliasVariables(b)
+	s.csiPlugin(b)
+	s.shipperStep(b, n, s.program())
 	s.entries(b, n, "meta")
 	s.resources(b)
 	if restart := n.block("restart"); restart != nil {
@@ -241,7 +245,7 @@ func (s *nomadScope) convertTemplate(task *block, n *node, written map[string]bo
 	for _, remark := range remarks {
 		s.once(remark.Kind, b, n, "%s", remark.Text)
 	}
-	text = s.dnsNames(b, n, text)
+	text = s.dnsNames(b, n, s.fileDiscovery(task, n, text))
 	if s.flag(n.peek("env")) {
 		var exact bool
 		if text, exact = translateEnvFile(text, left, right); !exact {

@@ -97,7 +97,7 @@ func (t routeTree) setOption(path []string, value string) {
 	key, value := path[len(path)-1], traefikProvider.ReplaceAllString(value, "@file")
 	switch lower := strings.ToLower(key); {
 	case slices.Contains(traefikLists, lower):
-		t[lower] = strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r == ' ' })
+		t[lower] = commaList(value)
 	case lower == "tls" || lower == "compress" || lower == "cookie": // true enables a section with its defaults
 		if value == "true" {
 			t.child(lower)
@@ -164,7 +164,5 @@ func (c *converter) suggestRoutes(b *block, n *node, name, data, condition strin
 	c.remark(Step, b, n, "Traefik cannot read routes from Berth; add the template in the comment below to Traefik's task%s, and set providers.file.directory to %s", condition, routesDir)
 	task := &block{}
 	addRoutes(task, name, data)
-	for line := range strings.Lines(string(task.format())) {
-		b.listing = append(b.listing, printable(strings.TrimSuffix(line, "\n")))
-	}
+	b.list(task)
 }
