@@ -246,7 +246,7 @@ func followActivity(o observation, m memory, d decision) decision {
 		if left := stopAfter(s) - min(quiet, o.now.Sub(m.zeroSince)); left > 0 || !o.activity.known {
 			return decision{standby: o.group.StandbyCount, reason: "idle: standby instances stop in " + FormatDuration(left)}
 		}
-		return decision{standby: new(uint32(0)), reason: "on standby without work for " + FormatDuration(stopAfter(s))}
+		return decision{standby: new(uint32(0)), reason: "the standby instances stop after " + FormatDuration(stopAfter(s)) + " without work"}
 	case quiet >= idleAfter(s) && !busy:
 		standby := max(s.GetStandby(), 1)
 		if stopAfter(s) == 0 || o.noStandby {
