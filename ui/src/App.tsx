@@ -48,6 +48,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/jobs", "Jobs"],
     ["/allocs", "Allocations"],
     ["/services", "Services"],
+    ["/resources/load_balancer", "Load balancers"],
     ["/networks", "Networks"],
     ["/queue", "Queue"],
     ["/quotas", "Quotas"],
@@ -109,6 +110,9 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
   const [path] = useLocation();
   const account = useContext(CallerContext)?.token;
   const can = useCan();
+  const current = Object.values(menu)
+    .flat()
+    .find(([href]) => `${path}/`.startsWith(`${href}/`))?.[0];
   const signOut = async () => {
     // A token from an OIDC login exists only in this browser. Any other may be in use elsewhere.
     if (account?.created_by.startsWith("oidc:")) await api.POST("/v1/auth/logout", { body: {} }).catch(() => undefined);
@@ -129,7 +133,7 @@ function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
               <div key={section}>
                 <small>{section}</small>
                 {allowed.map(([href, name]) => (
-                  <Link key={href} href={href} aria-current={`/${path.split("/")[1]}` === href && "page"}>
+                  <Link key={href} href={href} aria-current={href === current && "page"}>
                     {name}
                   </Link>
                 ))}

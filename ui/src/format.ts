@@ -31,6 +31,15 @@ export const time = (t: string | undefined) =>
 /** instant returns a time in milliseconds since the epoch, or 0 if it is absent. */
 export const instant = (t: string | undefined) => (t ? Date.parse(t) : 0);
 
+/** seconds parses a duration of the API, such as "1.5s". */
+export const seconds = (d: string | undefined) => parseFloat(d ?? "0");
+
+export function duration(d: string | undefined): string {
+  const s = seconds(d);
+  if (s < 1) return `${count(s * 1000)} ms`;
+  return s < 60 ? `${count(s)} s` : s < 3600 ? `${Math.round(s / 60)} min` : `${count(s / 3600)} h`;
+}
+
 export const hostPort = (host: string, port: number | string) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
 
 export const shortId = (id: string) => id.slice(0, 8);

@@ -11,6 +11,11 @@ export const volumeUrl = (namespace: string, name: string) => `/volumes/${segmen
 export const kindUrl = (kind: string) => `/resources/${segment(kind)}`;
 export const resourceUrl = (r: { kind: string; namespace: string; name: string }) =>
   `${kindUrl(r.kind)}/${segment(r.namespace || "-")}/${segment(r.name)}`;
+/** ownerUrl links to the resource "KIND/NAME" that owns a job. */
+export function ownerUrl(namespace: string, owner: string) {
+  const [kind = "", name = ""] = owner.split("/");
+  return resourceUrl({ kind, namespace, name });
+}
 
 /** useParam keeps a piece of view state in the URL. A change returns to the first page of a list. */
 export function useParam(name: string, fallback = ""): [string, (value: string) => void] {

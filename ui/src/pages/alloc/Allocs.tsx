@@ -19,6 +19,7 @@ export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
   return (
     <span className="row tight">
       <Badge status={stopped || condition || restarting || alloc.status} />
+      {alloc.standby && isActive(alloc) && <Badge status="standby" />}
       {alloc.canary && <Badge status="canary" />}
       {alloc.health === "unhealthy" && <Badge status="unhealthy" />}
     </span>

@@ -1,13 +1,13 @@
 import { useState } from "react";
 import { polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
-import { Card } from "../../components/layout";
+import { Chart } from "../../components/Chart";
 import { Empty, Load } from "../../components/Load";
 import { bytes, count, num, sum } from "../../format";
 import { cpuList } from "../node/model";
 import type { TaskProps } from "./Alloc";
 
-/** Servers keep no history: the charts cover the time since the page was opened, up to 5 minutes. */
+/** Servers keep no history of single tasks: the charts cover the time since the page was opened, up to 5 minutes. */
 const period = 2000;
 const maxSamples = 150;
 
@@ -28,13 +28,13 @@ export function Usage({ alloc, task }: TaskProps) {
       {() =>
         latest ? (
           <div className="columns">
-            <Chart
+            <Samples
               title="CPU"
               values={cpu}
               granted={sum(cells, (c) => c.cpu_milli / 1000 + cpuList(c.cpus).length)}
               format={(n) => `${count(n)} cores`}
             />
-            <Chart
+            <Samples
               title="Memory"
               values={samples.map((s) => num(s.memory_bytes))}
               granted={sum(cells, (c) => c.memory_mib) * 2 ** 20}
@@ -49,39 +49,17 @@ export function Usage({ alloc, task }: TaskProps) {
   );
 }
 
-function Chart({
-  title,
-  values,
-  granted,
-  format,
-}: {
-  title: string;
-  values: number[];
-  granted: number;
-  format: (n: number) => string;
-}) {
-  const top = 1.1 * Math.max(granted, ...values) || 1;
+function Samples(props: { title: string; values: number[]; granted: number; format: (n: number) => string }) {
+  const { title, values, granted, format } = props;
   const span = Math.max(15, values.length - 1);
-  const x = (i: number) => 100 - ((values.length - 1 - i) * 100) / span;
-  const y = (value: number) => 100 - (value * 100) / top;
-  const points = values.map((value, i) => `${x(i)},${y(value)}`).join(" ");
-  const current = values.length > 0 ? format(values.at(-1)!) : "Measuring…";
   return (
-    <Card title={title} actions={<strong>{current}</strong>}>
-      <svg
-        className="chart"
-        viewBox="0 0 100 100"
-        preserveAspectRatio="none"
-        role="img"
-        aria-label={`${title}: ${current}`}
-      >
-        <line x1={0} x2={100} y1={y(granted)} y2={y(granted)} />
-        <polygon points={`${x(0)},100 ${points} 100,100`} />
-        <polyline points={points} />
-      </svg>
-      <small>
-        The last {(span * period) / 1000} seconds. The dashed line is the grant of {format(granted)}.
-      </small>
-    </Card>
+    <Chart
+      title={title}
+      lines={[values.map((value, i) => [1 - (values.length - 1 - i) / span, value])]}
+      format={format}
+      mark={granted}
+    >
+      The last {(span * period) / 1000} seconds. The dashed line is the grant of {format(granted)}.
+    </Chart>
   );
 }

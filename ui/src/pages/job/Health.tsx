@@ -22,8 +22,9 @@ export const stateOf = (job: { health?: Health; status: string; stopped: boolean
 export const isFailing = (health?: Health) => toneOf(health?.state ?? "") === "bad" || health?.state === "degraded";
 
 export function Ready({ health }: { health?: Health }) {
-  if (!health?.desired) return null;
-  const label = `${health.ready} of ${health.desired} ${health.state === "complete" ? "done" : "ready"}`;
+  if (!health?.desired && !health?.standby) return null;
+  const standby = health.standby > 0 ? `, ${health.standby} on standby` : "";
+  const label = `${health.ready} of ${health.desired} ${health.state === "complete" ? "done" : "ready"}${standby}`;
   return <Meter used={health.ready} total={health.desired} label={label} />;
 }
 

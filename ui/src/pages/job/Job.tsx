@@ -2,11 +2,12 @@ import { Link } from "wouter";
 import { useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { useDraft } from "../../components/draft";
+import { JobHistory } from "../../components/History";
 import { Badge, Card, Facts, Page, Tabs } from "../../components/layout";
 import { Empty, Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { time } from "../../format";
-import { jobUrl, serviceUrl } from "../../routes";
+import { jobUrl, ownerUrl, serviceUrl } from "../../routes";
 import { AllocList } from "../alloc/Allocs";
 import { EventLog } from "../Events";
 import { JobActions, Scale } from "./actions";
@@ -15,6 +16,7 @@ import { HealthNotice, Ready, stateOf } from "./Health";
 import { JobLogs } from "./JobLogs";
 import { healthOptions, Runs } from "./Jobs";
 import { Rollout } from "./Rollout";
+import { Recommendations, Scaling } from "./Scaling";
 import { SpecEditor } from "./SpecEditor";
 import { Versions } from "./Versions";
 
@@ -37,7 +39,7 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
                 <Ready health={status.health} />
               </>
             }
-            actions={<JobActions job={job} status={status} />}
+            actions={!job.owner && <JobActions job={job} status={status} />}
           >
             <Facts
               facts={{
@@ -47,6 +49,7 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
                 Priority: job.priority,
                 Submitted: time(job.submit_time),
                 "Next run": time(status.next_scheduled),
+                Owner: job.owner && <Link href={ownerUrl(job.namespace, job.owner)}>{job.owner}</Link>,
                 Parent: job.parent && <Link href={jobUrl(job.namespace, job.parent)}>{job.parent}</Link>,
                 "Depends on":
                   job.depends_on.length > 0 &&
@@ -62,13 +65,20 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
             />
             <Tabs
               base={jobUrl(namespace, name)}
-              names={["Status", ...(isParent(job) ? [] : ["Logs"]), "Events", "Versions", "Spec"]}
+              names={[
+                "Status",
+                ...(isParent(job) ? [] : ["Logs", "Usage"]),
+                "Events",
+                ...(job.owner ? [] : ["Versions", "Spec"]),
+              ]}
               current={tab}
             />
             {tab === "versions" ? (
               <Versions job={job} />
             ) : tab === "logs" ? (
               <JobLogs job={job} health={status.health} />
+            ) : tab === "usage" ? (
+              <JobHistory namespace={namespace} job={name} />
             ) : tab === "events" ? (
               <EventLog namespace={namespace} job={name} />
             ) : tab === "spec" ? (
@@ -138,16 +148,21 @@ function Status({ job, status }: { job: Api<"Job">; status: Omit<Api<"JobStatus"
               return limit ? `${g.wanted}, ${limit} at a time` : g.wanted;
             },
             Ready: (g) => g.ready,
+            ...(status.groups.some((g) => g.wanted_standby + g.standby > 0) && {
+              Standby: (g: Api<"GroupSummary">) => `${g.standby} of ${g.wanted_standby}`,
+            }),
             Running: (g) => g.running,
             Starting: (g) => g.pending,
             Waiting: (g) => g.queued,
             Complete: (g) => g.complete,
             Failed: (g) => g.failed,
             Lost: (g) => g.lost + g.unknown,
-            Actions: (g) => !job.stopped && !job.type.startsWith("sys") && <Scale job={job} group={g} />,
+            Actions: (g) => !job.stopped && !job.owner && !job.type.startsWith("sys") && <Scale job={job} group={g} />,
           }}
         />
       </Card>
+      {job.type === "service" && <Scaling job={job} />}
+      <Recommendations sizes={status.recommendations} />
       <Card title="Allocations">
         <AllocList namespace={job.namespace} job={job.name} />
       </Card>

@@ -19,10 +19,16 @@ export const healthOptions = { refetchInterval: 10_000 };
 export function Jobs() {
   const list = useList("search", "type", "parent");
   const [[state], [parent, setParent], [runs, setRuns]] = [useParam("status"), useParam("parent"), useParam("runs")];
+  const [owned, setOwned] = useParam("owned");
   // A search or a filter by status also finds runs.
   const grouped = !(runs || parent || state || list.search);
   const terms = [list.filter, state && `health.state == ${JSON.stringify(state)}`, grouped && 'parent == ""'];
-  const query = { ...list, filter: terms.filter(Boolean).join(" and "), namespace: useNamespace() };
+  const query = {
+    ...list,
+    filter: terms.filter(Boolean).join(" and "),
+    namespace: useNamespace(),
+    owned: Boolean(owned),
+  };
   const jobs = useQuery("get", "/v1/jobs", { params: { query } }, { ...listOptions, ...healthOptions });
   const create = useCan()("submit", "*") && (
     <Link className="button primary" href="/new">
@@ -43,6 +49,9 @@ export function Jobs() {
             List runs separately
           </button>
         )}
+        <button aria-pressed={Boolean(owned)} onClick={() => setOwned(owned ? "" : "all")}>
+          Show jobs of load balancers
+        </button>
       </div>
       <Load query={jobs}>
         {(page) => (

@@ -1,9 +1,9 @@
 import { api } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action } from "../../components/Action";
-import { Badge, Card, Meter } from "../../components/layout";
+import { Badge, Card, Facts, Meter } from "../../components/layout";
 import { Table } from "../../components/Table";
-import { num, time } from "../../format";
+import { count, duration, num, ratio, time } from "../../format";
 import { Revert } from "./actions";
 
 export function Rollout({ deployment, job }: { deployment: Api<"Deployment">; job: Api<"Job"> }) {
@@ -29,7 +29,9 @@ export function Rollout({ deployment, job }: { deployment: Api<"Deployment">; jo
         change("Promote", "DEPLOYMENT_ACTION_PROMOTE", "primary")}
       {deployment.status === "running" && change("Pause", "DEPLOYMENT_ACTION_PAUSE")}
       {deployment.status === "paused" && change("Resume", "DEPLOYMENT_ACTION_RESUME")}
-      {(active || deployment.status === "failed") && num(job.version) > 1 && <Revert job={job} version="0" />}
+      {(active || deployment.status === "failed") && num(job.version) > 1 && !job.owner && (
+        <Revert job={job} version="0" />
+      )}
     </>
   );
   return (
@@ -49,7 +51,32 @@ export function Rollout({ deployment, job }: { deployment: Api<"Deployment">; jo
           Canaries: (g) => `${g.canaries}${g.promoted ? ", promoted" : ""}`,
           Deadline: (g) => active && time(g.progress_by),
         }}
+        details={(g) => g.traffic && !g.promoted && <TrafficStep step={g.traffic} />}
       />
     </Card>
+  );
+}
+
+function formatCounts(counts?: Api<"RequestCounts">) {
+  if (!counts || num(counts.requests) === 0) return "No requests yet";
+  const errors = count(100 * ratio(counts.errors, counts.requests));
+  return `${count(counts.requests)} requests, ${errors}% errors, mean ${duration(counts.mean_latency)}`;
+}
+
+function TrafficStep({ step }: { step: Api<"TrafficStep"> }) {
+  const share = `Step ${step.step} of ${step.steps}: ${step.percent}% of the requests`;
+  return (
+    <Facts
+      facts={{
+        "Canary traffic": <Meter used={step.percent} total={100} label={share} />,
+        Canaries: formatCounts(step.canary),
+        Stable: formatCounts(step.stable),
+        Result: step.worse
+          ? "Worse than the stable version"
+          : step.passed
+            ? "Passed every step"
+            : step.slow && "Too slow; repeating the step",
+      }}
+    />
   );
 }

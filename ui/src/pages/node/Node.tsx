@@ -1,6 +1,7 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { NodeHistory } from "../../components/History";
 import { Badge, Card, Facts, Page } from "../../components/layout";
 import { Empty, Load, Warnings } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
@@ -44,6 +45,7 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
       <Warnings warnings={node.hardware?.warnings ?? []} />
       {node.drain && <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />}
       <Hardware node={node} usage={usage} />
+      <NodeHistory id={node.id} />
       <Card title="Drivers">
         <Table
           rows={node.drivers}

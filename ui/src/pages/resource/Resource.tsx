@@ -6,6 +6,7 @@ import { Card, Facts, Page, Tabs } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { time } from "../../format";
 import { jobUrl, kindUrl, resourceUrl } from "../../routes";
+import { LoadBalancer } from "../balancer/LoadBalancer";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
 import { ResourceEditor } from "./ResourceEditor";
 
@@ -21,6 +22,7 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   const [, navigate] = useLocation();
   const [path, query] = [{ kind: kind.name, name }, kind.scope === "namespace" ? { namespace } : {}];
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
+  const isBalancer = kind.name === "load_balancer";
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
     navigate(kindUrl(kind.name));
@@ -53,8 +55,14 @@ export function Resource({ kind, namespace, name, tab }: Props) {
               "Deletion waits for": r.delete_time && r.finalizers.join(", "),
             }}
           />
-          <Tabs base={resourceUrl(r)} names={["Status", "Edit"]} current={tab} />
-          {tab === "edit" ? <ResourceEditor kind={kind} stored={r} /> : <Details resource={r} />}
+          <Tabs base={resourceUrl(r)} names={["Status", ...(isBalancer ? ["Details"] : []), "Edit"]} current={tab} />
+          {tab === "edit" ? (
+            <ResourceEditor kind={kind} stored={r} />
+          ) : isBalancer && !tab ? (
+            <LoadBalancer resource={r} />
+          ) : (
+            <Details resource={r} />
+          )}
         </Page>
       )}
     </Load>

@@ -23,7 +23,7 @@ export function Instances({ instances }: { instances: Api<"ServiceInstance">[] }
           Instance: (i) => <Link href={allocUrl(i.alloc_id)}>{allocName(i)}</Link>,
           Status: (i) => (
             <>
-              <Badge status={i.ready ? "ready" : "not ready"} /> {i.reason}
+              <Badge status={i.ready ? "ready" : i.standby ? "standby" : "not ready"} /> {i.reason}
             </>
           ),
           Address: (i) => <code>{i.port ? hostPort(i.address, i.port) : i.address}</code>,
@@ -61,7 +61,7 @@ const useServices = (alloc_id: string) =>
 
 /** NotReady marks an allocation that has a service which receives no traffic. */
 export const NotReady = ({ id }: { id: string }) =>
-  useServices(id).data?.instances.some((i) => !i.ready) && <Badge status="not ready" />;
+  useServices(id).data?.instances.some((i) => !i.ready && !i.standby) && <Badge status="not ready" />;
 
 export function AllocServices({ id }: { id: string }) {
   const { data, error } = useServices(id);
