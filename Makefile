@@ -106,7 +106,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	./e2e/demo/metal.sh
 
 .PHONY: demo-cloud
-demo-cloud: build ovn lab storage ## Run tenant networks, then a failover of volumes on Ceph, on three hosts in network namespaces
+demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales to zero behind HTTPS, and a failover of volumes on Ceph, on three hosts in network namespaces
 	@hack/need qemu-system-x86_64 qemu-system-x86
 	@hack/need qemu-img qemu-utils
 	@hack/need busybox busybox-static
@@ -116,6 +116,8 @@ demo-cloud: build ovn lab storage ## Run tenant networks, then a failover of vol
 	$(GO) run ./hack/image -o $(BUILD)/busybox.tar -busybox sh
 	$(GO) run ./hack/guest $(BUILD)/cloud.img 'hostname db' net
 	e2e/cloudlab/cloudlab run e2e/demo/cloud.sh $(BUILD)/busybox.tar $(BUILD)/cloud.img
+	@hack/unpack $(UNPACKED) haproxy haproxy
+	e2e/cloudlab/cloudlab run e2e/demo/balancer.sh
 	$(GO) build -o $(BUILD)/storagelab ./e2e/storagelab
 	$(BUILD)/storagelab images $(BUILD)
 	e2e/cloudlab/cloudlab run e2e/demo/storage.sh $(BUILD)

@@ -67,6 +67,13 @@ func TestCloudDemo(t *testing.T) {
 	runInLab(t, "demo/cloud.sh", disk)
 }
 
+// TestBalancerDemo runs the second part of `make demo-cloud`, which checks its own results.
+func TestBalancerDemo(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, append(labPrograms, "haproxy")...)
+	runLabScript(t, "demo/balancer.sh")
+}
+
 // TestCloudFaults runs each script in testdata/cloud in its own lab.
 func TestCloudFaults(t *testing.T) {
 	suite.Full(t)
@@ -82,6 +89,19 @@ func TestBalancerFailover(t *testing.T) {
 	suite.Full(t)
 	needCloud(t, append(labPrograms, "haproxy", "wrk", "iptables")...)
 	runLabScript(t, "testdata/cloud/balancer_failover.sh")
+}
+
+// TestBalancerLosesNoRequest keeps a load balancer under load through every kind of planned change.
+func TestBalancerLosesNoRequest(t *testing.T) {
+	suite.Full(t)
+	needCloud(t, append(labPrograms, "haproxy", "iptables", "openssl")...)
+	traffic := filepath.Join(t.TempDir(), "traffic")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", traffic, "./traffic")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	runLabScript(t, "testdata/cloud/balancer_no_loss.sh", traffic)
 }
 
 // TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch and Geneve. The guest

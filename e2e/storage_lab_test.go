@@ -27,7 +27,7 @@ func buildStorageLab(t *testing.T) string {
 	return program
 }
 
-// TestStorageDemo runs the second part of `make demo-cloud`, which checks its own results.
+// TestStorageDemo runs the last part of `make demo-cloud`, which checks its own results.
 func TestStorageDemo(t *testing.T) {
 	if version, _ := os.ReadFile("/etc/debian_version"); !strings.HasPrefix(string(version), "12.") {
 		t.Skip("the PostgreSQL image is built from the packages of Debian 12")
