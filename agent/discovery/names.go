@@ -45,7 +45,9 @@ func isReverse(t *berthv1.Topic) bool { return t.GetAddress()+t.GetInstance().Ge
 func isForward(t *berthv1.Topic) bool {
 	return t.GetService() != nil || t.GetNode()+t.GetInstance().GetName() != ""
 }
-func isEmpty(k *berthv1.Known) bool { return len(k.GetInstances()) == 0 && k.GetNodeName() == "" }
+func isEmpty(k *berthv1.Known) bool {
+	return len(k.GetInstances()) == 0 && k.GetNodeName() == "" && k.GetVirtualIp() == nil
+}
 
 // get returns a topic's saved data, or nil if it is unknown.
 func (s *savedNames) get(topic *berthv1.Topic) *berthv1.Known {

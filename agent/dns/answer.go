@@ -69,7 +69,7 @@ func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
 	}
 	switch n.kind {
 	case serviceName, instanceName:
-		return s.service(q, n, s.tenant.visible(data.GetInstances()))
+		return s.service(q, n, s.tenant.visible(s.tenant.offered(n, data)))
 	case nodeName:
 		return s.node(q, data)
 	}

@@ -39,6 +39,22 @@ func (t *Tenant) sees(n name) bool {
 	return true
 }
 
+// offered returns the virtual IP of a service, or else its instances. A name with a tag has only instances.
+// So does a service that shares a network with t, if the virtual IP is on another one.
+func (t *Tenant) offered(n name, data *berthv1.Known) []*berthv1.ServiceInstance {
+	v := data.GetVirtualIp()
+	if t == nil || v == nil || n.tag != "" {
+		return data.GetInstances()
+	}
+	shared := func(i *berthv1.ServiceInstance) bool {
+		return slices.ContainsFunc(i.GetAddresses(), func(a *berthv1.TenantAddress) bool { return slices.Contains(t.Networks, a.GetNetwork()) })
+	}
+	if !shared(v) && slices.ContainsFunc(data.GetInstances(), shared) {
+		return data.GetInstances()
+	}
+	return []*berthv1.ServiceInstance{v}
+}
+
 // visible returns the instances that t, which may be nil, sees. An instance on tenant networks
 // keeps its addresses on one of them: the first that it shares with t, or else its own first.
 func (t *Tenant) visible(instances []*berthv1.ServiceInstance) (out []*berthv1.ServiceInstance) {

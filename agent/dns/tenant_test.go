@@ -46,6 +46,9 @@ func TestTenantNames(t *testing.T) {
 	c["service:shop/app"], c["address:10.30.0.4"] = &berthv1.Known{Instances: []*berthv1.ServiceInstance{app}}, &berthv1.Known{Instances: []*berthv1.ServiceInstance{app}}
 	c["instance:shop/web-0.my.job@"] = &berthv1.Known{Instances: []*berthv1.ServiceInstance{{Network: "back", Addresses: addresses, Ready: true}}}
 	c["instance:shop/@10.20.0.4"] = &berthv1.Known{Instances: []*berthv1.ServiceInstance{{Service: "web-0.my.job", Network: "front"}, {Service: "twin-0.job", Network: "overlapping"}}}
+	virtual := &berthv1.ServiceInstance{Network: "back", Port: 443, Ready: true, Addresses: berthv1.TenantAddresses(
+		&berthv1.AttachmentGrant{Network: "back", Addresses: []string{"10.30.0.254/24", "fd30::ff/64"}})}
+	c["service:shop/stable"], c["service:shop/idle"] = &berthv1.Known{VirtualIp: virtual, Instances: []*berthv1.ServiceInstance{app}}, &berthv1.Known{VirtualIp: virtual}
 	corp, err := NewZone(&berthv1.DNSZone{Domain: "Corp.Example", Records: []*berthv1.DNSRecord{
 		record("db", "A", "10.20.0.15", "10.20.0.16"), record("db", "AAAA", "fd20::15"), record("@", "MX", "10 mail"), record("@", "CAA", `0 issue "ca.example"`),
 		record("_pg._tcp", "SRV", "1 2 5432 db.corp.example."), record("p", "PTR", "db"), record("t", "TXT", `a "b" \n; c`), record("long", "TXT", strings.Repeat("x", 256)),
@@ -73,6 +76,12 @@ front PTR 7.0.0.10.in-addr.arpa. = REFUSED
 front A web.default.berth. = NXDOMAIN
 front A n7.node.berth. = NXDOMAIN
 third A app.shop.berth. = NOERROR 10.30.0.4
+third A stable.shop.berth. = NOERROR 10.30.0.254
+third AAAA idle.shop.berth. = NOERROR fd30::ff
+third SRV _stable._tcp.shop.berth. = NOERROR 1 1 443 0a1e00fe.addr.berth.
+front A stable.shop.berth. = NOERROR 10.20.0.4
+rival A stable.shop.berth. = NXDOMAIN
+host A stable.shop.berth. = NXDOMAIN
 third A db.corp.example. = REFUSED
 rival A app.shop.berth. = NXDOMAIN
 rival A web-0.my.job.shop.berth. = NXDOMAIN

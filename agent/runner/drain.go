@@ -173,7 +173,7 @@ func (t *task) recordDrain(took time.Duration, result *berthv1.DrainAllocRespons
 	case len(result.GetUnconfirmedNodes()) > 0:
 		t.event("drained", fmt.Sprintf("after %s; the replicas on %s did not confirm", took, strings.Join(result.GetUnconfirmedNodes(), ", ")))
 	case result != nil:
-		t.event("drained", fmt.Sprintf("no request is left after %s", took))
+		t.event("drained", fmt.Sprintf("after %s", took))
 	case !t.rec.DrainUntil.IsZero() && err != nil:
 		t.event("drain timed out", fmt.Sprintf("stopping after %s without confirmation from the load balancers", took))
 	case err != nil && !problem.Is(err, problem.Unsupported):

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
+	"net/netip"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -18,6 +19,8 @@ type State interface {
 	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
 	ResourceUsers(ref *berthv1.ResourceRef) iter.Seq[*berthv1.Resource]
 	Ports(namespace, network string) iter.Seq[*berthv1.NetworkPort]
+	PortAt(namespace, network string, address netip.Addr) *berthv1.NetworkPort
+	VirtualIPAt(namespace, network string, address netip.Addr) *berthv1.Resource
 	Node(id string) *berthv1.Node
 }
 

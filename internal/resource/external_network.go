@@ -74,6 +74,9 @@ func opensTo(n *berthv1.ExternalNetwork, namespace string) bool {
 
 // externalAddresses returns the addresses that a user of an external network has or requests.
 func externalAddresses(r *berthv1.Resource) (all []netip.Addr) {
+	if r.GetKind() == LoadBalancer.Name { // its floating IP has the address
+		return nil
+	}
 	requested := r.GetSpec().GetFields()["address"].GetStringValue()
 	for _, text := range slices.Concat(detail(r, "external_addresses"), detail(r, "address"), []string{requested}) {
 		text, _, _ = strings.Cut(text, "/")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -69,7 +70,13 @@ func validateFloatingIP(f *berthv1.FloatingIP) error {
 	}
 	targets, fields := floatingTargets(f)
 	for i, text := range targets {
+		service, isService := strings.CutPrefix(text, tenantnet.ServiceTarget)
 		switch t, _ := tenantnet.ParseTarget(text); {
+		case isService && (fields[i] == "target" || !tenantnet.IsName(service)):
+			return invalid(fields[i], "invalid target %.80q", text).WithRemedy(`use a service such as "service:web" in a forward block`)
+		case isService && f.GetNetwork() == "":
+			return invalid("network", "the target %s is a service, so its network must be named", text)
+		case isService:
 		case t.Instance:
 		case !t.Address.IsValid():
 			return invalid(fields[i], "invalid target %.80q", text).WithRemedy(`use an instance such as "shop.web[0]", or an address`)

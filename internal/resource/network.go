@@ -76,7 +76,7 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 			return err
 		}
 	}
-	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n), keepsMachines(a, n)); err != nil {
+	if err := cmp.Or(admitPhysical(a, n.GetPhysical()), admitGateway(a, "gateway", n.GetGateway()), keepsAddresses(a, n), keepsMachines(a, n), keepsVirtualIPs(a, n)); err != nil {
 		return err
 	}
 	if ovn := a.Resource(OVN.Ref("", OVN.FixedName)); ovn != nil {

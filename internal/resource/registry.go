@@ -35,6 +35,7 @@ func init() {
 		SecurityGroup,
 		StoragePool,
 		TrafficMirror,
+		VirtualIP,
 	)
 }
 

@@ -16,6 +16,12 @@ func HostName(group string, index uint32) string {
 	return fmt.Sprintf("%.52s-%d", cmp.Or(label, "alloc"), index)
 }
 
+// ServiceTarget precedes the name of a service in the target of a forwarded port.
+const ServiceTarget = "service:"
+
+// IsLoadBalancerName reports whether a name has the form that LoadBalancerName returns.
+func IsLoadBalancerName(name string) bool { return strings.HasPrefix(name, "berth-lb-") }
+
 // LoadBalancerName returns the name of both the job and the service of a load balancer's replicas.
 // It is a DNS label.
 func LoadBalancerName(name string) string {

@@ -20,10 +20,13 @@ const (
 	// maxDrainOrders limits the unanswered orders to one node, so that a mass stop cannot fill its outbox.
 	maxDrainOrders = 64
 	drainRetry     = 500 * time.Millisecond
+	// settleDelay is the time that OVN or an announcement gets to stop sending to an unready instance.
+	// Neither confirms: a dead node would never do so. settleTimeout includes the agent's report.
+	settleDelay, settleTimeout = 2 * time.Second, 5 * time.Second
 )
 
 // balancerKinds are the kinds of resources that lead to service instances.
-var balancerKinds = []string{resource.LoadBalancer.Name}
+var balancerKinds = []string{resource.LoadBalancer.Name, resource.VirtualIP.Name}
 
 func changesBalancers(c *state.Change) bool {
 	if c.Table != state.TableResources || c.Kind != state.Created && c.Kind != state.Deleted {
@@ -49,12 +52,22 @@ type drainPlan struct {
 	resources []string
 	nodes     []string
 	timeout   time.Duration
+	// settle is set if an address leads to the allocation itself.
+	settle bool
 }
 
-func planDrain(view *state.View, namespace, allocID string) (p drainPlan) {
-	services := map[string]bool{}
-	for i := range view.ServicesOfAlloc(allocID) {
+func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
+	namespace, services := row.Namespace(), map[string]bool{}
+	owner := view.Job(namespace, row.Job()).GetOwner()
+	isReplica := strings.HasPrefix(owner, resource.LoadBalancer.Name+"/")
+	for i := range view.ServicesOfAlloc(row.ID().String()) {
 		services[i.GetService()] = true
+		if !isReplica && i.GetNetwork() != "" && view.Resource(resource.VirtualIP.Ref(namespace, i.GetService())) != nil {
+			p.resources, p.timeout, p.settle = append(p.resources, resource.VirtualIP.Name+"/"+i.GetService()), settleTimeout, true
+		}
+	}
+	if isReplica && row.Wanted() { // it restarts in place; a replica that stops has a shutdown_delay
+		p.resources, p.timeout, p.settle = append(p.resources, owner), settleTimeout, true
 	}
 	if len(services) == 0 {
 		return p
@@ -92,7 +105,7 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 	if !row.Exists() || row.NodeID() != req.GetNodeId() {
 		return problem.Wire(problem.New(problem.Denied, "alloc_id", "the allocation does not belong to this node"))
 	}
-	plan := planDrain(view, row.Namespace(), req.GetAllocId())
+	plan := planDrain(view, &row)
 	if len(plan.resources) == 0 {
 		return nil
 	}
@@ -110,8 +123,19 @@ func (d *Dispatcher) DrainAlloc(req *berthv1.DrainAllocRequest, to grpc.ServerSt
 			}
 		})
 	}
+	if plan.settle {
+		d.awaitUnready(ctx, req.GetAllocId())
+		sleep(ctx, settleDelay)
+	}
 	wg.Wait()
 	return to.Send(&berthv1.DrainAllocResponse{Done: true, UnconfirmedNodes: slices.DeleteFunc(unconfirmed, func(name string) bool { return name == "" })})
+}
+
+// awaitUnready waits until none of an allocation's instances is ready.
+func (d *Dispatcher) awaitUnready(ctx context.Context, allocID string) {
+	for ctx.Err() == nil && slices.ContainsFunc(slices.Collect(d.cfg.Store.View().ServicesOfAlloc(allocID)), (*berthv1.ServiceInstance).GetReady) {
+		sleep(ctx, drainRetry/5)
+	}
 }
 
 // drainOn reports whether a node's replicas have released an allocation. HAProxy outlives its agent, so

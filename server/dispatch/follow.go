@@ -126,6 +126,7 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 		switch t := topic.GetTopic().(type) {
 		case *berthv1.Topic_Service:
 			add(state.Topic{Table: state.TableServices, Key: state.JobKey(t.Service.GetNamespace(), t.Service.GetService())})
+			add(state.ResourceTopic(virtualIPRef(t.Service)))
 		case *berthv1.Topic_Address:
 			add(state.Topic{Table: state.TableServices})
 			add(state.Topic{Table: state.TableNodes})
@@ -150,6 +151,7 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	k := &berthv1.Known{Topic: topic}
 	switch t := topic.GetTopic().(type) {
 	case *berthv1.Topic_Service:
+		k.VirtualIp = virtualInstance(view.Resource(virtualIPRef(t.Service)))
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
 			sent := withoutChecks(i)
 			sent.Arch = view.Node(i.GetNodeId()).GetArch()

@@ -26,7 +26,8 @@ func (s *session) followZone(ctx context.Context) {
 	store := s.server.cfg.Store
 	var sent *berthv1.Known
 	for ctx.Err() == nil {
-		watch := store.Watch(state.Topic{Table: state.TableServices}, state.Topic{Table: state.TableNodes}, state.Topic{Table: state.TablePorts})
+		watch := store.Watch(state.Topic{Table: state.TableServices}, state.Topic{Table: state.TableNodes}, state.Topic{Table: state.TablePorts},
+			state.Topic{Table: state.TableResources})
 		zone := zoneOf(store.View())
 		if !proto.Equal(sent, zone) {
 			s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: zone}})
@@ -67,6 +68,9 @@ func zoneOf(view *state.View) *berthv1.Known {
 			names = append(names, service)
 		}
 		service.Instances = append(service.Instances, i)
+	}
+	if names, complete = withVirtualIPs(view, names); !complete {
+		return zone
 	}
 	nodes := map[string]*berthv1.Known{}
 	settled := map[string]bool{}

@@ -55,6 +55,9 @@ func (a *applier) attachmentConflict(alloc *berthv1.Alloc, grant *berthv1.Attach
 		if other := a.PortAt(namespace, name, p.Addr()); other != nil && other != own {
 			return "address " + text + " is held by " + other.Instance()
 		}
+		if v := a.VirtualIPAt(namespace, name, p.Addr()); v != nil {
+			return "address " + text + " is held by virtual IP " + v.GetName()
+		}
 	}
 	return ""
 }

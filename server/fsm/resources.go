@@ -18,7 +18,7 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 	}
 	next := &berthv1.Resource{
 		Kind: cmd.GetRef().GetKind(), Namespace: cmd.GetRef().GetNamespace(), Name: cmd.GetRef().GetName(),
-		CreateRevision: a.Revision(), CreateTime: a.timestamp,
+		CreateRevision: a.Revision(), CreateTime: a.timestamp, Owner: cmd.GetOwner(),
 	}
 	if stored != nil {
 		next = cloneWith(stored, func(*berthv1.Resource) {})

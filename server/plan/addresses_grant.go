@@ -69,6 +69,9 @@ func (l *Loop) applyNetworkChange(c *state.Change, now time.Time) {
 	default:
 		old, _ := before.(*berthv1.Resource)
 		after, _ := c.Item().(*berthv1.Resource)
+		if network, _ := old.VirtualAddresses(); network != "" { // it may have released an address
+			l.wakeAddressWaiters(ipam.Network{Namespace: c.Namespace, Name: network}, now)
+		}
 		if r := cmp.Or(after, old); r.GetKind() == resource.Network.Name && old.GetGeneration() != after.GetGeneration() {
 			key := ipam.Network{Namespace: c.Namespace, Name: r.GetName()}
 			if after == nil {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"iter"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,6 +17,8 @@ var (
 	// resourcesByTarget finds the users of a resource, and resourcesByNode the resources of an agent.
 	resourcesByTarget = newIndex(compareLinks)
 	resourcesByNode   = newIndex(compareLinks)
+	// resourcesByAddress holds the addresses that virtual IPs have or request.
+	resourcesByAddress = newIndex(compareLinks)
 
 	resourceSchema = &schema{
 		table: TableResources, topic: "resource", scope: ScopeNamespace, namespacedKey: true,
@@ -78,6 +81,21 @@ func (t *tables) ResourcesForNode(id string) iter.Seq[*berthv1.Resource] {
 	return linked(resourcesByNode, t, id)
 }
 
+// VirtualIPAt returns the virtual IP that has or requests an address, or nil.
+func (t *tables) VirtualIPAt(namespace, network string, address netip.Addr) *berthv1.Resource {
+	if resourcesByAddress.in(t).Len() == 0 {
+		return nil
+	}
+	for r := range linked(resourcesByAddress, t, addressKey(namespace, network, address)) {
+		return r
+	}
+	return nil
+}
+
+func addressKey(namespace, network string, address netip.Addr) string {
+	return namespace + "/" + network + "/" + address.String()
+}
+
 // ResourcesOnNode returns the resources that a node needs, and the current revision. It creates no View.
 func (s *Store) ResourcesOnNode(id string) ([]*berthv1.Resource, uint64) {
 	s.mu.Lock()
@@ -101,6 +119,13 @@ func eachLink(r *berthv1.Resource, visit func(index[resourceLink], resourceLink)
 	for _, id := range r.GetStatus().GetNodeIds() {
 		visit(resourcesByNode, resourceLink{id, r})
 	}
+	visitAll := func(network string, addresses []netip.Addr) {
+		for _, a := range addresses {
+			visit(resourcesByAddress, resourceLink{addressKey(r.GetNamespace(), network, a), r})
+		}
+	}
+	visitAll(r.VirtualAddresses())
+	visitAll(r.RequestedVirtualAddresses())
 }
 
 func (tx *Tx) unlink(x index[resourceLink], l resourceLink) { x.in(tx.tables).Delete(l) }

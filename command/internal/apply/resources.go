@@ -66,7 +66,8 @@ func (h resources) get(ctx context.Context, id ID) (*Object, error) {
 func (h resources) list(ctx context.Context, namespace string) ([]*Object, error) {
 	return collect(h.object, func(token string) ([]*berthv1.Resource, string, error) {
 		r, err := h.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: h.def.About().Name, Namespace: namespace, PageToken: token})
-		return r.GetResources(), r.GetNextPageToken(), err
+		owned := func(r *berthv1.Resource) bool { return r.GetOwner() != "" }
+		return slices.DeleteFunc(r.GetResources(), owned), r.GetNextPageToken(), err
 	})
 }
 

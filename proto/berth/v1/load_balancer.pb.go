@@ -40,7 +40,8 @@ type LoadBalancer struct {
 	// Without a tenant network: the pool that provides the address. Default: the pool "default" if
 	// it exists. Without a pool, the replicas listen on their nodes' addresses.
 	AddressPool string `protobuf:"bytes,5,opt,name=address_pool,json=addressPool,proto3" json:"address_pool,omitempty"`
-	// Address to take from the external network or the pool. Default: a free one.
+	// Address to take from the external network or the pool. Default: a free one. An address of the
+	// tenant network becomes the virtual IP, and then only external_network adds a floating IP.
 	Address string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
 	// Node pool of the replicas.
 	NodePool string `protobuf:"bytes,7,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`

@@ -1012,9 +1012,9 @@ type PortForward struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Port and protocol, such as "2222/tcp".
 	Port string `protobuf:"bytes,1,opt,name=port,proto3" json:"port,omitempty"`
-	// As FloatingIP.target.
+	// As FloatingIP.target, or "service:NAME" for the ready instances of a service on network.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	// Port of the target. Default: the same.
+	// Port of the target. Default: the service's port, or else the same.
 	To            uint32 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1125,6 +1125,125 @@ func (x *FloatingIPStatus) GetTargets() map[string]string {
 	return nil
 }
 
+// VirtualIP is a stable address for the service that has the resource's name. Each connection goes to
+// one of the service's ready instances.
+type VirtualIP struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Overlay network of the address and the instances.
+	Network string `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	// Ports of the address, such as "80/tcp" or "53/udp". They lead to the service's port, or to the
+	// same number if the service has none.
+	Ports []string `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	// At most one IPv4 and one IPv6 address. Default: a free one in each subnet.
+	Addresses     []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VirtualIP) Reset() {
+	*x = VirtualIP{}
+	mi := &file_berth_v1_network_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VirtualIP) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VirtualIP) ProtoMessage() {}
+
+func (x *VirtualIP) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_network_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VirtualIP.ProtoReflect.Descriptor instead.
+func (*VirtualIP) Descriptor() ([]byte, []int) {
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *VirtualIP) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *VirtualIP) GetPorts() []string {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *VirtualIP) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+// VirtualIPStatus is the state of a virtual IP.
+type VirtualIPStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Addresses     []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VirtualIPStatus) Reset() {
+	*x = VirtualIPStatus{}
+	mi := &file_berth_v1_network_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VirtualIPStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VirtualIPStatus) ProtoMessage() {}
+
+func (x *VirtualIPStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_network_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VirtualIPStatus.ProtoReflect.Descriptor instead.
+func (*VirtualIPStatus) Descriptor() ([]byte, []int) {
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *VirtualIPStatus) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *VirtualIPStatus) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
 // DNSZone is a private DNS zone.
 type DNSZone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1139,7 +1258,7 @@ type DNSZone struct {
 
 func (x *DNSZone) Reset() {
 	*x = DNSZone{}
-	mi := &file_berth_v1_network_proto_msgTypes[16]
+	mi := &file_berth_v1_network_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1151,7 +1270,7 @@ func (x *DNSZone) String() string {
 func (*DNSZone) ProtoMessage() {}
 
 func (x *DNSZone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[16]
+	mi := &file_berth_v1_network_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1164,7 +1283,7 @@ func (x *DNSZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSZone.ProtoReflect.Descriptor instead.
 func (*DNSZone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DNSZone) GetDomain() string {
@@ -1204,7 +1323,7 @@ type DNSRecord struct {
 
 func (x *DNSRecord) Reset() {
 	*x = DNSRecord{}
-	mi := &file_berth_v1_network_proto_msgTypes[17]
+	mi := &file_berth_v1_network_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1335,7 @@ func (x *DNSRecord) String() string {
 func (*DNSRecord) ProtoMessage() {}
 
 func (x *DNSRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[17]
+	mi := &file_berth_v1_network_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1348,7 @@ func (x *DNSRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSRecord.ProtoReflect.Descriptor instead.
 func (*DNSRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DNSRecord) GetName() string {
@@ -1279,7 +1398,7 @@ type TrafficMirror struct {
 
 func (x *TrafficMirror) Reset() {
 	*x = TrafficMirror{}
-	mi := &file_berth_v1_network_proto_msgTypes[18]
+	mi := &file_berth_v1_network_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1410,7 @@ func (x *TrafficMirror) String() string {
 func (*TrafficMirror) ProtoMessage() {}
 
 func (x *TrafficMirror) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_network_proto_msgTypes[18]
+	mi := &file_berth_v1_network_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1423,7 @@ func (x *TrafficMirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficMirror.ProtoReflect.Descriptor instead.
 func (*TrafficMirror) Descriptor() ([]byte, []int) {
-	return file_berth_v1_network_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_network_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TrafficMirror) GetNetwork() string {
@@ -1451,7 +1570,14 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\atargets\x18\x02 \x03(\v2'.berth.v1.FloatingIPStatus.TargetsEntryR\atargets\x1a:\n" +
 	"\fTargetsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8a\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
+	"\tVirtualIP\x12 \n" +
+	"\anetwork\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\anetwork\x12\x1c\n" +
+	"\x05ports\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05ports\x12\x1c\n" +
+	"\taddresses\x18\x03 \x03(\tR\taddresses\"I\n" +
+	"\x0fVirtualIPStatus\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x1c\n" +
+	"\taddresses\x18\x02 \x03(\tR\taddresses\"\x8a\x01\n" +
 	"\aDNSZone\x12\x1e\n" +
 	"\x06domain\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06domain\x12\"\n" +
 	"\bnetworks\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bnetworks\x12;\n" +
@@ -1482,7 +1608,7 @@ func file_berth_v1_network_proto_rawDescGZIP() []byte {
 	return file_berth_v1_network_proto_rawDescData
 }
 
-var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_berth_v1_network_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_berth_v1_network_proto_goTypes = []any{
 	(*OVN)(nil),                   // 0: berth.v1.OVN
 	(*OVNExternal)(nil),           // 1: berth.v1.OVNExternal
@@ -1500,27 +1626,29 @@ var file_berth_v1_network_proto_goTypes = []any{
 	(*FloatingIP)(nil),            // 13: berth.v1.FloatingIP
 	(*PortForward)(nil),           // 14: berth.v1.PortForward
 	(*FloatingIPStatus)(nil),      // 15: berth.v1.FloatingIPStatus
-	(*DNSZone)(nil),               // 16: berth.v1.DNSZone
-	(*DNSRecord)(nil),             // 17: berth.v1.DNSRecord
-	(*TrafficMirror)(nil),         // 18: berth.v1.TrafficMirror
-	nil,                           // 19: berth.v1.OVNStatus.MembersEntry
-	nil,                           // 20: berth.v1.OVNStatus.ProblemsEntry
-	nil,                           // 21: berth.v1.RouterStatus.PeersEntry
-	nil,                           // 22: berth.v1.FloatingIPStatus.TargetsEntry
+	(*VirtualIP)(nil),             // 16: berth.v1.VirtualIP
+	(*VirtualIPStatus)(nil),       // 17: berth.v1.VirtualIPStatus
+	(*DNSZone)(nil),               // 18: berth.v1.DNSZone
+	(*DNSRecord)(nil),             // 19: berth.v1.DNSRecord
+	(*TrafficMirror)(nil),         // 20: berth.v1.TrafficMirror
+	nil,                           // 21: berth.v1.OVNStatus.MembersEntry
+	nil,                           // 22: berth.v1.OVNStatus.ProblemsEntry
+	nil,                           // 23: berth.v1.RouterStatus.PeersEntry
+	nil,                           // 24: berth.v1.FloatingIPStatus.TargetsEntry
 }
 var file_berth_v1_network_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.OVN.external:type_name -> berth.v1.OVNExternal
-	19, // 1: berth.v1.OVNStatus.members:type_name -> berth.v1.OVNStatus.MembersEntry
-	20, // 2: berth.v1.OVNStatus.problems:type_name -> berth.v1.OVNStatus.ProblemsEntry
+	21, // 1: berth.v1.OVNStatus.members:type_name -> berth.v1.OVNStatus.MembersEntry
+	22, // 2: berth.v1.OVNStatus.problems:type_name -> berth.v1.OVNStatus.ProblemsEntry
 	4,  // 3: berth.v1.TenantNetwork.physical:type_name -> berth.v1.PhysicalNetwork
 	4,  // 4: berth.v1.ExternalNetwork.physical:type_name -> berth.v1.PhysicalNetwork
 	9,  // 5: berth.v1.Router.routes:type_name -> berth.v1.StaticRoute
-	21, // 6: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
+	23, // 6: berth.v1.RouterStatus.peers:type_name -> berth.v1.RouterStatus.PeersEntry
 	12, // 7: berth.v1.SecurityGroup.ingress:type_name -> berth.v1.SecurityRule
 	12, // 8: berth.v1.SecurityGroup.egress:type_name -> berth.v1.SecurityRule
 	14, // 9: berth.v1.FloatingIP.forwards:type_name -> berth.v1.PortForward
-	22, // 10: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
-	17, // 11: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
+	24, // 10: berth.v1.FloatingIPStatus.targets:type_name -> berth.v1.FloatingIPStatus.TargetsEntry
+	19, // 11: berth.v1.DNSZone.records:type_name -> berth.v1.DNSRecord
 	12, // [12:12] is the sub-list for method output_type
 	12, // [12:12] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
@@ -1541,7 +1669,7 @@ func file_berth_v1_network_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_network_proto_rawDesc), len(file_berth_v1_network_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -53,7 +53,10 @@ type Resource struct {
 	UsedBy []string `protobuf:"bytes,12,rep,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
 	// The spec's last writer lacked the capability cluster-write, so the default limits apply to the
 	// jobs that the resource owns.
-	ByTenant       bool   `protobuf:"varint,13,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	ByTenant bool `protobuf:"varint,13,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	// Resource of the same namespace, as "KIND/NAME", that maintains this one. Users cannot change an
+	// owned resource.
+	Owner          string `protobuf:"bytes,14,opt,name=owner,proto3" json:"owner,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
@@ -181,6 +184,13 @@ func (x *Resource) GetByTenant() bool {
 		return x.ByTenant
 	}
 	return false
+}
+
+func (x *Resource) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 func (x *Resource) GetCreateRevision() uint64 {
@@ -359,7 +369,9 @@ type ResourceChanged struct {
 	//	*ResourceChanged_Status
 	//	*ResourceChanged_Delete
 	//	*ResourceChanged_Finalized
-	Change        isResourceChanged_Change `protobuf_oneof:"change"`
+	Change isResourceChanged_Change `protobuf_oneof:"change"`
+	// For set and delete: the resource's owner.
+	Owner         string `protobuf:"bytes,8,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -454,6 +466,13 @@ func (x *ResourceChanged) GetFinalized() string {
 		if x, ok := x.Change.(*ResourceChanged_Finalized); ok {
 			return x.Finalized
 		}
+	}
+	return ""
+}
+
+func (x *ResourceChanged) GetOwner() string {
+	if x != nil {
+		return x.Owner
 	}
 	return ""
 }
@@ -1349,7 +1368,7 @@ var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe7\x04\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x04\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1372,7 +1391,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"createTime\x12\x18\n" +
 	"\acolumns\x18\v \x03(\tR\acolumns\x12\x17\n" +
 	"\aused_by\x18\f \x03(\tR\x06usedBy\x12\x1b\n" +
-	"\tby_tenant\x18\r \x01(\bR\bbyTenant\x12'\n" +
+	"\tby_tenant\x18\r \x01(\bR\bbyTenant\x12\x14\n" +
+	"\x05owner\x18\x0e \x01(\tR\x05owner\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12#\n" +
 	"\rspec_revision\x184 \x01(\x04R\fspecRevision\"\xbd\x01\n" +
@@ -1385,7 +1405,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\vResourceRef\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\x9e\x02\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\xb4\x02\n" +
 	"\x0fResourceChanged\x12'\n" +
 	"\x03ref\x18\x01 \x01(\v2\x15.berth.v1.ResourceRefR\x03ref\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
@@ -1393,7 +1413,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x03set\x18\x04 \x01(\v2\x19.berth.v1.ResourceSpecSetH\x00R\x03set\x122\n" +
 	"\x06status\x18\x05 \x01(\v2\x18.berth.v1.ResourceStatusH\x00R\x06status\x12\x18\n" +
 	"\x06delete\x18\x06 \x01(\bH\x00R\x06delete\x12\x1e\n" +
-	"\tfinalized\x18\a \x01(\tH\x00R\tfinalizedB\b\n" +
+	"\tfinalized\x18\a \x01(\tH\x00R\tfinalized\x12\x14\n" +
+	"\x05owner\x18\b \x01(\tR\x05ownerB\b\n" +
 	"\x06change\"\xe2\x01\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +

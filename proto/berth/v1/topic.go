@@ -67,7 +67,7 @@ func ZoneTopic() *Topic { return &Topic{Topic: &Topic_Zone{Zone: true}} }
 
 // ForDNS returns a copy with only the fields that DNS answers need.
 func (x *Known) ForDNS() *Known {
-	k := &Known{Topic: x.GetTopic(), NodeName: x.GetNodeName(), NodeAddress: x.GetNodeAddress()}
+	k := &Known{Topic: x.GetTopic(), NodeName: x.GetNodeName(), NodeAddress: x.GetNodeAddress(), VirtualIp: x.GetVirtualIp()}
 	for _, i := range x.GetInstances() {
 		k.Instances = append(k.Instances, &ServiceInstance{
 			Namespace: i.GetNamespace(), Service: i.GetService(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Ready: i.GetReady(),

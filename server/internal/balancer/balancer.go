@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/internal/controller"
@@ -88,6 +89,7 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 		if err := owned.Sync(ctx, cfg.Leader, r, job); err != nil {
 			return 0, err
 		}
+		refused = b.syncAddresses(ctx, cfg.Leader, place.network)
 		b.view = cfg.Store.View()
 		b.job = owned.Job(b.view, r, job.GetName())
 	}
@@ -103,7 +105,7 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	if err != nil { // returning the error would discard a failover
 		again, certificateProblem = time.Second, err.Error()
 	}
-	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.serviceProblem(), certificateProblem)
+	status.Reason = cmp.Or(reasonOf(refused), b.replicaProblem(replicas, cfg.Health), b.announcementProblem(), b.addressProblem(), b.serviceProblem(), certificateProblem)
 	status.Ready, status.Details = status.GetReason() == "", resource.Encode(b.details)
 	if !status.GetReady() {
 		again = min(cmp.Or(again, recheckDelay), recheckDelay)
@@ -113,6 +115,10 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 
 func (cfg Config) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.LoadBalancer) error {
 	if err := owned.Delete(ctx, cfg.Leader, r, tenantnet.LoadBalancerName(r.GetName())); err != nil {
+		return err
+	}
+	name := tenantnet.LoadBalancerName(r.GetName())
+	if err := cmp.Or(owned.DeleteResource(ctx, cfg.Leader, r, resource.FloatingIP, name), owned.DeleteResource(ctx, cfg.Leader, r, resource.VirtualIP, name)); err != nil {
 		return err
 	}
 	return cfg.Certificates.Cleanup(ctx, r)
@@ -151,6 +157,14 @@ func (cfg Config) addAffected(c *state.Change, add func(controller.Key)) {
 		switch before, _ := c.Before().(*berthv1.Resource); item.GetKind() {
 		case resource.AddressPool.Name, resource.Limits.Name, resource.DefaultLimits.Name:
 			addAll(item.GetNamespace(), nil)
+		case resource.Network.Name, resource.Router.Name:
+			if before.GetSpecRevision() != item.GetSpecRevision() || item.GetDeleteTime() != nil {
+				addAll(item.GetNamespace(), nil)
+			}
+		case resource.VirtualIP.Name, resource.FloatingIP.Name:
+			if name, ok := strings.CutPrefix(item.GetOwner(), resource.LoadBalancer.Name+"/"); ok {
+				add(controller.Key{Namespace: item.GetNamespace(), Name: name})
+			}
 		case resource.LoadBalancer.Name:
 			if held := resource.LoadBalancerStatus(before).GetAnnounced().GetAddress(); held != "" &&
 				(c.Kind == state.Deleted || held != resource.LoadBalancerStatus(item).GetAnnounced().GetAddress()) {

@@ -72,7 +72,7 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	case p == (placement{}) && b.spec.GetAddress() != "":
 		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
 	}
-	if err := b.checkPorts(p); err != nil {
+	if err := cmp.Or(b.checkPorts(p), b.checkAddresses(p.network)); err != nil {
 		return p, nil, err
 	}
 	job, err := owned.Admit(b.view, b.r, b.build(p))

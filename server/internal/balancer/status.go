@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/haproxy"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/state"
@@ -78,6 +79,9 @@ func (b *balancer) describe(replicas []replica) (nodeIDs []string) {
 func (b *balancer) addresses(replicas []replica) (addresses []string) {
 	if a := b.details.GetAnnounced(); a != nil {
 		return []string{a.GetAddress()}
+	}
+	if addresses = b.tenantAddresses(); b.owned(resource.VirtualIP) != nil {
+		return addresses
 	}
 	for _, r := range replicas {
 		switch {

@@ -1,5 +1,5 @@
-// Package ipam chooses the addresses of instances on tenant networks. The plan loop calls it, and
-// the FSM verifies its choices. An Allocator remembers the grants that are not in the state yet, and
+// Package ipam chooses the addresses of instances and virtual IPs on tenant networks. The plan loop and
+// package northbound call it, and the FSM verifies its choices. An Allocator remembers the grants that are not in the state yet, and
 // is not safe for concurrent use.
 package ipam
 
@@ -151,6 +151,9 @@ func (c *chooser) choose() (*berthv1.AttachmentGrant, *Refusal) {
 	for _, address := range fixed {
 		if reason := Unassignable(n.subnets, c.key.Name, address); reason != "" {
 			return nil, &Refusal{Reason: reason, Remedy: "choose another address"}
+		}
+		if v := c.view.VirtualIPAt(c.key.Namespace, c.key.Name, address); v != nil {
+			return nil, &Refusal{Reason: fmt.Sprintf("address %s on network %q is held by virtual IP %q", address, c.key.Name, v.GetName()), Remedy: "choose another address"}
 		}
 		if refusal := c.taken(address.String(), c.view.PortAt(c.key.Namespace, c.key.Name, address)); refusal != nil {
 			return nil, refusal

@@ -97,9 +97,10 @@ func (c *chooser) firstFree(r tenantnet.Range) netip.Addr {
 	}
 }
 
-// declared reports whether a job names an address. The requesting version may not be in the view.
+// declared reports whether a job or a virtual IP names an address. The requesting version may not be in
+// the view.
 func (c *chooser) declared(address netip.Addr) bool {
-	if c.view.AddressDeclared(c.key.Namespace, c.key.Name, address) {
+	if c.view.AddressDeclared(c.key.Namespace, c.key.Name, address) || c.view.VirtualIPAt(c.key.Namespace, c.key.Name, address) != nil {
 		return true
 	}
 	return c.view.Job(c.key.Namespace, c.Job.GetName()) != c.Job && slices.ContainsFunc(c.Job.GetGroups(), func(g *berthv1.Group) bool {
@@ -110,26 +111,24 @@ func (c *chooser) declared(address netip.Addr) bool {
 // Usage is the number of addresses of a subnet.
 type Usage struct {
 	Subnet netip.Prefix
-	// Used counts all addresses that ports have, and Free the unused ones in the network's ranges.
+	// Used counts all addresses that ports and virtual IPs have, and Free the unused ones in the network's ranges.
 	Used, Free float64
 }
 
 // UsageOf returns the usage of each subnet of a network.
 func UsageOf(view *state.View, r *berthv1.Resource) (all []Usage) {
-	spec := resource.Network.Spec(r)
+	spec, used := resource.Network.Spec(r), addressesOn(view, r)
 	for _, s := range tenantnet.Subnets(spec) {
 		u, pool := Usage{Subnet: s.Prefix}, s.Pool(spec)
 		for _, span := range pool {
 			u.Free += span.Size()
 		}
-		for p := range view.Ports(r.GetNamespace(), r.GetName()) {
-			for _, address := range p.GetGrant().IPs() {
-				if s.Prefix.Contains(address) {
-					u.Used++
-				}
-				if slices.ContainsFunc(pool, func(span tenantnet.Range) bool { return span.Contains(address) }) {
-					u.Free--
-				}
+		for _, address := range used {
+			if s.Prefix.Contains(address) {
+				u.Used++
+			}
+			if slices.ContainsFunc(pool, func(span tenantnet.Range) bool { return span.Contains(address) }) {
+				u.Free--
 			}
 		}
 		all = append(all, u)

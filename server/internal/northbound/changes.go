@@ -24,6 +24,8 @@ type pending struct {
 	// resources is true for a change of the spec, and false for a change of the status.
 	resources map[owner]bool
 	ports     map[owner]bool
+	// services are those whose instances have changed.
+	services map[owner]bool
 	// edited are the owners whose rows have changed in the database.
 	edited map[owner]bool
 }
@@ -39,6 +41,10 @@ func (p *projector) noteChange(c *state.Change) {
 	switch item := cmp.Or(c.Item(), c.Before()).(type) {
 	case *berthv1.NetworkPort:
 		p.note(func(n *pending) { n.ports[portOwner(item)] = true })
+	case *berthv1.ServiceInstance:
+		if before, _ := c.Before().(*berthv1.ServiceInstance); item.GetNetwork()+before.GetNetwork() != "" {
+			p.note(func(n *pending) { n.services[owner{kindService, item.GetNamespace(), item.GetService()}] = true })
+		}
 	case *berthv1.Node:
 		before, _ := c.Before().(*berthv1.Node)
 		after, _ := c.Item().(*berthv1.Node)
@@ -66,7 +72,7 @@ func (p *projector) takePending() pending {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	taken := p.pending
-	p.pending = pending{db: taken.db, offline: taken.offline, resources: map[owner]bool{}, ports: map[owner]bool{}, edited: map[owner]bool{}}
+	p.pending = pending{db: taken.db, offline: taken.offline, resources: map[owner]bool{}, ports: map[owner]bool{}, edited: map[owner]bool{}, services: map[owner]bool{}}
 	if len(taken.ports) > maxPorts && !taken.everything {
 		p.pending.ports, taken.ports = taken.ports, map[owner]bool{}
 		for o := range p.pending.ports {
@@ -93,6 +99,9 @@ func (p *projector) apply(n pending) {
 	for o := range n.ports {
 		network, name, _ := strings.Cut(o.name, "/")
 		p.applyPort(o, p.world.view.Port(o.namespace, network, name), sets)
+	}
+	for o := range n.services {
+		p.applyService(o)
 	}
 	for namespace := range sets {
 		p.markKind(p.world.space(namespace), kindGroup)
@@ -163,6 +172,9 @@ func (p *projector) applyResources(changed map[owner]bool) {
 	w, reached, withPorts := p.world, map[string]bool{}, map[string]bool{}
 	for o, spec := range changed {
 		p.dirty[o], reached[o.namespace] = true, true
+		if o.kind == kindVirtual || o.kind == kindFloating {
+			p.dirty[owner{kindService, o.namespace, o.name}] = true // see serviceRules
+		}
 		if spec && (o.kind == kindNetwork || o.kind == kindMirror || o.kind == kindRouter) { // a machine's ACLs name its router's port
 			withPorts[o.namespace] = true
 		}
@@ -197,6 +209,19 @@ func (p *projector) applyResources(changed map[owner]bool) {
 	}
 }
 
+// applyService marks the virtual IP and the floating IPs that lead to a service.
+func (p *projector) applyService(service owner) {
+	s := p.world.space(service.namespace)
+	if v := s.virtual[service.name]; v != nil {
+		p.dirty[v.owner] = true
+	}
+	for _, f := range s.floating {
+		if f.follows(tenantnet.ServiceTarget + service.name) {
+			f.bound, p.dirty[f.owner] = nil, true
+		}
+	}
+}
+
 func (p *projector) applyPort(o owner, stored *berthv1.NetworkPort, sets map[string]bool) {
 	w := p.world
 	before, after := w.usage.ports[o], newPort(w.view, stored)
@@ -214,6 +239,18 @@ func (p *projector) applyPort(o owner, stored *berthv1.NetworkPort, sets map[str
 	}
 	// A deleted reservation is unknown here, so it may have been any floating IP's target.
 	s, instance := w.space(o.namespace), instanceOf(stored)
+	for _, v := range s.virtual {
+		if v.incomplete() { // the port may have taken or released an address
+			p.dirty[v.owner] = true
+		}
+	}
+	for _, changed := range []*port{before, after} { // only holders of their addresses are backends
+		for i := 0; changed != nil && i < len(changed.sets); i++ {
+			if changed.sets[i].kind == kindService {
+				p.applyService(changed.sets[i])
+			}
+		}
+	}
 	if slices.ContainsFunc(s.floating, func(f *floatingIP) bool { return stored == nil || f.follows(instance) }) {
 		for _, f := range s.floating {
 			f.bound, p.dirty[f.owner] = nil, true

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -34,7 +35,8 @@ type binding struct {
 type forward struct {
 	protocol string
 	port     uint16
-	to       netip.AddrPort
+	// to receive new connections. draining may still have some.
+	to, draining []netip.AddrPort
 }
 
 func (s *space) floatingIP(name string) *floatingIP {
@@ -42,7 +44,7 @@ func (s *space) floatingIP(name string) *floatingIP {
 	return f
 }
 
-// follows reports whether an instance is a target.
+// follows reports whether an instance or a service is a target.
 func (f *floatingIP) follows(instance string) bool {
 	return f.spec.GetTarget() == instance || slices.ContainsFunc(f.spec.GetForwards(), func(p *berthv1.PortForward) bool { return p.GetTarget() == instance })
 }
@@ -123,9 +125,14 @@ func (w *world) bind(s *space, f *floatingIP) *binding {
 	}
 	b.target = resolve(f.spec.GetTarget())
 	for _, given := range f.spec.GetForwards() {
+		if service, ok := strings.CutPrefix(given.GetTarget(), tenantnet.ServiceTarget); ok {
+			w.bindService(s, f, b, given, service)
+			continue
+		}
 		ports, err := tenantnet.ParsePorts(given.GetPort())
 		if a := resolve(given.GetTarget()); err == nil && a.IsValid() {
-			b.forwards = append(b.forwards, forward{ports.Protocol, ports.First, netip.AddrPortFrom(a, cmp.Or(uint16(given.GetTo()), ports.First))})
+			to := netip.AddrPortFrom(a, cmp.Or(uint16(given.GetTo()), ports.First))
+			b.forwards = append(b.forwards, forward{protocol: ports.Protocol, port: ports.First, to: []netip.AddrPort{to}})
 		}
 	}
 	f.bound = b
@@ -186,12 +193,9 @@ func (p *projection) floatingIP(s *space, f *floatingIP) {
 			parents = append(parents, p.ref(n.owner, tableSwitch, ""))
 		}
 	}
-	balancers := map[string]*loadBalancer{}
+	balancers := p.balancers("berth."+s.name+"."+f.name, nil, parents...)
 	for _, fw := range b.forwards {
-		if balancers[fw.protocol] == nil {
-			balancers[fw.protocol] = &loadBalancer{Name: "berth." + s.name + "." + f.name + "." + fw.protocol, Protocol: &fw.protocol, VIPs: map[string]string{}}
-			p.add(fw.protocol, balancers[fw.protocol], parents...)
-		}
-		balancers[fw.protocol].VIPs[netip.AddrPortFrom(public, fw.port).String()] = fw.to.String()
+		balancers(fw.protocol, netip.AddrPortFrom(public, fw.port), fw.to)
 	}
+	p.keepDraining(b, public)
 }

@@ -25,9 +25,12 @@ func (p *projection) portSet(s *space) {
 			continue
 		}
 		pg, name := p.addGroup(n.name)
+		if p.owner.kind == kindService {
+			p.serviceRules(s, n, pg, name)
+		}
 		machines := p.usage.machinesOf(p.owner, n)
 		if len(group.GetEgress()) > 0 {
-			p.acl(pg, egress, priorityRestrict, drop, egress.ofGroup(name), "ip")
+			p.acl(pg, egress, priorityRestrict, drop, egress.ofGroup(name), "ip").Options = n.egressStage()
 			for _, f := range families {
 				p.machineACL(n, egress, priorityRestrict, drop, f, machines, f.opening())
 			}
@@ -37,7 +40,9 @@ func (p *projection) portSet(s *space) {
 			for _, r := range rulesOf(group, d) {
 				for _, subnet := range n.subnets {
 					if match, ok := p.ruleMatch(r, d, familyOf(subnet.Gateway), reachable); ok {
-						p.acl(pg, d, priorityAllow, allow, d.ofGroup(name), match)
+						if m := p.acl(pg, d, priorityAllow, allow, d.ofGroup(name), match); d == egress {
+							m.Options = n.egressStage()
+						}
 						p.machineACL(n, d, priorityAllow, "allow", familyOf(subnet.Gateway), machines, match)
 					}
 				}

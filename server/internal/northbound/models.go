@@ -182,6 +182,7 @@ type loadBalancer struct {
 	Name        string            `ovsdb:"name"`
 	Protocol    *string           `ovsdb:"protocol"`
 	VIPs        map[string]string `ovsdb:"vips"`
+	Options     map[string]string `ovsdb:"options"`
 }
 
 type gatewayChassis struct {

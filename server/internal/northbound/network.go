@@ -99,10 +99,13 @@ func (p *projection) defaultRules(n *network, sw ref) {
 	p.acl(all, ingress, priorityInfrastructure, allow, in, dns, "ip") // health checks
 	p.acl(sw, egress, priorityInfrastructure, allow, dns, "ip")
 	for _, s := range n.subnets {
-		p.acl(all, egress, priorityInfrastructure, allow, out, anyIn("dst", []netip.Prefix{hostPrefix(s.DNS)}))
+		p.acl(all, egress, priorityInfrastructure, allow, out, anyIn("dst", []netip.Prefix{hostPrefix(s.DNS)})).Options = n.egressStage()
 	}
-	p.acl(all, egress, priorityInfrastructure, allow, out, "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67")
-	p.acl(all, egress, priorityInfrastructure, allow, out, "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
+	p.acl(all, egress, priorityInfrastructure, allow, out, "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67").Options = n.egressStage()
+	p.acl(all, egress, priorityInfrastructure, allow, out, "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547").Options = n.egressStage()
+	if n.egressStage() != nil { // OVN 23.03 passes these only in the first stage
+		p.acl(all, egress, priorityInfrastructure, "allow", out, "(nd || nd_rs || mldv1 || mldv2)").Options = n.egressStage()
+	}
 	if n.spec.GetPhysical() != nil { // other hosts share it, so a workload must not answer their DHCP requests
 		p.acl(all, egress, priorityGuard, drop, out, "udp.dst == {68, 546}")
 	}
@@ -112,6 +115,16 @@ func (p *projection) defaultRules(n *network, sw ref) {
 	}
 	ungrouped, name := p.addGroup(groupUngrouped)
 	p.acl(ungrouped, ingress, priorityAllow, allow, ingress.ofGroup(name), anyIn("src", append(prefixesOf(n.subnets), linkLocal)))
+}
+
+// egressStage returns the options of the ACLs that restrict outgoing connections, and of their exceptions.
+// Before load balancing, OVN would show them the virtual IP in the first packet of a connection, and the
+// backend in the others. A physical network has no load balancers, and a trunk needs the second stage itself.
+func (n *network) egressStage() map[string]string {
+	if n.spec.GetPhysical() != nil {
+		return nil
+	}
+	return afterLoadBalancing
 }
 
 // dhcpKey returns the key of a DHCP_Options row.
@@ -170,7 +183,8 @@ func (p *projection) routerInterface(n *network, sw ref) {
 		}
 	}
 	added := p.add(port.Name, port, p.ref(n.router.owner, tableRouter, ""))
-	p.addRouterLink(n.routerLinkName(), port.Name, sw)
+	link := p.addRouterLink(n.routerLinkName(), port.Name, sw)
+	link.Addresses = append(link.Addresses, n.virtualNeighbors(port.MAC)...)
 	// Only one node may answer for the router on a physical network.
 	if physical := n.spec.GetPhysical(); physical != nil && n.router.gateway != nil {
 		port.Options = map[string]string{"reside-on-redirect-chassis": "true"}

@@ -141,13 +141,13 @@ func (p *projector) useConnection(ctx context.Context) error {
 func newProjector(cfg Config) *projector {
 	p := &projector{
 		Config: cfg, dirty: map[owner]bool{}, failed: map[owner]time.Time{},
-		pending:  pending{resources: map[owner]bool{}, ports: map[owner]bool{}, edited: map[owner]bool{}},
+		pending:  pending{resources: map[owner]bool{}, ports: map[owner]bool{}, edited: map[owner]bool{}, services: map[owner]bool{}},
 		outcomes: map[owner]*outcome{}, published: make(chan struct{}),
 	}
 	p.loop = &controller.Controller[struct{}]{
 		Name: "northbound", Log: cfg.Log, Reconcile: p.reconcile, MaxBackoff: retryInterval,
 		Sources: []controller.Source[struct{}]{p.stayConnected, controllers.Feed[struct{}]{
-			Store: cfg.Store, Tables: []state.Table{state.TableResources, state.TablePorts, state.TableNodes},
+			Store: cfg.Store, Tables: []state.Table{state.TableResources, state.TablePorts, state.TableNodes, state.TableServices},
 			All:     func(*state.View, func(struct{})) { p.note(func(n *pending) { n.everything = true }) },
 			Changed: func(c *state.Change, _ func(struct{})) { p.noteChange(c) },
 		}.Run},
@@ -156,6 +156,7 @@ func newProjector(cfg Config) *projector {
 		kindNetwork: reporter(p, resource.Network), kindRouter: reporter(p, resource.Router),
 		kindGroup: reporter(p, resource.SecurityGroup), kindFloating: reporter(p, resource.FloatingIP),
 		kindMirror: reporter(p, resource.TrafficMirror), kindExternal: reporter(p, resource.ExternalNetwork),
+		kindVirtual: reporter(p, resource.VirtualIP),
 	}
 	return p
 }

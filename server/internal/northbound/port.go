@@ -62,7 +62,8 @@ func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 		p.sets = append(p.sets, owner{kindGroup, namespace, name})
 	}
 	for _, service := range group.GetServices() {
-		if tenantnet.IsName(service.GetName()) {
+		// Only the replicas belong to the service of a load balancer, whose ports are open to every client.
+		if name := service.GetName(); tenantnet.IsName(name) && (!tenantnet.IsLoadBalancerName(name) || name == stored.GetJob()) {
 			p.sets = append(p.sets, owner{kindService, namespace, service.GetName()})
 		}
 	}

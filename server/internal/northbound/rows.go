@@ -28,9 +28,10 @@ var (
 	kindGroup    = resource.SecurityGroup.Name
 	kindFloating = resource.FloatingIP.Name
 	kindMirror   = resource.TrafficMirror.Name
+	kindVirtual  = resource.VirtualIP.Name
 	kindExternal = resource.ExternalNetwork.Name
 	// namespacedKinds are the kinds of resources in a space.
-	namespacedKinds = []string{kindNetwork, kindRouter, kindGroup, kindFloating, kindMirror}
+	namespacedKinds = []string{kindNetwork, kindRouter, kindGroup, kindFloating, kindMirror, kindVirtual}
 )
 
 // The kinds of owners that are not resources.
@@ -126,6 +127,8 @@ func (w *world) project(o owner) *projection {
 		p.portSet(s)
 	case kindFloating:
 		p.floatingIP(s, s.floatingIP(o.name))
+	case kindVirtual:
+		p.virtualIP(s.virtual[o.name])
 	case kindMirror:
 		p.mirror(s.mirrors[o.name])
 	}

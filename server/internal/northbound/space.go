@@ -19,6 +19,9 @@ type space struct {
 	groups   map[string]*berthv1.SecurityGroup
 	mirrors  map[string]*berthv1.TrafficMirror
 	floating []*floatingIP // oldest first
+	virtual  map[string]*virtualIP
+	// listeners are the ports of each load balancer, by the name of its replicas' service.
+	listeners map[string][]tenantnet.Ports
 
 	// resources and claims include those that are being deleted.
 	resources map[owner]*berthv1.Resource
@@ -31,7 +34,8 @@ type network struct {
 	revision uint64
 	spec     *berthv1.TenantNetwork
 	subnets  []tenantnet.Subnet
-	router   *router // nil only for a physical network
+	router   *router      // nil only for a physical network
+	virtual  []*virtualIP // oldest first
 }
 
 // router is a router resource, or the router of a network that no such resource lists.
@@ -60,6 +64,7 @@ func (w *world) space(name string) *space {
 	s := &space{
 		name: name, networks: map[string]*network{}, routers: map[string]*router{}, groups: map[string]*berthv1.SecurityGroup{},
 		mirrors: map[string]*berthv1.TrafficMirror{}, resources: map[owner]*berthv1.Resource{}, claims: map[owner]*claim{}, problems: map[owner][]string{},
+		virtual: map[string]*virtualIP{}, listeners: map[string][]tenantnet.Ports{},
 	}
 	if name == "" { // from a mark that was edited by hand
 		return s
@@ -101,9 +106,16 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 		s.groups[o.name] = resource.SecurityGroup.Spec(r)
 	case kindMirror:
 		s.mirrors[o.name] = resource.TrafficMirror.Spec(r)
+	case kindVirtual:
+		s.addVirtual(r)
 	case kindFloating:
 		f := &floatingIP{owner: o, spec: resource.FloatingIP.Spec(r)}
 		s.floating = append(s.floating, f)
+		for _, given := range f.spec.GetForwards() {
+			if ports, err := tenantnet.ParsePorts(given.GetPort()); err == nil {
+				s.openListeners(r, ports)
+			}
+		}
 		c := s.claims[o]
 		c.external = s.usableExternal(w, o, f.spec.GetExternalNetwork())
 		c.fixed, _ = tenantnet.ParseAddress(f.spec.GetAddress())

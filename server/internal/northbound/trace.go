@@ -105,6 +105,13 @@ func (t *tracer) destinations(s *space, text string) ([]endpoint, error) {
 		}
 		return nil, problem.New(problem.Conflict, "to", "floating IP %q has no address", text).WithRemedy("run berth describe floating_ip %s for the reason", text)
 	}
+	if v := s.virtual[text]; v != nil && len(v.addresses) > 0 {
+		var endpoints []endpoint
+		for _, a := range v.addresses {
+			endpoints = append(endpoints, endpoint{network: v.network, address: a})
+		}
+		return endpoints, nil
+	}
 	return t.instance(s, "to", text)
 }
 

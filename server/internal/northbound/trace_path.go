@@ -58,14 +58,21 @@ func (t *tracer) run(from, to endpoint) bool {
 	if from.port == nil && n.spec.GetPhysical() == nil {
 		return t.step(n.owner, t.src, false, "no running instance has the source address")
 	}
+	v := t.virtualAt(n, t.dst)
+	if v != nil && !t.balance(v) || n.egressStage() != nil && !t.translateOwn(n) {
+		return false
+	}
 	if from.port != nil && !t.portStep(n, from.port, egress, t.src) {
 		return false
 	}
 	if to.network != nil && !slices.Contains(t.reachable(n), to.network) {
 		return t.step(n.owner, netip.Addr{}, false, "no router or peering connects it to network %q", to.network.name)
 	}
-	if f := t.floatingAt(t.space(n.namespace), t.dst); f != nil && t.bind(t.space(n.namespace), f).router == n.router && f.spec.GetTarget() == "" && !t.translate(f) {
+	if n.egressStage() == nil && !t.translateOwn(n) {
 		return false
+	}
+	if v != nil && t.dst == t.src {
+		return t.step(v.owner, t.dst, true, "sent back to the source, which is the only ready instance")
 	}
 	if contains(prefixesOf(n.subnets), t.dst) {
 		return t.deliver(n, t.dst)
@@ -78,6 +85,13 @@ func (t *tracer) run(from, to endpoint) bool {
 		return t.step(n.owner, netip.Addr{}, false, "the network has no router")
 	}
 	return t.route(n.router)
+}
+
+// translateOwn applies the forwards of a floating IP on the network's own router.
+func (t *tracer) translateOwn(n *network) bool {
+	s := t.space(n.namespace)
+	f := t.floatingAt(s, t.dst)
+	return f == nil || t.bind(s, f).router != n.router || f.spec.GetTarget() != "" || t.translate(f)
 }
 
 func (t *tracer) fromOutside(to endpoint) bool {
@@ -120,6 +134,8 @@ func (t *tracer) deliver(n *network, a netip.Addr) bool {
 		return t.step(n.owner, a, false, "the next hop %s lacks %s in its allowed_addresses", instanceOf(ports[0].NetworkPort), t.dst)
 	case len(ports) > 0:
 		return t.portStep(n, ports[0], ingress, a)
+	case t.view.VirtualIPAt(n.namespace, n.name, a) != nil:
+		return t.step(n.owner, a, false, "a virtual IP is reachable only from the overlay networks of its namespace")
 	case a == s.DNS:
 		return t.step(n.owner, a, true, "sent to the network's DNS server")
 	case a == s.Gateway && n.router != nil:
@@ -239,9 +255,9 @@ func (t *tracer) translate(f *floatingIP) bool {
 	fw, forwarded := first(b.forwards, func(fw forward) bool { return fw.protocol == t.ports.Protocol && fw.port == t.ports.First })
 	if _, ok := t.publicAddress(s, f); !ok {
 		return t.step(f.owner, public, false, "it has no running target behind a router with an external address")
-	} else if forwarded {
-		t.dst, t.ports.First, t.ports.Last = fw.to.Addr(), fw.to.Port(), fw.to.Port()
-		return t.step(f.owner, public, true, "port %d forwarded to %s", fw.port, fw.to)
+	} else if forwarded && len(fw.to) > 0 {
+		t.dst, t.ports.First, t.ports.Last = fw.to[0].Addr(), fw.to[0].Port(), fw.to[0].Port()
+		return t.step(f.owner, public, true, "port %d forwarded to %s", fw.port, fw.to[0])
 	} else if !b.target.IsValid() {
 		return t.step(f.owner, public, false, "it forwards %s to no running target", t.ports)
 	}

@@ -23,6 +23,11 @@ func (t *tracer) filter(n *network, p *port, d direction) (allowed bool, reason 
 	if s, ok := subnetOf(n.subnets, remote); ok && s.DNS == remote {
 		return true, d.name + " allowed (DNS server)"
 	}
+	for _, set := range p.sets {
+		if d == ingress && set.kind == kindService && slices.ContainsFunc(t.space(n.namespace).listeners[set.name], t.matchesPorts) {
+			return true, "ingress allowed (listener of the load balancer)"
+		}
+	}
 	if d == ingress && p.ungrouped() {
 		if contains(prefixesOf(n.subnets), remote) {
 			return true, "ingress allowed (default: same network)"

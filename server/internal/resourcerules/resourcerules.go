@@ -42,6 +42,8 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 			change.GetCheckRevision(), stored.GetSpecRevision()).WithRemedy("it was changed concurrently: read it again and review the changes")
 	}
 	switch {
+	case (change.GetSet() != nil || change.GetDelete()) && stored != nil && stored.GetOwner() != change.GetOwner():
+		return notOwner(stored)
 	case change.GetSet() != nil:
 		return checkSet(s, ref, stored, change.GetSet(), planned)
 	case change.GetDelete():
@@ -58,6 +60,15 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 		return problem.New(problem.Conflict, "finalized", "%s %q is not being deleted", ref.GetKind(), ref.GetName())
 	}
 	return nil
+}
+
+// notOwner returns the error for a change of a resource by anyone but its owner.
+func notOwner(r *berthv1.Resource) error {
+	kind, name, owned := strings.Cut(r.GetOwner(), "/")
+	if !owned {
+		return problem.New(problem.Conflict, "name", "the name of %s %q is in use", r.GetKind(), r.GetName()).WithRemedy("delete that resource")
+	}
+	return problem.New(problem.Conflict, "name", "%s %q belongs to %s %q", r.GetKind(), r.GetName(), kind, name).WithRemedy("change or delete that resource instead")
 }
 
 // CheckUnowned returns an error if a job, which may be nil, belongs to a resource.
