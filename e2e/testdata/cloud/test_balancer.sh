@@ -49,7 +49,7 @@ END
 berth apply -f "$LAB/www.hcl" -wait 10m
 get() { cloudlab on outside curl -fsS --noproxy '*' --max-time "${2:-60}" "http://203.0.113.80/cgi-bin/a?$1"; }
 # running JOB prints the IDs of a job's running allocations.
-running() { berth job status -t '{{range .allocs}}{{.id}} {{.status}} {{.desired}}{{"\n"}}{{end}}' "$1" | awk '$2 == "running" && $3 != "stop" { print $1 }'; }
+running() { berth alloc status -t '{{range .}}{{.id}} {{.job}} {{.status}} {{.desired}}{{"\n"}}{{end}}' | awk -v job="$1" '$2 == job && $3 == "running" && $4 != "stop" { print $1 }'; }
 # under_load COMMAND... runs a command while slow requests are in flight, and fails if one of them does.
 under_load() {
 	local pids=()
