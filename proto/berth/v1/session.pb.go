@@ -1142,9 +1142,11 @@ type Known struct {
 	IdentityToken string `protobuf:"bytes,6,opt,name=identity_token,json=identityToken,proto3" json:"identity_token,omitempty"`
 	// For the zone: the data of every service and node topic. zone_complete is false, and zone is
 	// empty, if the cluster is too large to copy to every agent.
-	Zone          []*Known    `protobuf:"bytes,16,rep,name=zone,proto3" json:"zone,omitempty"`
-	ZoneComplete  bool        `protobuf:"varint,17,opt,name=zone_complete,json=zoneComplete,proto3" json:"zone_complete,omitempty"`
-	Gang          *GangRoster `protobuf:"bytes,14,opt,name=gang,proto3" json:"gang,omitempty"`
+	Zone         []*Known    `protobuf:"bytes,16,rep,name=zone,proto3" json:"zone,omitempty"`
+	ZoneComplete bool        `protobuf:"varint,17,opt,name=zone_complete,json=zoneComplete,proto3" json:"zone_complete,omitempty"`
+	Gang         *GangRoster `protobuf:"bytes,14,opt,name=gang,proto3" json:"gang,omitempty"`
+	// For a service with a virtual IP: its network, addresses and first port.
+	VirtualIp     *ServiceInstance `protobuf:"bytes,18,opt,name=virtual_ip,json=virtualIp,proto3" json:"virtual_ip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1238,6 +1240,13 @@ func (x *Known) GetZoneComplete() bool {
 func (x *Known) GetGang() *GangRoster {
 	if x != nil {
 		return x.Gang
+	}
+	return nil
+}
+
+func (x *Known) GetVirtualIp() *ServiceInstance {
+	if x != nil {
+		return x.VirtualIp
 	}
 	return nil
 }
@@ -3577,7 +3586,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xf2\x02\n" +
+	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xac\x03\n" +
 	"\x05Known\x12%\n" +
 	"\x05topic\x18\x01 \x01(\v2\x0f.berth.v1.TopicR\x05topic\x127\n" +
 	"\tinstances\x18\x02 \x03(\v2\x19.berth.v1.ServiceInstanceR\tinstances\x12\x1b\n" +
@@ -3587,7 +3596,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x0eidentity_token\x18\x06 \x01(\tR\ridentityToken\x12#\n" +
 	"\x04zone\x18\x10 \x03(\v2\x0f.berth.v1.KnownR\x04zone\x12#\n" +
 	"\rzone_complete\x18\x11 \x01(\bR\fzoneComplete\x12(\n" +
-	"\x04gang\x18\x0e \x01(\v2\x14.berth.v1.GangRosterR\x04gang\"d\n" +
+	"\x04gang\x18\x0e \x01(\v2\x14.berth.v1.GangRosterR\x04gang\x128\n" +
+	"\n" +
+	"virtual_ip\x18\x12 \x01(\v2\x19.berth.v1.ServiceInstanceR\tvirtualIp\"d\n" +
 	"\n" +
 	"GangRoster\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
@@ -3906,116 +3917,117 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	40,  // 16: berth.v1.Known.variable:type_name -> berth.v1.Variable
 	16,  // 17: berth.v1.Known.zone:type_name -> berth.v1.Known
 	17,  // 18: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	18,  // 19: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	21,  // 20: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	25,  // 21: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	23,  // 22: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	22,  // 23: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	26,  // 24: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	24,  // 25: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	16,  // 26: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	20,  // 27: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	41,  // 28: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	42,  // 29: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	35,  // 30: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	35,  // 31: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	43,  // 32: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	44,  // 33: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	45,  // 34: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	46,  // 35: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	47,  // 36: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	48,  // 37: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	49,  // 38: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	50,  // 39: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	51,  // 40: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	52,  // 41: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	53,  // 42: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	54,  // 43: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	27,  // 44: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	55,  // 45: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	56,  // 46: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	57,  // 47: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	58,  // 48: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	59,  // 49: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	60,  // 50: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	61,  // 51: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	30,  // 52: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	62,  // 53: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	63,  // 54: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	64,  // 55: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	65,  // 56: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	65,  // 57: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	66,  // 58: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	65,  // 59: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	67,  // 60: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	68,  // 61: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	69,  // 62: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	70,  // 63: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	71,  // 64: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	72,  // 65: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	73,  // 66: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	74,  // 67: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	75,  // 68: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	76,  // 69: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 70: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	77,  // 71: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	78,  // 72: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 73: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 74: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	79,  // 75: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	80,  // 76: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	81,  // 77: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	82,  // 78: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	83,  // 79: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	44,  // 80: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 81: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	84,  // 82: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	85,  // 83: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	86,  // 84: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	87,  // 85: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 86: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 87: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	88,  // 88: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	89,  // 89: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	90,  // 90: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	91,  // 91: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	92,  // 92: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	93,  // 93: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	94,  // 94: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	95,  // 95: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	96,  // 96: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	97,  // 97: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	98,  // 98: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 99: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 100: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 101: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 102: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 103: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	99,  // 104: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	100, // 105: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 106: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	4,   // 107: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	101, // 108: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	102, // 109: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	102, // 110: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 111: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 112: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 113: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	83,  // 114: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 115: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	103, // 116: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	104, // 117: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 118: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	5,   // 119: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	105, // 120: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	106, // 121: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	107, // 122: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 123: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	112, // [112:124] is the sub-list for method output_type
-	100, // [100:112] is the sub-list for method input_type
-	100, // [100:100] is the sub-list for extension type_name
-	100, // [100:100] is the sub-list for extension extendee
-	0,   // [0:100] is the sub-list for field type_name
+	39,  // 19: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	18,  // 20: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	21,  // 21: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	25,  // 22: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	23,  // 23: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	22,  // 24: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	26,  // 25: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	24,  // 26: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 27: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	20,  // 28: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	41,  // 29: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	42,  // 30: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	35,  // 31: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	35,  // 32: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	43,  // 33: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	44,  // 34: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	45,  // 35: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	46,  // 36: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	47,  // 37: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	48,  // 38: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	49,  // 39: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	50,  // 40: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	51,  // 41: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	52,  // 42: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	53,  // 43: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	54,  // 44: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	27,  // 45: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	55,  // 46: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	56,  // 47: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	57,  // 48: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	58,  // 49: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	59,  // 50: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	60,  // 51: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	61,  // 52: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	30,  // 53: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	62,  // 54: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	63,  // 55: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	64,  // 56: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	65,  // 57: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	65,  // 58: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	66,  // 59: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	65,  // 60: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	67,  // 61: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	68,  // 62: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	69,  // 63: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	70,  // 64: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	71,  // 65: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	72,  // 66: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	73,  // 67: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	74,  // 68: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	75,  // 69: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	76,  // 70: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 71: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	77,  // 72: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	78,  // 73: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 74: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 75: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	79,  // 76: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	80,  // 77: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	81,  // 78: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	82,  // 79: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	83,  // 80: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 81: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 82: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	84,  // 83: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	85,  // 84: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	86,  // 85: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	87,  // 86: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 87: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 88: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	88,  // 89: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	89,  // 90: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	90,  // 91: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	91,  // 92: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	92,  // 93: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	93,  // 94: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	94,  // 95: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	95,  // 96: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	96,  // 97: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	97,  // 98: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	98,  // 99: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 100: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 101: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 102: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 103: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 104: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	99,  // 105: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	100, // 106: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 107: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	4,   // 108: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	101, // 109: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	102, // 110: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	102, // 111: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 112: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 113: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 114: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	83,  // 115: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 116: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	103, // 117: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	104, // 118: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 119: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	5,   // 120: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	105, // 121: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	106, // 122: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	107, // 123: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 124: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	113, // [113:125] is the sub-list for method output_type
+	101, // [101:113] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
