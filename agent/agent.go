@@ -250,6 +250,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		return err
 	}
 	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithBalancers(a.balancers)
+	streams.WithHostActions(a.hostActions())
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}

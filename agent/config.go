@@ -96,6 +96,8 @@ type Config struct {
 	OVN OVN
 	// Metal, if set, makes the agent a conductor of bare-metal machines.
 	Metal *Metal
+	// Repair lists the commands that restart components and reboot the host.
+	Repair Repair
 	// Dialer replaces the network in tests.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }

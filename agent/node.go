@@ -174,6 +174,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
 	reserve(n.Hardware, a.cfg.Reserved)
+	a.cfg.Repair.advertise(n)
 	for _, d := range infos {
 		prefix := "driver." + d.GetName()
 		n.Attributes[prefix] = strconv.FormatBool(d.GetHealthy())

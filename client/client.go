@@ -74,6 +74,7 @@ type Client struct {
 	Volumes      berthv1.VolumeServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
+	Incidents    berthv1.IncidentServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Backups      berthv1.BackupServiceClient
@@ -134,6 +135,7 @@ func New(cfg Config) (*Client, error) {
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
+		Incidents:    berthv1.NewIncidentServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),

@@ -41,6 +41,7 @@ type Server struct {
 
 	conductor Conductor
 	balancers Balancers
+	host      HostActions
 
 	networks   Networks
 	capturesMu sync.Mutex
@@ -136,6 +137,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.serveMetal(ctx, o.Machine, out, in)
 	case *berthv1.StreamOrder_CapturePackets:
 		return s.capturePackets(ctx, o.CapturePackets, out)
+	case *berthv1.StreamOrder_HostAction:
+		return s.actOnHost(ctx, o.HostAction, out)
 	case *berthv1.StreamOrder_Drain:
 		return s.drain(ctx, o.Drain)
 	case *berthv1.StreamOrder_Attach:

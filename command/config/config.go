@@ -74,6 +74,7 @@ type Agent struct {
 	Fetch     Fetch             `cfg:"fetch" doc:"Access policy for artifact, image and backup URLs; see [url-policy.md](../security/url-policy.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The qemu driver, which runs VMs."`
 	Metal     Metal             `cfg:"metal" doc:"Bare-metal provisioning service (conductor), enabled by the metal driver; see [bare-metal-conductor.md](../metal/bare-metal-conductor.md)."`
+	Repair    Repair            `cfg:"repair" doc:"Commands that restart components and reboot the host; see [remediation.md](../operate/remediation.md)."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`

@@ -156,6 +156,7 @@ func (c *Config) Check() error {
 		causes = append(causes, problem.New(problem.Invalid, field, format, args...).WithRemedy("%s", remedy))
 	}
 	c.Agent.Devices.check(report)
+	c.Agent.Repair.check(report)
 	c.Agent.Metal.check(c.Agent.Drivers, report)
 	low, high := c.Agent.MinPort, c.Agent.MaxPort
 	if low == 0 {

@@ -34,6 +34,7 @@ import (
 	"github.com/berthd/berth/server/internal/autoscale"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/repair"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/internal/usage"
@@ -121,6 +122,7 @@ type API struct {
 	metal      *metal.Controller
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
+	incidents  *repair.Records
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
 	exportKeys func() []byte
@@ -172,6 +174,7 @@ func New(c Config) (*API, error) {
 	}
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	a.initAutoscaler(c.Telemetry)
+	a.incidents = &repair.Records{Ops: a.NodeOps()}
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -230,6 +233,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
+	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

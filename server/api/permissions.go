@@ -130,6 +130,10 @@ var permissions = map[string]rule{
 	"UsageService/GetJobUsageHistory":  inNamespace(acl.Read),
 	"UsageService/GetAllocStats":       onAlloc(acl.Read),
 
+	"IncidentService/ListIncidents": inCluster(acl.ClusterRead),
+	"IncidentService/GetIncident":   inCluster(acl.ClusterRead),
+	"IncidentService/CloseIncident": inCluster(acl.NodeWrite),
+
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),
 	"DeviceService/PartitionDevice": inCluster(acl.NodeWrite),
 

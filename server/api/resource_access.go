@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/repair"
 )
 
 // resourceRequest is a request of ResourceService for one kind.
@@ -75,7 +76,9 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 // mayRead reports whether the caller may see a resource, or a job that uses one.
 func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 	needs := acl.Read
-	if kind := resource.Lookup(ref.GetKind()); kind != nil {
+	if ref.GetKind() == repair.Kind {
+		needs = acl.ClusterRead
+	} else if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)
 		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, anyNamespace) {
 			return false // the spec names other tenants; see asShared

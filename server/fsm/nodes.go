@@ -21,7 +21,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	node = cloneWith(node, func(n *berthv1.Node) {
 		n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision()
 		n.Status, n.StatusReason, n.StatusTime = berthv1.Node_ready, "", a.timestamp
-		n.OperatorTaints, n.Drain = stored.GetOperatorTaints(), stored.GetDrain()
+		n.OperatorTaints, n.Drain, n.Hold = stored.GetOperatorTaints(), stored.GetDrain(), stored.GetHold()
 		if stored == nil {
 			return
 		}
@@ -38,6 +38,9 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 }
 
 func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
+	if cmd.GetHold() != nil {
+		return a.changeHold(cmd)
+	}
 	if cmd.GetRemove() {
 		return a.removeNodes(cmd.GetNodeIds(), true)
 	}
@@ -57,6 +60,7 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 				n.Eligibility = cmd.GetEligibility()
 			}
 			applyDrain(n, cmd)
+			overrideHold(n, cmd)
 			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), cmd.GetAddTaints(), cmd.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()
 		}))

@@ -67,6 +67,7 @@ func (d *daemon) newAgent() error {
 			Address: cfg.Agent.OVN.Address, PhysicalNetworks: cfg.Agent.OVN.PhysicalNetworks, AttachUnderlay: cfg.Agent.OVN.AttachUnderlay,
 			Private: d.opts.Dev,
 		},
+		Repair:     agent.Repair{RebootCommand: cfg.Agent.Repair.RebootCommand, Components: cfg.Agent.Repair.Commands()},
 		MayRestart: func() bool { return !hostStopping(d.opts.Getenv) },
 	})
 	if err != nil {

@@ -1405,6 +1405,8 @@ type NodesChanged struct {
 	Drain *Drain `protobuf:"bytes,8,opt,name=drain,proto3" json:"drain,omitempty"`
 	// Cancels a drain.
 	EndDrain bool `protobuf:"varint,9,opt,name=end_drain,json=endDrain,proto3" json:"end_drain,omitempty"`
+	// If set, the entry names one node, and only drain may be set as well.
+	Hold *HoldChange `protobuf:"bytes,110,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Replaces the part of the nodes' conditions that servers maintain.
 	Conditions    *ServerConditions `protobuf:"bytes,100,opt,name=conditions,proto3" json:"conditions,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1502,6 +1504,13 @@ func (x *NodesChanged) GetEndDrain() bool {
 		return x.EndDrain
 	}
 	return false
+}
+
+func (x *NodesChanged) GetHold() *HoldChange {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
 }
 
 func (x *NodesChanged) GetConditions() *ServerConditions {
@@ -2491,7 +2500,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2596,7 +2605,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"evaluation\x12\x18\n" +
 	"\adiscard\x18\a \x01(\bR\adiscard\"4\n" +
 	"\x0eNodeRegistered\x12\"\n" +
-	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\"\xc6\x03\n" +
+	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\"\xf6\x03\n" +
 	"\fNodesChanged\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x122\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x15.berth.v1.Node.StatusH\x00R\x06status\x88\x01\x01\x12\x16\n" +
@@ -2607,7 +2616,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"add_taints\x18\x06 \x03(\v2\x0f.berth.v1.TaintR\taddTaints\x12#\n" +
 	"\rremove_taints\x18\a \x03(\tR\fremoveTaints\x12%\n" +
 	"\x05drain\x18\b \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12\x1b\n" +
-	"\tend_drain\x18\t \x01(\bR\bendDrain\x12@\n" +
+	"\tend_drain\x18\t \x01(\bR\bendDrain\x12.\n" +
+	"\x04hold\x18n \x01(\v2\x14.berth.v1.HoldChangeB\x04\xf0\xe0\x18\x03R\x04hold\x12@\n" +
 	"\n" +
 	"conditions\x18d \x01(\v2\x1a.berth.v1.ServerConditionsB\x04\xf0\xe0\x18\x03R\n" +
 	"conditionsB\t\n" +
@@ -2746,24 +2756,25 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(Node_Eligibility)(0),         // 46: berth.v1.Node.Eligibility
 	(*Taint)(nil),                 // 47: berth.v1.Taint
 	(*Drain)(nil),                 // 48: berth.v1.Drain
-	(*ServerConditions)(nil),      // 49: berth.v1.ServerConditions
-	(*AllocStatusUpdate)(nil),     // 50: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 51: berth.v1.Alloc
-	(*Authority)(nil),             // 52: berth.v1.Authority
-	(*JoinToken)(nil),             // 53: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 54: berth.v1.NodeCertificate
-	(*Conductors)(nil),            // 55: berth.v1.Conductors
-	(*StagedGang)(nil),            // 56: berth.v1.StagedGang
-	(*Deployment)(nil),            // 57: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 58: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 59: berth.v1.Image
-	(*Volume)(nil),                // 60: berth.v1.Volume
-	(*Token)(nil),                 // 61: berth.v1.Token
-	(*Policy)(nil),                // 62: berth.v1.Policy
-	(*Machine)(nil),               // 63: berth.v1.Machine
-	(*FencingPolicy)(nil),         // 64: berth.v1.FencingPolicy
-	(*Resource)(nil),              // 65: berth.v1.Resource
-	(*NetworkPort)(nil),           // 66: berth.v1.NetworkPort
+	(*HoldChange)(nil),            // 49: berth.v1.HoldChange
+	(*ServerConditions)(nil),      // 50: berth.v1.ServerConditions
+	(*AllocStatusUpdate)(nil),     // 51: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 52: berth.v1.Alloc
+	(*Authority)(nil),             // 53: berth.v1.Authority
+	(*JoinToken)(nil),             // 54: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 55: berth.v1.NodeCertificate
+	(*Conductors)(nil),            // 56: berth.v1.Conductors
+	(*StagedGang)(nil),            // 57: berth.v1.StagedGang
+	(*Deployment)(nil),            // 58: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 59: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 60: berth.v1.Image
+	(*Volume)(nil),                // 61: berth.v1.Volume
+	(*Token)(nil),                 // 62: berth.v1.Token
+	(*Policy)(nil),                // 63: berth.v1.Policy
+	(*Machine)(nil),               // 64: berth.v1.Machine
+	(*FencingPolicy)(nil),         // 65: berth.v1.FencingPolicy
+	(*Resource)(nil),              // 66: berth.v1.Resource
+	(*NetworkPort)(nil),           // 67: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2820,43 +2831,44 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	46, // 51: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
 	47, // 52: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
 	48, // 53: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	49, // 54: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	50, // 55: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	40, // 56: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	18, // 57: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	19, // 58: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	25, // 59: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	26, // 60: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	39, // 61: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	39, // 62: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	44, // 63: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	40, // 64: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	51, // 65: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	27, // 66: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	52, // 67: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	53, // 68: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	54, // 69: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	55, // 70: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	56, // 71: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	57, // 72: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	58, // 73: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	30, // 74: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	29, // 75: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	41, // 76: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	59, // 77: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	60, // 78: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	61, // 79: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	62, // 80: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	63, // 81: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	64, // 82: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	65, // 83: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	66, // 84: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	21, // 85: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	49, // 54: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	50, // 55: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	51, // 56: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	40, // 57: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	18, // 58: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	19, // 59: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	25, // 60: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	26, // 61: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	39, // 62: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	39, // 63: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	44, // 64: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	40, // 65: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	52, // 66: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	27, // 67: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	53, // 68: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	54, // 69: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	55, // 70: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	56, // 71: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	57, // 72: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	58, // 73: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	59, // 74: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	30, // 75: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	29, // 76: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	41, // 77: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	60, // 78: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	61, // 79: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	62, // 80: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	63, // 81: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	64, // 82: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	65, // 83: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	66, // 84: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	67, // 85: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	21, // 86: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2876,6 +2888,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
+	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_port_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()

@@ -212,6 +212,8 @@ type Node struct {
 	OperatorTaints []*Taint `protobuf:"bytes,20,rep,name=operator_taints,json=operatorTaints,proto3" json:"operator_taints,omitempty"`
 	// The node's drain. Absent if there is none.
 	Drain *Drain `protobuf:"bytes,21,opt,name=drain,proto3" json:"drain,omitempty"`
+	// The automation that acts on the node. Absent if there is none.
+	Hold *NodeHold `protobuf:"bytes,110,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Named volumes and host volumes that the agent found on the node.
 	Volumes []*Volume `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Persistent data on the node that no running allocation uses; at most 128 entries.
@@ -423,6 +425,13 @@ func (x *Node) GetOperatorTaints() []*Taint {
 func (x *Node) GetDrain() *Drain {
 	if x != nil {
 		return x.Drain
+	}
+	return nil
+}
+
+func (x *Node) GetHold() *NodeHold {
+	if x != nil {
+		return x.Hold
 	}
 	return nil
 }
@@ -1977,7 +1986,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xda\r\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x0e\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2006,7 +2015,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x12 \x01(\tR\aversion\x12\x17\n" +
 	"\aboot_id\x18\x13 \x01(\tR\x06bootId\x128\n" +
 	"\x0foperator_taints\x18\x14 \x03(\v2\x0f.berth.v1.TaintR\x0eoperatorTaints\x12%\n" +
-	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12*\n" +
+	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12&\n" +
+	"\x04hold\x18n \x01(\v2\x12.berth.v1.NodeHoldR\x04hold\x12*\n" +
 	"\avolumes\x18( \x03(\v2\x10.berth.v1.VolumeR\avolumes\x12=\n" +
 	"\x0eretained_disks\x18# \x03(\v2\x16.berth.v1.RetainedDiskR\rretainedDisks\x12#\n" +
 	"\rfeature_level\x18\x1e \x01(\rR\ffeatureLevel\x12'\n" +
@@ -2238,13 +2248,14 @@ var file_berth_v1_node_proto_goTypes = []any{
 	nil,                           // 22: berth.v1.Device.AttributesEntry
 	nil,                           // 23: berth.v1.DriverInfo.AttributesEntry
 	(*timestamppb.Timestamp)(nil), // 24: google.protobuf.Timestamp
-	(*Volume)(nil),                // 25: berth.v1.Volume
-	(*RetainedDisk)(nil),          // 26: berth.v1.RetainedDisk
-	(*NodePool)(nil),              // 27: berth.v1.NodePool
-	(*NodeCondition)(nil),         // 28: berth.v1.NodeCondition
-	(*NodeCrash)(nil),             // 29: berth.v1.NodeCrash
-	(*Hugepages)(nil),             // 30: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 31: berth.v1.Alloc
+	(*NodeHold)(nil),              // 25: berth.v1.NodeHold
+	(*Volume)(nil),                // 26: berth.v1.Volume
+	(*RetainedDisk)(nil),          // 27: berth.v1.RetainedDisk
+	(*NodePool)(nil),              // 28: berth.v1.NodePool
+	(*NodeCondition)(nil),         // 29: berth.v1.NodeCondition
+	(*NodeCrash)(nil),             // 30: berth.v1.NodeCrash
+	(*Hugepages)(nil),             // 31: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 32: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2258,37 +2269,38 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	4,  // 8: berth.v1.Node.host_ports:type_name -> berth.v1.HostPort
 	6,  // 9: berth.v1.Node.operator_taints:type_name -> berth.v1.Taint
 	5,  // 10: berth.v1.Node.drain:type_name -> berth.v1.Drain
-	25, // 11: berth.v1.Node.volumes:type_name -> berth.v1.Volume
-	26, // 12: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
-	27, // 13: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
-	21, // 14: berth.v1.Node.announcements:type_name -> berth.v1.Node.AnnouncementsEntry
-	28, // 15: berth.v1.Node.conditions:type_name -> berth.v1.NodeCondition
-	29, // 16: berth.v1.Node.crashes:type_name -> berth.v1.NodeCrash
-	28, // 17: berth.v1.Node.unknown_conditions:type_name -> berth.v1.NodeCondition
-	24, // 18: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	24, // 19: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	24, // 20: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 21: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 22: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 23: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 24: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 25: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 26: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	30, // 27: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 28: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	22, // 29: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 30: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	23, // 31: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 32: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 33: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 34: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	31, // 35: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	30, // 36: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	25, // 11: berth.v1.Node.hold:type_name -> berth.v1.NodeHold
+	26, // 12: berth.v1.Node.volumes:type_name -> berth.v1.Volume
+	27, // 13: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
+	28, // 14: berth.v1.Node.storage_pools:type_name -> berth.v1.NodePool
+	21, // 15: berth.v1.Node.announcements:type_name -> berth.v1.Node.AnnouncementsEntry
+	29, // 16: berth.v1.Node.conditions:type_name -> berth.v1.NodeCondition
+	30, // 17: berth.v1.Node.crashes:type_name -> berth.v1.NodeCrash
+	29, // 18: berth.v1.Node.unknown_conditions:type_name -> berth.v1.NodeCondition
+	24, // 19: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	24, // 20: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	24, // 21: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 22: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 23: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 24: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 25: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 26: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 27: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	31, // 28: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 29: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	22, // 30: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 31: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	23, // 32: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 33: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 34: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 35: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	32, // 36: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	31, // 37: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2298,6 +2310,7 @@ func file_berth_v1_node_proto_init() {
 	}
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_condition_proto_init()
+	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_storage_proto_init()

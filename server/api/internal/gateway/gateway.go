@@ -86,7 +86,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler,
-		berthv1.RegisterNetworkServiceHandler, berthv1.RegisterCertificateServiceHandler,
+		berthv1.RegisterNetworkServiceHandler, berthv1.RegisterCertificateServiceHandler, berthv1.RegisterIncidentServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,
 	} {

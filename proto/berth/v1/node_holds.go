@@ -1,0 +1,36 @@
+package berthv1
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// Attributes with which an agent advertises the commands in its repair block.
+const (
+	// AttributeReboot is "true" if the agent has a reboot command.
+	AttributeReboot = "repair.reboot"
+	// AttributeComponents lists the components that the agent can restart, separated by commas.
+	AttributeComponents = "repair.components"
+)
+
+// ConditionNodeSilent is the fault of a node whose heartbeats have timed out. It appears in
+// remediation rules and incidents, but not in Node.Conditions.
+const ConditionNodeSilent = "node-silent"
+
+// Rack returns the attribute node.rack, or else meta.rack. It is empty if the node has neither.
+func (x *Node) Rack() string { return cmp.Or(x.GetAttributes()["node.rack"], x.GetMeta()["rack"]) }
+
+// CanReboot reports whether the node's agent has a reboot command.
+func (x *Node) CanReboot() bool { return x.GetAttributes()[AttributeReboot] == "true" }
+
+// CanRestart reports whether the node's agent has a command to restart a component.
+func (x *Node) CanRestart(component string) bool {
+	return component != "" && slices.Contains(strings.Split(x.GetAttributes()[AttributeComponents], ","), component)
+}
+
+// Counts reports whether the hold exists and counts against budgets.
+func (x *NodeHold) Counts() bool { return x != nil && !x.GetParked() }
+
+// Ended reports whether the incident is resolved or closed.
+func (x *Incident) Ended() bool { return x.GetEndTime() != nil }

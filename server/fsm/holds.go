@@ -1,0 +1,92 @@
+package fsm
+
+import (
+	"cmp"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// changeHold applies an entry that acts on one node on behalf of the owner of a hold.
+func (a *applier) changeHold(cmd *berthv1.NodesChanged) error {
+	change := cmd.GetHold()
+	if len(cmd.GetNodeIds()) != 1 || change.GetOwner() == "" {
+		return problem.New(problem.Invalid, "hold", "a hold needs one node and an owner")
+	}
+	stored := a.Node(cmd.GetNodeIds()[0])
+	switch held := stored.GetHold(); {
+	case held.GetOwner() != change.GetOwner() && change.GetAction() == berthv1.HoldChange_release:
+		return nil
+	case stored == nil:
+		return problem.New(problem.NotFound, "node", "node %s does not exist", cmd.GetNodeIds()[0])
+	case held != nil && held.GetOwner() != change.GetOwner():
+		return problem.New(problem.Conflict, "node", "node %s is held by %s", stored.GetName(), held.GetOwner())
+	case change.GetAction() != berthv1.HoldChange_acquire && held == nil:
+		return problem.New(problem.Conflict, "node", "node %s is not held by %s", stored.GetName(), change.GetOwner())
+	case change.GetAction() == berthv1.HoldChange_acquire && !held.Counts():
+		if err := a.checkHoldBudgets(stored, change); err != nil {
+			return err
+		}
+	}
+	a.PutNode(cloneWith(stored, func(n *berthv1.Node) {
+		n.Hold = proto.CloneOf(cmp.Or(n.GetHold(), &berthv1.NodeHold{Owner: change.GetOwner(), Since: a.timestamp}))
+		applyHold(n, change, cmd.GetDrain())
+		n.ModifyRevision = a.Revision()
+	}))
+	return nil
+}
+
+func (a *applier) checkHoldBudgets(node *berthv1.Node, change *berthv1.HoldChange) error {
+	var all, inRack uint32
+	for n := range a.Nodes("") {
+		if n.GetHold().Counts() {
+			if all++; node.Rack() != "" && n.Rack() == node.Rack() {
+				inRack++
+			}
+		}
+	}
+	if limit := change.GetMaxNodes(); limit > 0 && all >= limit {
+		return problem.New(problem.Exhausted, "", "the limit of %d held nodes is reached", limit)
+	}
+	if limit := change.GetMaxPerRack(); limit > 0 && inRack >= limit {
+		return problem.New(problem.Exhausted, "", "the limit of %d held nodes in rack %s is reached", limit, node.Rack())
+	}
+	return nil
+}
+
+// applyHold changes a held node. It never replaces or undoes an operator's drain or ineligibility.
+func applyHold(n *berthv1.Node, change *berthv1.HoldChange, drain *berthv1.Drain) {
+	hold := n.GetHold()
+	if (change.GetCordon() || drain != nil) && n.GetEligibility() == berthv1.Node_eligible {
+		n.Eligibility, hold.Cordoned = berthv1.Node_ineligible, true
+	}
+	if drain != nil && (n.GetDrain() == nil || hold.GetDrained()) {
+		n.Drain, hold.Drained = drain, true
+	}
+	switch change.GetAction() {
+	case berthv1.HoldChange_keep:
+	case berthv1.HoldChange_acquire, berthv1.HoldChange_park:
+		hold.Parked = change.GetAction() == berthv1.HoldChange_park
+	case berthv1.HoldChange_release:
+		if hold.GetDrained() {
+			n.Drain = nil
+		}
+		if hold.GetCordoned() {
+			n.Eligibility = berthv1.Node_eligible
+		}
+		n.Hold = nil
+	}
+}
+
+// overrideHold records an operator's change to the drain or eligibility of a held node.
+func overrideHold(n *berthv1.Node, cmd *berthv1.NodesChanged) {
+	drains := cmd.GetEndDrain() || cmd.GetDrain() != nil && cmd.GetDrain().GetDoneTime() == nil
+	if n.GetHold() == nil || !drains && cmd.Eligibility == nil {
+		return
+	}
+	n.Hold = proto.CloneOf(n.GetHold())
+	n.Hold.Overridden, n.Hold.Cordoned = true, false
+	n.Hold.Drained = n.GetHold().GetDrained() && !drains && n.GetDrain() != nil
+}
