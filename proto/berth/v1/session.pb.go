@@ -2015,6 +2015,7 @@ type StreamOrder struct {
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
 	//	*StreamOrder_Machine
+	//	*StreamOrder_HostAction
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
 	//	*StreamOrder_Drain
@@ -2354,6 +2355,15 @@ func (x *StreamOrder) GetMachine() *MachineCommand {
 	return nil
 }
 
+func (x *StreamOrder) GetHostAction() *HostAction {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_HostAction); ok {
+			return x.HostAction
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetCapturePackets() *CapturePacketsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_CapturePackets); ok {
@@ -2520,6 +2530,10 @@ type StreamOrder_Machine struct {
 	Machine *MachineCommand `protobuf:"bytes,70,opt,name=machine,proto3,oneof"`
 }
 
+type StreamOrder_HostAction struct {
+	HostAction *HostAction `protobuf:"bytes,110,opt,name=host_action,json=hostAction,proto3,oneof"`
+}
+
 type StreamOrder_CapturePackets struct {
 	CapturePackets *CapturePacketsRequest `protobuf:"bytes,80,opt,name=capture_packets,json=capturePackets,proto3,oneof"`
 }
@@ -2598,6 +2612,8 @@ func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
 func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 
 func (*StreamOrder_Machine) isStreamOrder_Order() {}
+
+func (*StreamOrder_HostAction) isStreamOrder_Order() {}
 
 func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 
@@ -3520,7 +3536,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
@@ -3651,7 +3667,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbd\x11\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf6\x11\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
@@ -3691,7 +3707,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"allocStats\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
-	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x12J\n" +
+	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x127\n" +
+	"\vhost_action\x18n \x01(\v2\x14.berth.v1.HostActionH\x00R\n" +
+	"hostAction\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
 	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
 	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12Q\n" +
@@ -3863,39 +3881,40 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*GetDeviceStatsRequest)(nil),       // 72: berth.v1.GetDeviceStatsRequest
 	(*PartitionDeviceRequest)(nil),      // 73: berth.v1.PartitionDeviceRequest
 	(*MachineCommand)(nil),              // 74: berth.v1.MachineCommand
-	(*CapturePacketsRequest)(nil),       // 75: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 76: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 77: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 78: berth.v1.Migration
-	(*LogFrame)(nil),                    // 79: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 80: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 81: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 82: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 83: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 84: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 85: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 86: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 87: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 88: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 89: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 90: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 91: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 92: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 93: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 94: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 95: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 96: berth.v1.BmcReport
-	(*VolumeResult)(nil),                // 97: berth.v1.VolumeResult
-	(*ClearNodeConditionsResponse)(nil), // 98: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 99: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 100: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),             // 101: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 102: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 103: berth.v1.Image
-	(*ImageChunk)(nil),                  // 104: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                  // 105: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 106: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 107: berth.v1.CloseVolumeResponse
+	(*HostAction)(nil),                  // 75: berth.v1.HostAction
+	(*CapturePacketsRequest)(nil),       // 76: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 77: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 78: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 79: berth.v1.Migration
+	(*LogFrame)(nil),                    // 80: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 81: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 82: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 83: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 84: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 85: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 86: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 87: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 88: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 89: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 90: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 91: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 92: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 93: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 94: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 95: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 96: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 97: berth.v1.BmcReport
+	(*VolumeResult)(nil),                // 98: berth.v1.VolumeResult
+	(*ClearNodeConditionsResponse)(nil), // 99: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 100: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 101: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),             // 102: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 103: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 104: berth.v1.Image
+	(*ImageChunk)(nil),                  // 105: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                  // 106: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 107: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 108: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -3967,67 +3986,68 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	72,  // 66: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
 	73,  // 67: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
 	74,  // 68: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	75,  // 69: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	76,  // 70: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 71: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	77,  // 72: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	78,  // 73: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 74: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 75: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	79,  // 76: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	80,  // 77: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	81,  // 78: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	82,  // 79: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	83,  // 80: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	44,  // 81: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 82: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	84,  // 83: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	85,  // 84: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	86,  // 85: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	87,  // 86: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 87: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 88: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	88,  // 89: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	89,  // 90: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	90,  // 91: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	91,  // 92: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	92,  // 93: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	93,  // 94: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	94,  // 95: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	95,  // 96: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	96,  // 97: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	97,  // 98: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	98,  // 99: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 100: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 101: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 102: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 103: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 104: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	99,  // 105: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	100, // 106: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 107: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	4,   // 108: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	101, // 109: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	102, // 110: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	102, // 111: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 112: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 113: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 114: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	83,  // 115: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 116: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	103, // 117: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	104, // 118: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 119: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	5,   // 120: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	105, // 121: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	106, // 122: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	107, // 123: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 124: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	113, // [113:125] is the sub-list for method output_type
-	101, // [101:113] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	75,  // 69: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	76,  // 70: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	77,  // 71: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 72: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	78,  // 73: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	79,  // 74: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 75: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 76: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	80,  // 77: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	81,  // 78: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	82,  // 79: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	83,  // 80: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	84,  // 81: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 82: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 83: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	85,  // 84: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	86,  // 85: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	87,  // 86: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	88,  // 87: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 88: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 89: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	89,  // 90: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	90,  // 91: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	91,  // 92: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	92,  // 93: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	93,  // 94: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	94,  // 95: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	95,  // 96: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	96,  // 97: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	97,  // 98: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	98,  // 99: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	99,  // 100: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 101: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 102: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 103: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 104: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 105: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	100, // 106: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	101, // 107: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 108: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	4,   // 109: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	102, // 110: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	103, // 111: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	103, // 112: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 113: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 114: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 115: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	84,  // 116: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 117: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	104, // 118: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	105, // 119: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 120: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	5,   // 121: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	106, // 122: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	107, // 123: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	108, // 124: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 125: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	114, // [114:126] is the sub-list for method output_type
+	102, // [102:114] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4046,6 +4066,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_machine_api_proto_init()
 	file_berth_v1_network_api_proto_init()
 	file_berth_v1_node_proto_init()
+	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resource_proto_init()
@@ -4115,6 +4136,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
 		(*StreamOrder_Machine)(nil),
+		(*StreamOrder_HostAction)(nil),
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 		(*StreamOrder_Drain)(nil),
