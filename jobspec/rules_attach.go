@@ -95,7 +95,7 @@ func (c *checker) attachment(a *berthv1.NetworkAttach, path string) {
 
 // fixedAddresses checks that each instance has a fixed address of its own.
 func (c *checker) fixedAddresses(job *berthv1.Job, g *berthv1.Group, a *berthv1.NetworkAttach, path string) {
-	count := *cmp.Or(g.Count, new(uint32(1)))
+	count := reachableCount(g)
 	switch {
 	case !a.IsFixed():
 	case runsOnEveryNode(job.GetType()):
@@ -137,7 +137,7 @@ func (c *checker) addressList(job *berthv1.Job, g *berthv1.Group, a *berthv1.Net
 		seen[address] = true
 		families[address.Is4()]++
 	}
-	count := *cmp.Or(g.Count, new(uint32(1)))
+	count := reachableCount(g)
 	for _, n := range []uint32{families[true], families[false]} {
 		if n > 0 && n < count {
 			c.add(path, "list one address per instance, for each family that is used", "%d instances have only %d addresses", count, n)

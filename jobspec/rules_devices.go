@@ -43,8 +43,8 @@ func deviceWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 			case d.GetMac() == "" && d.GetAddress() == "":
 			case t.UsesVFIO():
 				warn("%s: a VM's VF takes its MAC address from the nic block and its IP address from the guest", where)
-			case g.GetCount() > 1:
-				warn("%s: all %d instances get the same VF mac or address", where, g.GetCount())
+			case reachableCount(g) > 1:
+				warn("%s: all %d instances get the same VF mac or address", where, reachableCount(g))
 			}
 		}
 	}

@@ -30,6 +30,15 @@ func highestCount(g *berthv1.Group) uint32 {
 	return highest
 }
 
+// reachableCount returns the largest count that a group can get without being validated again. The
+// autoscaler changes the count in place, so rules that depend on the count must use this one.
+func reachableCount(g *berthv1.Group) uint32 {
+	if g.Autoscaled() {
+		return highestCount(g)
+	}
+	return groupCount(g)
+}
+
 // autoscaling checks the targets, schedules and times of a scaling block.
 func (c *checker) autoscaling(job *berthv1.Job, g *berthv1.Group, path string) {
 	s := g.GetScaling()

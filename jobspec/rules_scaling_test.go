@@ -8,12 +8,22 @@ import (
 
 func TestScalingRules(t *testing.T) {
 	const cpu, daily = "target \"cpu\" { percent = 70 }\n", "schedule \"s\" {\ncron = \"@daily\"\nduration = \"1h\"\n"
+	const perInstance = "volume \"data\" {\nper_instance { size = \"1GiB\" }\n}"
+	attach := func(field string) string { return "network {\nattach \"shop\" { " + field + " }\n}" }
 	for _, c := range []struct{ job, group, scaling, problem, warning string }{
 		{scaling: cpu + `min = 1`},
 		{scaling: daily + "min = 8\nmax = 9\n}", group: "count = 9"},
 		{scaling: cpu, warning: "keeps 1 instance although min is 0"},
 		{scaling: cpu, job: "protected = true", warning: "never scales down a protected job"},
 		{scaling: cpu, group: "stateful { sticky_disk = true }", warning: "recycle bin"},
+		{scaling: cpu + `min = 1`, group: "network {\nport \"p\" { static = 80 }\n}", warning: "each of the 5 instances needs its own node"},
+		{scaling: cpu + `min = 1`, group: `volume "data" {}`, warning: "only 1 of 5 instances can run"},
+		{scaling: cpu, group: attach(`address = "10.0.0.5"`), problem: "5 instances cannot share one address"},
+		{scaling: cpu, group: attach(`mac = "52:54:00:12:34:5a"`), problem: "5 instances cannot share one MAC address"},
+		{scaling: daily + "max = 6\n}", group: attach(`addresses = ["10.0.0.5", "10.0.0.6"]`), problem: "6 instances have only 2 addresses"},
+		{group: attach(`address = "10.0.0.5"`)}, // berth job scale validates the new count
+		{scaling: daily + "max = 1001\n}", group: perInstance, problem: "at most 1000 instances"},
+		{scaling: daily + "max = 1000\n}\nstandby = 1", group: perInstance, problem: "including those on standby"},
 		{scaling: cpu, job: `type = "batch"`, problem: "a batch job cannot be autoscaled"},
 		{scaling: cpu, group: "gang = true", problem: "a gang cannot be autoscaled"},
 		{scaling: cpu + cpu, problem: "cpu"},

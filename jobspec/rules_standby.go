@@ -18,7 +18,7 @@ func (c *checker) standby(job *berthv1.Job, g *berthv1.Group, path string) {
 			c.add(path, "remove standby, or the fixed addresses", "a standby instance cannot take over a fixed address on network %q", a.GetNetwork())
 		}
 	}
-	size := uint64(g.GetScaling().GetMax()) + uint64(g.GetScaling().GetStandby())
+	size := uint64(highestCount(g)) + uint64(g.GetScaling().GetStandby())
 	for _, v := range g.GetVolumes() {
 		switch {
 		case v.GetPerInstance() != nil && size > maxInstanceVolumes:

@@ -83,8 +83,8 @@ func volumeWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(
 		if v.GetType() == berthv1.VolumeHost || v.Grant("").GetAccess() != berthv1.AccessSingleWriter {
 			continue
 		}
-		if groupCount(g) > 1 && v.GetPerInstance() == nil {
-			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, where, v.GetName(), groupCount(g))
+		if reachableCount(g) > 1 && v.GetPerInstance() == nil {
+			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, where, v.GetName(), reachableCount(g))
 		}
 		if strings.Trim(update.GetCanary(), "0%") != "" {
 			warn("%s: volume %q has a single writer, so a canary cannot start while the old instance runs", where, v.GetName())

@@ -42,7 +42,7 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(s
 	if onEveryNode && len(g.GetSpreads()) > 0 {
 		warn("%s: spread has no effect: a %s job runs on every node that fits", where, job.GetType())
 	}
-	count := groupCount(g)
+	count := reachableCount(g)
 	if g.GetGang() && count < 2 && !job.GetGang() {
 		warn("%s: gang has no effect with one instance", where)
 	}
