@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/resource"
@@ -123,6 +124,28 @@ func byRequests() *berthv1.Scaling {
 		Max: 10, Targets: []*berthv1.ScalingTarget{{Metric: "requests", PerInstance: 50}},
 		IdleAfter: durationpb.New(time.Minute), StopAfter: durationpb.New(10 * time.Minute),
 	}
+}
+
+func TestStartupIsNotIdleTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, byRequests())
+		put := func(status berthv1.Alloc_Status, ready bool) {
+			w.update(func(tx *state.Tx) {
+				tx.PutAlloc(&berthv1.Alloc{Id: allocID(9), Namespace: "default", Job: "web", Group: "g", NodeId: "n0", Status: status})
+				tx.SetServices(allocID(9), []*berthv1.ServiceInstance{{Service: "web", Ready: ready}})
+			})
+		}
+		for _, status := range []berthv1.Alloc_Status{berthv1.Alloc_pending, berthv1.Alloc_running} {
+			put(status, false)
+			w.serve(2*time.Minute, 0, 0)
+			w.want(1, 0, "no instance is ready")
+		}
+		put(berthv1.Alloc_running, true)
+		w.serve(55*time.Second, 0, 0)
+		w.want(1, 0, "scales to zero after")
+		w.serve(10*time.Second, 0, 0)
+		w.want(0, 1, "")
+	})
 }
 
 func TestScaleToZeroAndBack(t *testing.T) {
@@ -257,6 +280,15 @@ func TestRecommend(t *testing.T) {
 		use(10*time.Minute, 40, 50)
 		if r := w.Recommend(w.job(), time.Now())[0]; r.GetCpuMilli() != 120 || r.GetMemoryMib() != 128 || r.GetPeriod().AsDuration() != 40*time.Minute || r.GetRequestedCpuMilli() != 500 {
 			t.Errorf("after 40 minutes: %v", r)
+		}
+		vm := proto.CloneOf(w.job())
+		vm.GetGroups()[0].GetTasks()[0].Driver = "qemu"
+		if r := w.Recommend(vm, time.Now())[0]; r.GetMemoryMib() != 128 {
+			t.Errorf("a VM that leaves memory untouched: %v", r)
+		}
+		use(time.Minute, 40, 300)
+		if r := w.Recommend(vm, time.Now())[0]; r.GetMemoryMib() != 0 || w.Recommend(w.job(), time.Now())[0].GetMemoryMib() != 368 {
+			t.Errorf("a VM that has touched all its memory: %v", r)
 		}
 	})
 }

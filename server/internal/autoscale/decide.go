@@ -73,6 +73,8 @@ type observation struct {
 	measurements []measurement
 	activity     activity
 	protected    bool
+	// noneReady is set if the group has placed instances and none is ready. That time is not idle time.
+	noneReady bool
 	// noStandby is set if the group cannot have standby instances.
 	noStandby bool
 	// rolloutFloor is the count that an active deployment needs, or 0.
@@ -119,7 +121,7 @@ func (m memory) advance(o observation) memory {
 	}
 	m.recordNeed(o.now, need)
 	m.lastActive = later(m.lastActive, o.activity.last)
-	if m.quietSince = later(m.quietSince, m.lastActive); restart || !o.activity.known || o.version != m.version {
+	if m.quietSince = later(m.quietSince, m.lastActive); restart || !o.activity.known || o.noneReady || o.version != m.version {
 		m.quietSince = o.now
 	}
 	if count > 0 {
@@ -253,6 +255,8 @@ func followActivity(o observation, m memory, d decision) decision {
 			standby = 0
 		}
 		return decision{standby: &standby, reason: "no work for " + FormatDuration(idleAfter(s))}
+	case o.noneReady && count == 1 && d.count <= 1:
+		return decision{count: 1, reason: "no instance is ready, so the group does not scale to zero"}
 	case !busy && count == 1 && d.count <= 1 && o.activity.known:
 		return decision{count: 1, reason: "scales to zero after " + FormatDuration(idleAfter(s)-quiet) + " without work"}
 	}

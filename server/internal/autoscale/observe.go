@@ -15,6 +15,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		o.rolloutFloor = max(1, d.GroupNamed(g.GetName()).GetCanaries()) // a promoted canary takes over an index
 	}
 	o.noStandby = job.StandbyObstacle(g) != ""
+	o.noneReady = o.bounds.Min == 0 && g.GetCount() > 0 && noneReady(view, job, g)
 	s := g.GetScaling()
 	var requests traffic
 	if s.Target(berthv1.MetricRequests) != nil || o.bounds.Min == 0 {
@@ -43,4 +44,23 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		o.measurements = append(o.measurements, m)
 	}
 	return o
+}
+
+// noneReady reports whether a group has active instances of which none can serve. Stopping such a group
+// would hide a broken version, and a slow starter would never get to answer.
+func noneReady(view *state.View, job *berthv1.Job, g *berthv1.Group) (placed bool) {
+	for row := range view.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
+		if row.Group() != g.GetName() || !row.Wanted() || row.Terminal() || row.Standby() {
+			continue
+		}
+		ready := row.Status() != berthv1.Alloc_pending
+		for service := range view.ServicesOfAlloc(row.ID().String()) {
+			ready = ready && service.GetReportedReady()
+		}
+		if ready {
+			return false
+		}
+		placed = true
+	}
+	return placed
 }

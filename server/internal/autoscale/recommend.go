@@ -2,6 +2,7 @@ package autoscale
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -34,6 +35,10 @@ func (a *Autoscaler) Recommend(job *berthv1.Job, now time.Time) (all []*berthv1.
 		}
 		if g.GetScaling().Target(berthv1.MetricMemory) == nil {
 			r.MemoryMib = uint64(withHeadroom(float64(peak.MemoryMiB), memoryStep))
+		}
+		// A guest's page cache fills any size, so the host cannot tell whether a VM needs more.
+		if r.GetMemoryMib() > r.GetRequestedMemoryMib() && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetDriver() == "qemu" }) {
+			r.MemoryMib = 0
 		}
 		all = append(all, r)
 	}
