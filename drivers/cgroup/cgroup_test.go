@@ -196,3 +196,31 @@ func TestMakeFillsEmptyCpusets(t *testing.T) {
 		}
 	}
 }
+
+func TestStandbyIOWeightIsUndone(t *testing.T) {
+	for file, prefix := range map[string]string{
+		"unified/io.weight": "default ", "unified/io.bfq.weight": "", "blkio/blkio.weight": "", "blkio/blkio.bfq.weight": "",
+	} {
+		mount, name := filepath.Split(file)
+		mounts := map[string]string{"blkio": "blkio", "freezer": "freezer"}
+		if mount == "unified/" {
+			mounts = map[string]string{"unified": "cpu io memory pids"}
+		}
+		h, root := fakeHost(t, mounts)
+		path := mount + "sys/berth/id.web/" + name
+		// Unlike the kernel, the fake would create a missing weight file.
+		if strings.Contains(name, "bfq") {
+			dir := filepath.Join(root, filepath.Dir(path))
+			if err := errors.Join(os.MkdirAll(dir, 0o755), os.Symlink("missing/file", filepath.Join(dir, strings.Replace(name, "bfq.", "", 1)))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := applyLimits(t, h, root, []string{path}, Limits{IOWeight: StandbyIOWeight})[name]; got != prefix+"10" {
+			t.Errorf("%s = %q on standby", file, got)
+		}
+		err := h.Group("id/web").Set(Limits{})
+		if got, _ := os.ReadFile(filepath.Join(root, path)); err != nil || string(got) != prefix+"100" {
+			t.Errorf("%s = %q after waking; error: %v", file, got, err)
+		}
+	}
+}
