@@ -164,8 +164,8 @@ func TestNomadBehaviour(t *testing.T) {
 		{input: `|ephemeral_disk { sticky = true }||volumes = ["local/data:/data"]`, has: `subpath = "data"`},
 		{input: "constraint {\nattribute = \"${attr.kernel.arch}\"\noperator = \"set_contains_any\"\nvalue = \"aarch64, x86_64\"\n}|||", has: "(arm64|amd64)"},
 		{input: `meta { run = uuidv4() }|||`, lacks: "run ="},
-		{input: "|service {\nname = \"w\"\ntags = [\"urlprefix-/a strip=/a\"]\n}||", has: `route add w /a http://{{ .address }}:{{ .port }}/ opts "strip=/a"`},
-		{input: "|service {\nname = \"w\"\ntags = [\"urlprefix-:1 proto=tcp\"]\n}||", lacks: "route add"},
+		{input: "|service {\nname = \"w\"\ncheck {\ntype = \"script\"\ncommand = \"ok\"\n}\ntags = [\"urlprefix-/a strip=/a\"]\n}||", has: `route add w /a http://{{ .address }}:{{ .port }}/ opts "strip=/a"`},
+		{input: "|service {\nname = \"w\"\ncheck {\ntype = \"script\"\ncommand = \"ok\"\n}\ntags = [\"urlprefix-:1 proto=tcp\"]\n}||", lacks: "route add"},
 		{
 			input: "|service {\nname = \"w\"\nconnect {\nsidecar_service {\nproxy {\nupstreams {\ndestination_name = \"a-b\"\nlocal_bind_port = 81\n}\n}\n}\n}\n}|env { A = \"${NOMAD_UPSTREAM_ADDR_a_b}\" }|",
 			has:   `A = "127.0.0.1:81"`, differs: "not encrypted",

@@ -39,6 +39,8 @@ type compose struct {
 	proxy  *node
 	// routed holds the ports that the load balancer forwards to, by their Berth service.
 	routed map[string]routedPort
+	// published holds the static ports of the groups that are converted so far.
+	published []portClaim
 	// hasBalancer is set if a load balancer serves all of the project's routes.
 	hasBalancer bool
 	// swarm is set if the file is written for docker stack deploy.
@@ -137,11 +139,7 @@ func (c *compose) survey(job *block) (groups []*composeGroup) {
 		for name, dependency := range c.project.Services[n.name].DependsOn {
 			c.awaited[awaitedCondition{name, dependency.Condition}] = true
 		}
-		for _, key := range []string{"environment", "command", "entrypoint", "healthcheck"} {
-			if values := n.peek(key); values != nil {
-				values.walk(func(value string) { text.WriteString(value + "\n") })
-			}
-		}
+		text.WriteString(referenceText(n))
 	}
 	c.text = text.String()
 	names := nameSet{}
@@ -159,6 +157,17 @@ func (c *compose) survey(job *block) (groups []*composeGroup) {
 		c.recordWrites(g, n)
 	}
 	return groups
+}
+
+// referenceText returns the values in which a service can refer to another.
+func referenceText(n *node) string {
+	var text strings.Builder
+	for _, key := range []string{"environment", "command", "entrypoint", "healthcheck"} {
+		if values := n.peek(key); values != nil {
+			values.walk(func(value string) { text.WriteString(value + "\n") })
+		}
+	}
+	return text.String()
 }
 
 // networkOwner returns the service in whose group n runs. The mode service:NAME implies a dependency,

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (c *compose) network(g *composeGroup) {
@@ -101,6 +103,7 @@ func (c *compose) ports(g *composeGroup, network *block) {
 		if p.static > 0 {
 			b.setExpr("static", strconv.Itoa(p.static))
 			g.exclusive = true
+			c.claimPort(g, b, p)
 		}
 		b.setExpr("to", strconv.Itoa(p.to))
 		if p.count > 1 {
@@ -109,6 +112,22 @@ func (c *compose) ports(g *composeGroup, network *block) {
 		b.setText("protocol", p.protocol)
 		b.setText("host_address", p.address)
 	}
+}
+
+// portClaim is a range of the node's ports that a group needs.
+type portClaim struct {
+	ports berthv1.PortRange
+	group *composeGroup
+}
+
+// claimPort records a static port, and reports another group that publishes it too.
+func (c *compose) claimPort(g *composeGroup, b *block, p publishedPort) {
+	ports := (&berthv1.Port{Static: uint32(p.static), Count: uint32(p.count), Protocol: p.protocol, HostAddress: p.address}).Range()
+	if i := slices.IndexFunc(c.published, func(other portClaim) bool { return other.group != g && other.ports.Conflicts(ports) }); i >= 0 {
+		c.note(b, p.node, "%s and %s both publish port %s, but the job runs all of its groups on one node; if they are alternatives, delete the groups that you did not start with Compose",
+			c.published[i].group.owner.name, g.owner.name, ports)
+	}
+	c.published = append(c.published, portClaim{ports, g})
 }
 
 // readPort reads one published port. It returns false if Berth cannot publish the port as narrowly.
@@ -162,15 +181,19 @@ func (c *compose) names(g *composeGroup) {
 			}
 		}
 	}
-	if hostname := n.peek("hostname").text(); !strings.Contains(hostname, ".") || strings.Contains(c.text, hostname+":") {
+	undotted := strings.ReplaceAll(n.name, ".", "-")
+	// A hostname with a dot is often the service's public name, which the other services do not use.
+	switch hostname := n.peek("hostname").text(); {
+	case !strings.Contains(hostname, ".") || strings.Contains(c.text, hostname+":") || strings.Count(c.text, hostname) > strings.Count(referenceText(n), hostname):
 		tags = append(tags, hostname)
+	case len(c.services.children) > 1 && !slices.Contains(tags, hostname):
+		c.remark(Step, b, n.peek("hostname"), "other services cannot resolve %s, because it contains a dot; if their files or images use the name, replace it with %s", hostname, undotted)
 	}
 	for _, format := range []string{"-", "_"} { // the names that Compose generates for containers
 		if name := strings.Join([]string{c.project.Name, n.name, "1"}, format); strings.Contains(c.text, name) {
 			tags = append(tags, name)
 		}
 	}
-	undotted := strings.ReplaceAll(n.name, ".", "-")
 	tags = append(tags, undotted)
 	slices.Sort(tags)
 	tags = slices.DeleteFunc(slices.Compact(tags), func(tag string) bool { return tag == "" })

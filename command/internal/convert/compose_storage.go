@@ -207,10 +207,10 @@ func (c *compose) claim(g *composeGroup, m composeMount) *block {
 	if b := g.volumes[m.source]; b != nil {
 		return b
 	}
-	b := g.out.add("volume", validName(m.source, maxName))
+	b := g.out.add("volume", volumeName(m.source))
 	g.volumes[m.source] = b
 	n := cmp.Or(c.root.block("volumes").block(m.source), m.node)
-	source := validName(cmp.Or(n.get("name").text(), c.project.Name+"_"+m.source), maxName)
+	source := volumeName(cmp.Or(n.get("name").text(), c.project.Name+"_"+m.source))
 	b.setText("source", source)
 	switch writers := c.writers[m.source]; {
 	case c.onlyReads(g, m.source):

@@ -2,6 +2,7 @@ package convert
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -71,14 +72,39 @@ func (c *converter) socketMount(config, mount *block, n *node, source string) {
 	c.note(mount, n, "Berth's containers are not visible through %s; the mount also needs the agent's container.host_paths", source)
 }
 
-// dockerEndpoint matches the address of Docker's API, or of a proxy for its socket.
-var dockerEndpoint = regexp.MustCompile(`\b(tcp|https?)://[\w.-]+:237[56]\b`)
+var (
+	// dockerEndpoint matches the address of Docker's API, or of a proxy for its socket.
+	dockerEndpoint = regexp.MustCompile(`\b(?:tcp|https?)://([\w.-]+):237[56]\b`)
+	dindImage      = regexp.MustCompile(`(^|/)docker:([\w.]+-)?dind\b`)
+)
 
-// dockerClient reports a task that uses Docker's API over the network.
-func (c *converter) dockerClient(task *block, n *node, text string) {
-	if endpoint := dockerEndpoint.FindString(text); endpoint != "" && !containerRunner.MatchString(task.section("config").expr("image")) {
-		c.once(Differs, task, n, "Berth's containers are not visible through Docker's API at %s", endpoint)
+// dockerClient reports a task that uses Docker's API over the network, unless the daemon is a
+// service of the project.
+func (c *compose) dockerClient(task *block, n *node, text string) {
+	for _, m := range dockerEndpoint.FindAllStringSubmatch(text, maxEndpoints) {
+		if !c.isDockerDaemon(m[1]) && !containerRunner.MatchString(task.section("config").expr("image")) {
+			c.once(Differs, task, n, "Berth's containers are not visible through Docker's API at %s", m[0])
+		}
 	}
+}
+
+// maxEndpoints bounds the notes about one value.
+const maxEndpoints = 8
+
+// isDockerDaemon reports whether host names a service that runs Docker in Docker.
+func (c *compose) isDockerDaemon(host string) bool {
+	for name, service := range c.project.Services {
+		names := []string{name, service.ContainerName, service.Hostname}
+		for _, network := range service.Networks {
+			if network != nil {
+				names = append(names, network.Aliases...)
+			}
+		}
+		if slices.Contains(names, host) && dindImage.MatchString(service.Image) {
+			return true
+		}
+	}
+	return false
 }
 
 // logForwarders holds the command that passes output on to the destination of a logging driver.

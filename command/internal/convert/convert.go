@@ -9,6 +9,7 @@ package convert
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"regexp"
@@ -124,6 +125,16 @@ const maxName = 63
 func validName(name string, limit int) string {
 	name = strings.TrimLeft(notInName.ReplaceAllString(name, "-"), "._-")
 	return cmp.Or(strings.TrimRight(name[:min(len(name), limit)], "._-"), "unnamed")
+}
+
+// volumeName is like validName, but ends a name that is too long with a hash, so that volumes
+// with a common prefix stay distinct.
+func volumeName(name string) string {
+	if len(name) <= maxName {
+		return validName(name, maxName)
+	}
+	sum := sha256.Sum256([]byte(name))
+	return fmt.Sprintf("%s-%x", validName(name, maxName-9), sum[:4])
 }
 
 // dnsLabel returns the closest valid service name.

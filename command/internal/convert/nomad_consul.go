@@ -16,13 +16,15 @@ var (
 	nomadDNSName = regexp.MustCompile(`\b([\w-]+)\.([\w-]+)\.service\.nomad\b`)
 )
 
+const callsConsul = "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"
+
 // clusterUses matches the signs that a program itself depends on Nomad or Consul.
 var clusterUses = []struct {
 	pattern *regexp.Regexp
 	text    string
 }{
 	{regexp.MustCompile(`(}|localhost|\.\d+|nomad[\w.-]*):4646\b|\bnomad_sd_configs\b|\bproviders\.nomad\b|(secrets|SECRETS_DIR\W{0,5})/api\.sock`), "the task seems to call Nomad's API, which does not know Berth's jobs"},
-	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), "the task seems to call Consul's API, which does not know Berth's services; list them in a template with tryService"},
+	{regexp.MustCompile(`(}|localhost|\.\d+|consul[\w.-]*):8500\b|\bconsul_sd_configs\b|(?i:\bconsulcatalog\b[.:\]=])`), callsConsul},
 	{regexp.MustCompile(`\b(consul|nomad)_sd_configs\b`), "Prometheus finds Berth's services with dns_sd_configs: [{names: [_NAME._tcp.NAMESPACE.berth]}], but only their ready instances, and without labels for tags; Berth's own metrics have other names than Nomad's (docs/operate/monitoring.md)"},
 }
 
@@ -42,6 +44,38 @@ func (s *nomadScope) clusterClient(b *block, n *node, text string) {
 	if allocLogs.MatchString(text) {
 		s.once(Step, b, n, `the tasks' logs are not in /alloc/logs; to read them under the same names in /logs, run the task as root, add a mount block to config with host_path = "%s/${BERTH_ALLOC_ID}/logs" and path = "/logs", `+
 			"list %[1]s in the agent's container.host_paths, and change the path in the program's settings", allocsDir)
+	}
+}
+
+var (
+	// consulSetting matches a setting that points a program at Consul without naming Consul's port.
+	consulSetting = regexp.MustCompile(`(?im)` + strings.Join([]string{
+		`consul[._-](http[._-])?(addr|address|agent|enabled|hosts?|hostname|server|svc|token|url)["']?[ \t]*([=:]|$)`,
+		`(backend|dcs|discovery|provider|registry|storage|store)([._-]?type)?["' \t=:_.-]+consul([^\w./-]|$)`,
+		`\bconsul://`,
+		`^[ \t]*(consul(:|[ \t]*\{)|\[consul\])[ \t]*$`,
+	}, "|"))
+	commentLine = regexp.MustCompile(`(?m)^[ \t]*(#|;|//|%).*$`)
+)
+
+// consulSettings reports a task whose variables, arguments or templates configure a Consul client.
+func (s *nomadScope) consulSettings(b *block) {
+	if s.replacesDiscovery || s.targetFiles > 0 {
+		return
+	}
+	for _, n := range s.task.children {
+		var settings string
+		switch n.name {
+		case "env":
+			settings = n.flatText()
+		case "config":
+			settings = n.peek("args").flatText()
+		case "template":
+			settings = n.peek("data").text()
+		}
+		if consulSetting.MatchString(commentLine.ReplaceAllString(s.withKnownValues(settings), "")) {
+			s.once(Differs, b, n, callsConsul)
+		}
 	}
 }
 

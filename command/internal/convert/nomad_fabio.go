@@ -7,15 +7,36 @@ import (
 	"strings"
 )
 
+// fabioIgnores returns why Fabio has no routes for a service whatever its tags, or "".
+func (s *nomadScope) fabioIgnores(n *node) string {
+	switch provider := n.peek("provider"); {
+	case provider.text() != "" && s.str(provider) != "consul":
+		return "reads only Consul's services"
+	case n.peek("check") == nil:
+		return "ignores a service without a check"
+	}
+	return ""
+}
+
+// fabioTags returns the urlprefix- tags that Fabio serves, without their prefix.
+func (s *nomadScope) fabioTags(b *block, n *node) (tags []string) {
+	for _, text := range n.texts("tags") {
+		if tag, ok := strings.CutPrefix(s.jobNames().Replace(s.withKnownValues(text)), "urlprefix-"); ok {
+			tags = append(tags, tag)
+		}
+	}
+	if reason := s.fabioIgnores(n); reason != "" && len(tags) > 0 {
+		s.remark(Info, b, n, "the urlprefix- tags get no route, because Fabio %s; to expose the service, add a route to a load balancer", reason)
+		return nil
+	}
+	return tags
+}
+
 // fabioRoutes prints a service's urlprefix- tags as a template of Fabio's route commands. It prints
 // nothing if a tag has an option that changes the command's form, or a value that needs quoting.
-func (s *nomadScope) fabioRoutes(b *block, n *node) {
+func (s *nomadScope) fabioRoutes(b *block, n *node, tags []string) {
 	var lines []string
-	for _, item := range n.all(scalarNode, "tags") {
-		tag, ok := strings.CutPrefix(s.jobNames().Replace(s.withKnownValues(item.text())), "urlprefix-")
-		if !ok {
-			continue
-		}
+	for _, tag := range tags {
 		fields := strings.Fields(tag)
 		if len(fields) == 0 || printable(tag) != tag || strings.ContainsAny(tag, `"${`) || strings.Contains(tag, "proto=") || strings.Contains(tag, "redirect=") || strings.Contains(tag, "weight=") {
 			return
@@ -64,11 +85,9 @@ func fabioRoute(tag string) (route, bool) {
 }
 
 // fabioBalancer records the routes of a service's urlprefix- tags.
-func (s *nomadScope) fabioBalancer(b *block, n *node) {
-	for _, item := range n.all(scalarNode, "tags") {
-		if tag, ok := strings.CutPrefix(s.jobNames().Replace(s.withKnownValues(item.text())), "urlprefix-"); ok {
-			r, ok := fabioRoute(tag)
-			s.recordRoutes("Fabio", b, n, []route{r}, ok)
-		}
+func (s *nomadScope) fabioBalancer(b *block, n *node, tags []string) {
+	for _, tag := range tags {
+		r, ok := fabioRoute(tag)
+		s.recordRoutes("Fabio", b, n, []route{r}, ok)
 	}
 }

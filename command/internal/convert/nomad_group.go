@@ -21,8 +21,6 @@ type nomadGroup struct {
 	// namedVolumes maps Docker's volumes to the labels of their volume blocks.
 	namedVolumes map[string]string
 	volumeNames  nameSet
-	// unreferenced holds the labels of the dynamic ports that no setting passes to a task.
-	unreferenced []string
 	// upstreams holds the variables of Connect upstreams, by their envName.
 	upstreams map[string]string
 }
@@ -120,14 +118,14 @@ func (s *nomadScope) volumes() {
 	for _, n := range s.group.node.blocks("volume") {
 		b := s.group.out.add("volume", s.group.volumeNames.add(validName(n.label, maxName)))
 		source := cmp.Or(s.str(n.get("source")), n.label)
-		b.setText("source", s.rename(b, n, source, validName(source, maxName)))
+		b.setText("source", s.rename(b, n, source, volumeName(source)))
 		mode, access := s.str(n.get("access_mode")), "shared"
 		skipDefault(n, "attachment_mode", "file-system")
 		if s.str(n.get("type")) == "csi" {
-			s.csiVolume(b, n, validName(source, maxName), mode)
+			s.csiVolume(b, n, volumeName(source), mode)
 		} else {
 			b.setText("type", "host")
-			s.remark(Step, b, n, "declare %q in host_volumes of the agent's configuration", validName(source, maxName))
+			s.remark(Step, b, n, "declare %q in host_volumes of the agent's configuration", volumeName(source))
 		}
 		switch {
 		case s.flag(n.get("read_only")) || strings.HasSuffix(mode, "reader-only"):

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/hcl/hcl/ast"
@@ -49,6 +50,13 @@ func addHCL1Items(n *node, list *ast.ObjectList, depth int) bool {
 			return false
 		}
 	}
+	last := map[string]*node{} // a repeated attribute has its last value
+	for _, child := range n.children {
+		last[child.name] = child
+	}
+	n.children = slices.DeleteFunc(n.children, func(child *node) bool {
+		return child.kind == scalarNode && last[child.name].kind == scalarNode && last[child.name] != child
+	})
 	return true
 }
 

@@ -82,7 +82,7 @@ func (s *nomadScope) remoteMount(task *block, n *node, source, target string, re
 		return false
 	}
 	n.peek("volume_options").ignore()
-	name := validName(s.inline(source), maxName)
+	name := volumeName(s.inline(source))
 	if s.group.namedVolumes[name] == "" {
 		b := s.group.out.add("volume", s.group.volumeNames.add(name))
 		s.group.namedVolumes[name] = b.label
@@ -96,7 +96,7 @@ func (s *nomadScope) remoteMount(task *block, n *node, source, target string, re
 
 // namedVolume claims a named volume for the group, and returns its mount in the task.
 func (s *nomadScope) namedVolume(task *block, n *node, name, target string, readOnly bool) *block {
-	g, name := s.group, validName(name, maxName)
+	g, name := s.group, volumeName(name)
 	if g.namedVolumes[name] == "" {
 		b := g.out.add("volume", g.volumeNames.add(name))
 		g.namedVolumes[name] = b.label

@@ -60,11 +60,7 @@ func (s *nomadScope) network(tasks []*node) {
 	}
 	for _, port := range n.blocks("port") {
 		s.addPort(port, port.label, port.get("to"))
-		if port.peek("static") == nil && (port.peek("to") == nil || port.peek("to").text() == "-1") {
-			g.unreferenced = append(g.unreferenced, port.label)
-		}
 	}
-	s.dropReferencedPorts(tasks)
 	s.resolver(b, n, n.block("dns"), "servers", "searches", "options")
 	for _, task := range tasks {
 		s.taskNetwork(b, task)
@@ -106,20 +102,21 @@ func mainTasks(tasks []*node) (n int) {
 	return n
 }
 
-// dropReferencedPorts removes the ports whose variables the tasks mention from the unreferenced ones.
-func (s *nomadScope) dropReferencedPorts(tasks []*node) {
+// unreferencedPorts returns the labels of the group's and the task's dynamic ports that are not mapped,
+// and that no setting passes to the task.
+func (s *nomadScope) unreferencedPorts() (labels []string) {
 	mentioned := map[string]bool{}
-	for _, task := range tasks {
-		task.walk(func(text string) {
-			for _, m := range portVariable.FindAllStringSubmatch(text, -1) {
-				mentioned[envName(m[1])] = true
-			}
-		})
-		for _, entry := range task.peek("config").entries("port_map") {
-			mentioned[envName(entry.name)] = true
+	s.task.walk(func(text string) {
+		for _, m := range portVariable.FindAllStringSubmatch(text, -1) {
+			mentioned[envName(m[1])] = true
+		}
+	})
+	for _, n := range slices.Concat(s.group.node.block("network").blocks("port"), s.task.block("resources").block("network").blocks("port")) {
+		if b := s.group.ports[envName(s.port(n.label))]; b != nil && !b.has("to") && cmp.Or(n.peek("static").text(), "0") == "0" && !mentioned[envName(n.label)] {
+			labels = append(labels, n.label)
 		}
 	}
-	s.group.unreferenced = slices.DeleteFunc(s.group.unreferenced, func(label string) bool { return mentioned[envName(label)] })
+	return labels
 }
 
 var portVariable = regexp.MustCompile(`NOMAD_(?:HOST_|ALLOC_)?(?:PORT|ADDR)_([\w-]+)`)
@@ -224,13 +221,20 @@ func (s *nomadScope) taskNetwork(b *block, task *node) {
 	scope.resolver(b, config, config, "dns_servers", "dns_search_domains", "dns_options")
 	for _, entry := range config.all(scalarNode, "extra_hosts") {
 		name, address, _ := strings.Cut(s.str(entry), ":")
-		if _, err := netip.ParseAddr(address); err != nil {
+		switch _, err := netip.ParseAddr(address); {
+		case err == nil:
+			b.setEntry("extra_hosts", name, address)
+		case nodeAddress.MatchString(address):
+			s.drop(b, entry, "extra_hosts takes only fixed addresses, so %s is not the node's address; replace the name with ${node.address} in env and args, and with {{ $.node.address }} in templates, "+
+				"or constrain the group to one node and add that node's address to extra_hosts", name)
+		default:
 			s.drop(b, entry, "%q is not NAME:IP", entry.text())
-			continue
 		}
-		b.setEntry("extra_hosts", name, address)
 	}
 }
+
+// nodeAddress matches the values that stand for the node's address in extra_hosts.
+var nodeAddress = regexp.MustCompile(`^(` + hostGateway + `|\$\{(attr\.unique\.network\.ip-address|NOMAD_(HOST_)?IP_[\w-]+)\})$`)
 
 // usesPortLabel reports whether a variable, a service or a check of the task refers to a port label.
 func (s *nomadScope) usesPortLabel(label string) bool {

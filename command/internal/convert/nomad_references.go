@@ -197,7 +197,7 @@ func (s *nomadScope) aliasVariables(b *block) {
 			child.walk(func(text string) { collect(nomadReference.ReplaceAllString(text, "")) })
 		}
 	}
-	for _, label := range s.group.unreferenced { // the program itself must read the port
+	for _, label := range s.unreferencedPorts() { // the program itself must read the port
 		names["NOMAD_PORT_"+notInVariable.ReplaceAllString(label, "_")] = true
 	}
 	var unknown []string

@@ -28,11 +28,12 @@ func (s *nomadScope) services(owner *node) {
 		}
 		s.connect(b, n)
 		s.routes(b, n)
-		s.fabioBalancer(b, n)
+		fabioTags := s.fabioTags(b, n)
+		s.fabioBalancer(b, n, fabioTags)
 		if slices.ContainsFunc(n.texts("tags"), func(tag string) bool { return strings.HasPrefix(tag, "caddy") }) {
 			s.balancer.add("Caddy", n, nil, false)
 		}
-		s.withoutBalancer = append(s.withoutBalancer, func() { s.fabioRoutes(b, n); s.unroutedTags(b, n) })
+		s.withoutBalancer = append(s.withoutBalancer, func() { s.fabioRoutes(b, n, fabioTags); s.unroutedTags(b, n) })
 		s.tags(b, n, "tags")
 		s.tags(b, n, "canary_tags")
 		s.entries(b, n, "meta")
@@ -121,7 +122,10 @@ func (s *nomadScope) routes(b *block, n *node) {
 
 // unroutedTags adds a step for the tags of a proxy that have not been translated.
 func (s *nomadScope) unroutedTags(b *block, n *node) {
-	if len(b.listing) == 0 && slices.ContainsFunc(n.texts("tags"), func(tag string) bool { return routingLabel.MatchString(tag) && tag != "traefik.enable=false" }) {
+	fabio := s.fabioIgnores(n) == ""
+	if len(b.listing) == 0 && slices.ContainsFunc(n.texts("tags"), func(tag string) bool {
+		return routingLabel.MatchString(tag) && tag != "traefik.enable=false" && (fabio || !strings.HasPrefix(tag, "urlprefix-"))
+	}) {
 		s.once(Step, b, n, `the proxy cannot read Berth's services; write this service's route into its configuration with a template, and its servers as {{ range tryService %q }}{{ .address }}:{{ .port }}{{ end }}`, b.label)
 	}
 }

@@ -60,6 +60,7 @@ func (s *nomadScope) convertTask() {
 	for _, template := range n.blocks("template") {
 		s.convertTemplate(b, template, written)
 	}
+	s.consulSettings(b)
 	if identity := n.peek("identity"); identity.peek("aud") != nil {
 		identity.used = true
 		id := b.add("identity", "")
@@ -132,6 +133,9 @@ func (s *nomadScope) resources(task *block) {
 	}
 	if cpu != nil && s.opts.MHzPerCore == 0 {
 		s.once(Info, b, cpu, "converted at %d MHz per core; set -mhz-per-core to your nodes' clock rate to reserve less", DefaultMHzPerCore)
+	}
+	for _, name := range []string{"disk", "iops"} {
+		s.omit(Info, b, n.peek(name), "Nomad ignores it too")
 	}
 	b.setText("memory", cmp.Or(mebibytes(n.get("memory")), defaultMemory))
 	config := s.task.block("config")

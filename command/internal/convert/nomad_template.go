@@ -3,6 +3,7 @@ package convert
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -241,17 +242,19 @@ func (t *templateTranslator) lookup(function string, args []string) (string, val
 			return "tryService " + args[0], serviceList
 		}
 	case "nomadVar/1", "nomadVarExists/1":
-		t.remark(Step, "copy the variable's items: berth var put %s KEY=VALUE...", args[0])
-		return map[string]string{"nomadVar": "var ", "nomadVarExists": "tryVar "}[function] + args[0], nomadItems
+		path := t.variablePath(args[0])
+		t.remark(Step, "copy the variable's items: berth var put %s KEY=VALUE...", path)
+		return map[string]string{"nomadVar": "var ", "nomadVarExists": "tryVar "}[function] + path, nomadItems
 	case "secret/1":
 		if strings.Contains(name, "/creds/") || strings.Contains(name, "/sts/") {
 			t.remark(Differs, "Vault generates and rotates %s, but a variable has fixed values", args[0])
 		}
-		t.remark(Step, "the Vault secret %s is now a variable; copy its keys: berth var put %s KEY=VALUE...", args[0], variablePath(args[0]))
-		return "var " + variablePath(args[0]), vaultSecret
+		path := t.variablePath(args[0])
+		t.remark(Step, "the Vault secret %s is now a variable; copy its keys: berth var put %s KEY=VALUE...", args[0], path)
+		return "var " + path, vaultSecret
 	case "key/1", "keyExists/1", "keyOrDefault/2":
-		t.remark(Step, "the Consul key %s is now a variable; copy it: berth var put %s value=VALUE", args[0], variablePath(args[0]))
-		path := variablePath(args[0])
+		path := t.variablePath(args[0])
+		t.remark(Step, "the Consul key %s is now a variable; copy it: berth var put %s value=VALUE", args[0], path)
 		switch function {
 		case "key":
 			return fmt.Sprintf("(var %s).value", path), unknownValue
@@ -264,12 +267,20 @@ func (t *templateTranslator) lookup(function string, args []string) (string, val
 	return "", unknownValue
 }
 
-// variablePath removes the leading slash that Vault and Consul allow in a quoted path.
-func variablePath(arg string) string {
-	if rest, ok := strings.CutPrefix(arg, `"/`); ok {
-		return `"` + rest
+var validPath = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)*$`)
+
+const maxPath = 128
+
+// variablePath removes the spaces and slashes around a quoted path, and reports a path that is still invalid.
+func (t *templateTranslator) variablePath(arg string) string {
+	if arg[0] != '"' && arg[0] != '`' {
+		return arg
 	}
-	return arg
+	path := strings.Trim(arg[1:len(arg)-1], " \t/")
+	if known := variableMark.ReplaceAllString(path, "x"); !validPath.MatchString(known) || len(known) > maxPath {
+		t.remark(Differs, `"%s" is not a valid variable path, so the template cannot be rendered; in the template and in berth var put, use at most %d letters, digits, "-", "_", "." and "/"`, path, maxPath)
+	}
+	return arg[:1] + path + arg[:1]
 }
 
 // env translates env "name". NOMAD_ variables keep their names, because the task's env defines them.

@@ -18,6 +18,7 @@ var templateCases = map[string]string{
 	`{{ key "a" }} {{ keyOrDefault "b" "}}" }}.`:                                    `{{ (var "a").value }} {{ or (index (tryVar "b") "value") "}}" }}.`,
 	`{{ if true }}a{{ else if keyExists "a" }}b{{ end }}`:                           `{{ if true }}a{{ else if tryVar "a" }}b{{ end }}`,
 	`{{ with nomadVar "a" }}{{ range .Tuples }}{{ .K }}={{ .V }}{{ end }}{{ end }}`: `{{ with var "a" }}{{ range $tupleKey, $tupleValue := . }}{{ $tupleKey }}={{ $tupleValue }}{{ end }}{{ end }}`,
+	`{{ nomadVar " /a/b " }} {{ secret "c/ " }}`:                                    `{{ var "a/b" }} {{ var "c" }}`,
 	`{{ range $k, $v := nomadVar "a" }}{{ $v.Value }}{{ end }}`:                     `{{ range $k, $v := var "a" }}{{ $v }}{{ end }}`,
 	`{{ env "NOMAD_ALLOC_INDEX" | parseInt | subtract 1 }}`:                         `{{ $.alloc.index | add (sub 0 1) }}`,
 

@@ -39,7 +39,14 @@ func TestNoteKinds(t *testing.T) {
 	csi := func(settings string) string {
 		return dockerJob("volume \"data\" {\ntype = \"csi\"\nsource = \"data\"\n"+settings+"\n}", "", "redis:7", "")
 	}
-	const none Kind = ""
+	template := func(data string) string {
+		return dockerJob("", fmt.Sprintf("template {\ndestination = \"local/c\"\ndata = %q\n}", data), "redis:7", "")
+	}
+	pair := func(a, b string) string { return service("image: redis, "+a) + "  b: {" + b + "}" }
+	const (
+		none   Kind = ""
+		consul      = "Consul's API"
+	)
 	for _, c := range []struct {
 		src, text string
 		kind      Kind
@@ -50,6 +57,32 @@ func TestNoteKinds(t *testing.T) {
 		{csi(`access_mode = "multi-node-multi-writer"`), "mount its filesystem on each node", Step},
 		{dockerJob("", "", "redis:7", `args = ["${NOMAD_ALLOC_DIR}/logs/a.stdout.0"]`), "${BERTH_ALLOC_ID}/logs", Step},
 		{dockerJob("", "", "traefik:v3", ""), "providers.file.directory", Step},
+		{template("formation.backend = rabbit_peer_discovery_consul"), consul, Differs},
+		{template("formation.consul.host = h"), consul, Differs},
+		{template("storage \"consul\" {}"), consul, Differs},
+		{template("ring:\n  store: consul\n"), consul, Differs},
+		{template("consul:\n  host: h\n"), consul, Differs},
+		{dockerJob("", `env { PATRONI_CONSUL_HOST = "h" }`, "redis:7", ""), consul, Differs},
+		{dockerJob("", "", "redis:7", `args = ["-consul-addr", "h"]`), consul, Differs},
+		{dockerJob("", "", "redis:7", `args = ["consul://h"]`), consul, Differs},
+		{template("# store: consul\nstore: db.service.consul\njob_name: consul\n{{ key \"consul/host\" }}"), consul, none},
+		{template(`{{ nomadVar " a/b " }}`), `var put "a/b" `, Step},
+		{template(`{{ nomadVar " a/b " }}`), "valid variable path", none},
+		{template(`{{ nomadVar "a/b@prod" }}`), "valid variable path", Differs},
+		{template(`{{ key "a b" }}`), "valid variable path", Differs},
+		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${attr.unique.network.ip-address}"]`), "replace the name with ${node.address}", Differs},
+		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${meta.db}"]`), "not NAME:IP", Differs},
+		{dockerJob("", "resources { disk = 10 }", "redis:7", ""), "Nomad ignores it", Info},
+		{pair("hostname: a.test", "image: redis"), "cannot resolve a.test", Step},
+		{pair(`hostname: a.test, command: "https://a.test/"`, "image: redis"), "a.test does not resolve", none},
+		{pair("hostname: a.test", "image: redis, environment: {HOST: a.test}"), "a.test does not resolve", Differs},
+		{service("image: redis, hostname: a.test"), "a.test", none},
+		{pair(`ports: ["80-82:80-82"]`, `image: redis, ports: ["127.0.0.1:81:80"]`), "a and b both publish", Differs},
+		{pair(`ports: ["53:53"]`, `image: redis, ports: ["53:53/udp"]`), "both publish", none},
+		{pair(`ports: ["127.0.0.2:80:80"]`, `image: redis, ports: ["127.0.0.1:80:80"]`), "both publish", none},
+		{pair(`command: "tcp://b:2375"`, `image: "docker:27-dind"`), "Docker's API", none},
+		{pair(`command: "tcp://d:2376"`, `image: "docker:dind", networks: {default: {aliases: [d]}}`), "Docker's API", none},
+		{pair(`command: "tcp://b:2375,tcp://c:2375"`, `image: "docker:dind"`), "Docker's API at tcp://c", Differs},
 		{csi("per_alloc = true"), "per_instance", Step},
 		{mount("/run/containerd/containerd.sock"), "namespace berth", Differs},
 		{mount("/run/k3s/containerd"), "namespace berth", Differs},

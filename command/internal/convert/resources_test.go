@@ -42,10 +42,12 @@ func applied(t *testing.T, src, tag string) string {
 	return strings.Join(strings.Fields(text), " ")
 }
 
+const tcpCheck = "check { type = \"tcp\" }\n"
+
 func taggedJob(tags ...string) string {
 	list := &block{}
 	list.setList("tags", tags)
-	return dockerJob("network {\nport \"p\" { to = 80 }\n}\nservice {\nname = \"w\"\nport = \"p\"\n"+string(list.format())+"}", "", "redis:7", `ports = ["p"]`)
+	return dockerJob("network {\nport \"p\" { to = 80 }\n}\nservice {\nname = \"w\"\nport = \"p\"\n"+tcpCheck+string(list.format())+"}", "", "redis:7", `ports = ["p"]`)
 }
 
 func project(settings string) string {
