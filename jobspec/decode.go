@@ -170,7 +170,8 @@ func (d *decoder) scalar(f *schema.Field, n *tree.Node, member *tree.Member, pat
 		d.fail(n.Pos, path, hint, "%s %v", member.Name, err)
 		return
 	}
-	if f.Default.IsValid() && !f.Desc.HasPresence() && isZero(v) && !f.List {
+	// A stored container task has an empty kill_signal, and its JSON must remain a valid spec.
+	if f.Default.IsValid() && !f.Desc.HasPresence() && isZero(v) && !f.List && f.Desc.FullName() != "berth.v1.Task.kill_signal" {
 		d.fail(n.Pos, path, "omit it to use the default, "+f.Options.GetDefault(), "%s cannot be %s", member.Name, zeroText(n))
 		return
 	}
