@@ -26,7 +26,7 @@ func (a *app) sections() []section {
 		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand())},
 		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.serviceCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
-		{"Capacity and scheduling", list(node.Commands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
+		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), a.configCommands(), a.doctorCommand(),
 			operator.Commands(a.App), operator.SystemCommands(a.App), operator.EventsCommand(a.App))},

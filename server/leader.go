@@ -63,6 +63,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"northbound":          untilCancelled(l.runNorthbound),
 		"load-balancers":      untilCancelled(l.runBalancers),
 		"machines":            untilCancelled(s.api.RunMachines),
+		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"telemetry":           untilCancelled(s.telemetry.Lead),

@@ -31,6 +31,7 @@ func init() {
 		MetricsSource,
 		Network,
 		OVN,
+		Remediation,
 		Router,
 		SecurityGroup,
 		StoragePool,

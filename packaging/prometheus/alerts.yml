@@ -139,6 +139,27 @@ groups:
         annotations:
           summary: '{{ $value }} load balancers are not ready. Run berth get load_balancer -A.'
 
+      - alert: BerthIncidentNeedsOperator
+        expr: berth_incidents{state=~"stalled|quarantined"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} incidents are {{ $labels.state }}. Run berth incident list.'
+
+      - alert: BerthIncidentOpen
+        expr: berth_incidents{state="open"} > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} faulty nodes are not being repaired. Run berth incident list.'
+
+      - alert: BerthRemediationPaused
+        expr: berth_remediation_paused == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Remediation {{ $labels.policy }} is paused. Run berth incident list.
+
       - alert: BerthCertificateProblem
         expr: berth_certificate_problem == 1
         for: 1h

@@ -123,6 +123,7 @@ type API struct {
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
 	incidents  *repair.Records
+	repairs    *repair.Controller
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
 	exportKeys func() []byte
@@ -174,7 +175,7 @@ func New(c Config) (*API, error) {
 	}
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	a.initAutoscaler(c.Telemetry)
-	a.incidents = &repair.Records{Ops: a.NodeOps()}
+	a.initRepairs()
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}

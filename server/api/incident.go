@@ -17,6 +17,15 @@ type incidentService struct {
 	a *API
 }
 
+func (a *API) initRepairs() {
+	a.incidents = &repair.Records{Ops: a.NodeOps()}
+	a.repairs = &repair.Controller{Records: a.incidents, Machines: a.metal, Decrypt: a.keyring.Decrypt, Log: a.logger}
+	a.registry.MustRegister(a.repairs)
+}
+
+// RunRepairs records incidents and repairs nodes until ctx is cancelled. Only the leader calls it.
+func (a *API) RunRepairs(ctx context.Context) { a.repairs.Run(ctx) }
+
 var incidentTopics = []state.Topic{{Table: state.TableResources}}
 
 func (s incidentService) ListIncidents(ctx context.Context, q *berthv1.ListIncidentsRequest) (*berthv1.ListIncidentsResponse, error) {

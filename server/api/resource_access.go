@@ -66,7 +66,11 @@ func onResource(write bool) rule {
 // authorizeSpec checks the capabilities that the content of a spec requires.
 func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.ResourceRef, spec *structpb.Struct) error {
 	for _, need := range kind.Requires(spec) {
-		if c := acl.Named(need.Capability); !permissionsOf(ctx).Allows(c, ref.GetNamespace()) {
+		if c := acl.Named(need.Capability); kind.About().Scope == resource.Cluster {
+			if !permissionsOf(ctx).Holds(c, "") {
+				return callFrom(ctx).errDenied(need.Field, c, "")
+			}
+		} else if !permissionsOf(ctx).Allows(c, ref.GetNamespace()) {
 			return callFrom(ctx).require(c, ref.GetNamespace(), need.Field)
 		}
 	}

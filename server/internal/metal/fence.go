@@ -128,6 +128,8 @@ func (c *change) fence(h *hosts) {
 	switch {
 	case halted(m):
 		m.FenceBlocked = "the machine " + unavailable(m)
+	case host.GetHold().Counts() && host.GetDrain().GetDoneTime() != nil: // it is rebooting, and runs nothing
+		m.FenceBlocked = "the host was drained by " + host.GetHold().GetOwner()
 	case h.claims[host.GetName()] > 1: // powering off the wrong machine would release allocations that are still running
 		m.FenceBlocked = "several machines name host " + host.GetName()
 	case h.lost > 1 && h.lost*100 > len(h.byName)*int(p.GetMaxLostPercent()):

@@ -1,0 +1,179 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// IncidentCommands returns `berth incident`.
+func IncidentCommands(core *cli.App) *cobra.Command {
+	a := &app{core}
+	return a.Group("incident", "Inspect and close the incidents of faulty nodes",
+		"An incident records a node's faults, their evidence and the repair steps. A remediation resource selects the steps; without one, Berth only records.",
+		a.incidentList(),
+		a.incidentView("status ID", "Show an incident's timeline", "Times are in UTC.", a.printIncident),
+		a.incidentView("logs ID", "Show an incident's evidence", "Prints the kernel messages, measurements and script output of each fault.", a.printEvidence),
+		a.incidentClose())
+}
+
+func (a *app) incidentList() *cobra.Command {
+	var o cli.Output
+	var all bool
+	q := &berthv1.ListIncidentsRequest{}
+	cmd := a.Leaf("list", "List incidents, newest first", "DURATION is the time to recover of a resolved incident.", func(ctx context.Context, _ []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		q.Active = !all
+		resp, err := c.Incidents.ListIncidents(ctx, q)
+		if err != nil {
+			return err
+		}
+		return cli.ShowList(a.App, &o, resp.GetIncidents(), func() error { return a.printIncidents(resp.GetIncidents(), all) })
+	})
+	cmd.Flags().BoolVar(&all, "all", false, "include resolved and closed incidents")
+	cmd.Flags().StringVar(&q.Node, "node", "", "only incidents of the node with this `name`")
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) printIncidents(incidents []*berthv1.Incident, all bool) error {
+	if len(incidents) == 0 && !all {
+		a.Printf("No active incidents. List past ones with: berth incident list -all\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 10}, ui.Column{Title: "STATE"}, ui.Column{Title: "CONDITIONS", Shrink: 16},
+		ui.Column{Title: "LAST STEP", Drop: 1}, ui.Column{Title: "DETECTED", Drop: 2}, ui.Column{Title: "DURATION"})
+	now := time.Now()
+	for _, in := range incidents {
+		var types []string
+		for _, f := range in.GetFaults() {
+			types = append(types, f.GetCondition().GetType())
+		}
+		step, until := "-", now
+		for _, s := range in.GetSteps() {
+			step = s.GetStep().GetAction()
+		}
+		if in.Ended() {
+			until = in.GetEndTime().AsTime()
+		}
+		t.Add(strconv.Itoa(int(in.GetId())), in.GetNodeName(), ui.Status(in.GetState().String()), strings.Join(types, ","), step,
+			ui.Ago(in.GetDetectTime(), now), until.Sub(in.GetDetectTime().AsTime()).Round(time.Second).String())
+	}
+	return a.Table(t)
+}
+
+func incidentID(text string) (uint32, error) {
+	id, err := strconv.ParseUint(text, 10, 32)
+	if err != nil {
+		return 0, problem.New(problem.Invalid, "", "invalid incident ID %.80q", text).WithRemedy("use a number from berth incident list")
+	}
+	return uint32(id), nil
+}
+
+func (a *app) incidentView(use, short, long string, show func(*berthv1.Incident)) *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
+		id, err := incidentID(args[0])
+		if err != nil {
+			return err
+		}
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		in, err := c.Incidents.GetIncident(ctx, &berthv1.GetIncidentRequest{Id: id})
+		if err != nil {
+			return err
+		}
+		return a.Show(&o, in, func() error { show(in); return nil })
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) printIncident(in *berthv1.Incident) {
+	for _, f := range in.GetFaults() {
+		a.Printf("%s  %s\n", in.GetNodeName(), ui.OneLine(cmp.Or(f.GetCondition().GetMessage(), f.GetCondition().GetType())))
+	}
+	line := func(event string, at time.Time, message string) {
+		a.Printf("  %-11s %s   %s\n", event, at.Format(time.TimeOnly), ui.OneLine(message))
+	}
+	for _, e := range in.GetTimeline() {
+		line(e.GetType(), e.GetTime().AsTime(), e.GetMessage())
+	}
+	for _, s := range in.GetSteps() {
+		if s.GetFinishTime() == nil && !in.Ended() {
+			line("running", s.GetStartTime().AsTime(), strings.TrimSuffix(s.GetStep().GetAction()+": "+s.GetError(), ": "))
+		}
+	}
+	switch in.GetState() {
+	case berthv1.Incident_resolved:
+		a.Printf("Detected on %s. Recovered in %s.\n", in.GetDetectTime().AsTime().Format(time.DateOnly), in.GetTimeToRecover().AsDuration().Round(time.Second))
+	case berthv1.Incident_stalled, berthv1.Incident_quarantined:
+		a.Printf("Evidence: berth incident logs %d\nReturn the node to service: berth incident close %[1]d\n", in.GetId())
+	default:
+		if in.GetReason() != "" {
+			a.Printf("No step starts: %s.\n", ui.OneLine(in.GetReason()))
+		}
+	}
+}
+
+func (a *app) printEvidence(in *berthv1.Incident) {
+	section := func(title string, lines []string) {
+		a.Printf("%s\n", ui.OneLine(title))
+		for _, line := range lines {
+			a.Printf("  %s\n", ui.OneLine(line))
+		}
+	}
+	for _, f := range in.GetFaults() {
+		c := f.GetCondition()
+		section(f.GetStartTime().AsTime().Format(time.RFC3339)+" "+c.GetType()+": "+c.GetMessage(), c.GetEvidence())
+	}
+	for _, crash := range in.GetCrashes() {
+		section(crash.GetTime().AsTime().Format(time.RFC3339)+" kernel crash: "+crash.GetTitle()+" ("+crash.GetPath()+")", crash.GetSummary())
+	}
+}
+
+func (a *app) incidentClose() *cobra.Command {
+	var o cli.Output
+	q := &berthv1.CloseIncidentRequest{}
+	cmd := a.Leaf("close ID", "Close an incident and return its node to service",
+		"Stops the remediation and cancels its drain. An operator's drain stays, and so does the taint of a condition that is still present.",
+		func(ctx context.Context, args []string) (err error) {
+			if q.Id, err = incidentID(args[0]); err != nil {
+				return err
+			}
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			in, err := c.Incidents.CloseIncident(ctx, q)
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, in, func() error {
+				a.Printf("Incident %d of %s is %s.\n", in.GetId(), in.GetNodeName(), in.GetState())
+				for _, f := range in.GetFaults() {
+					if f.GetClearTime() == nil {
+						a.Printf("The condition %s has not cleared.\n", f.GetCondition().GetType())
+					}
+				}
+				return nil
+			})
+		})
+	cmd.Flags().StringVar(&q.Note, "note", "", "`text` to record in the timeline")
+	o.Register(cmd)
+	return cmd
+}
