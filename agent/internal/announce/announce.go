@@ -2,8 +2,9 @@
 // announces them by ARP or NDP.
 //
 // An address is recorded on disk before it is added, is restored if another program removes it, and
-// outlives the agent. Without a server, the stored choice may be outdated, so the node keeps an
-// address only while no other host answers for it.
+// outlives the agent. One that cannot be recorded expires unless the agent renews it. Without a
+// server, the stored choice may be outdated, so the node keeps an address only while no other host
+// answers for it.
 //
 // The agent runs Controller.
 package announce
@@ -49,9 +50,13 @@ type Config struct {
 // Announcer holds the node's addresses. It is safe for concurrent use.
 type Announcer struct {
 	cfg Config
-	// hostMu serializes changes to the host, and guards stopped.
+	// hostMu serializes changes to the host, and guards stopped, exempted and unsaved.
 	hostMu  sync.Mutex
 	stopped bool
+	// exempted is when each address's exemption from port mappings was last checked.
+	exempted map[controller.Key]time.Time
+	// unsaved holds the records that could not be written to disk.
+	unsaved map[controller.Key]bool
 
 	mu        sync.Mutex
 	records   map[controller.Key]record
@@ -71,7 +76,10 @@ type state struct {
 
 // New loads the records of an earlier agent, and changes nothing.
 func New(cfg Config) *Announcer {
-	return &Announcer{cfg: cfg, records: loadRecords(cfg.Dir, cfg.Log), states: map[controller.Key]state{}}
+	return &Announcer{
+		cfg: cfg, records: loadRecords(cfg.Dir, cfg.Log), states: map[controller.Key]state{},
+		exempted: map[controller.Key]time.Time{}, unsaved: map[controller.Key]bool{},
+	}
 }
 
 // Controller returns the controller of the node's load balancers.

@@ -22,6 +22,9 @@ import (
 	"github.com/berthd/berth/internal/controller"
 )
 
+// unsavedLifetime is the lifetime in seconds of an address that the next agent would not know about.
+const unsavedLifetime = 30
+
 // record describes the changes to the host for one load balancer.
 type record struct {
 	Address   netip.Addr `json:"address"`
@@ -83,13 +86,24 @@ func (a *Announcer) ensure(key controller.Key, r record) (added bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("interface %s: %w", r.Interface, err)
 	}
+	wasUnsaved := a.unsaved[key]
 	if a.records[key] != r { // only holders of hostMu write records
 		if err := a.replace(key, r); err != nil {
 			return false, err
 		}
+	} else if wasUnsaved {
+		a.save(key, r)
+	}
+	a.exempt(key, r.Address)
+	addr := r.addr()
+	if a.unsaved[key] {
+		addr.ValidLft = unsavedLifetime
 	}
 	// The forwarding rules come first, or the kernel would reset the previous holder's connections.
-	if err := netlink.AddrAdd(link, r.addr()); errors.Is(err, unix.EEXIST) {
+	if err := netlink.AddrAdd(link, addr); errors.Is(err, unix.EEXIST) {
+		if wasUnsaved || a.unsaved[key] {
+			return false, netlink.AddrReplace(link, addr)
+		}
 		return false, nil
 	} else if err != nil {
 		return false, fmt.Errorf("cannot add the address to %s: %w", r.Interface, err)
@@ -105,11 +119,7 @@ func (a *Announcer) replace(key controller.Key, r record) error {
 	} else if err := a.undo(key); err != nil {
 		return err
 	}
-	data, _ := json.Marshal(r)
-	// A reboot removes the address, so the record only has to survive a crash of the agent.
-	if err := errors.Join(os.MkdirAll(a.cfg.Dir, 0o700), atomicfile.Write(a.path(key), data, 0o600, atomicfile.NoSync)); err != nil {
-		return fmt.Errorf("cannot record the address: %w", err)
-	}
+	a.save(key, r)
 	a.mu.Lock()
 	a.records[key] = r
 	a.mu.Unlock()
@@ -117,6 +127,19 @@ func (a *Announcer) replace(key controller.Key, r record) error {
 		a.cfg.Log.Warn("cannot forward connections to the previous holder of a load balancer's address; they are reset", "address", r.Address, "error", err)
 	}
 	return nil
+}
+
+// save writes a record to disk. A failure, such as a full disk, must not prevent a failover.
+func (a *Announcer) save(key controller.Key, r record) {
+	data, _ := json.Marshal(r)
+	// A reboot removes the address, so the record only has to survive a crash of the agent.
+	err := errors.Join(os.MkdirAll(a.cfg.Dir, 0o700), atomicfile.Write(a.path(key), data, 0o600, atomicfile.NoSync))
+	if err == nil {
+		delete(a.unsaved, key)
+	} else if !a.unsaved[key] {
+		a.unsaved[key] = true
+		a.cfg.Log.Warn("cannot record a load balancer's address; it expires if the agent stops", "address", r.Address, "error", err)
+	}
 }
 
 func (a *Announcer) release(key controller.Key) error {
@@ -143,9 +166,13 @@ func (a *Announcer) undo(key controller.Key) error {
 		return fmt.Errorf("cannot remove %s from %s: %w", r.Address, r.Interface, err)
 	}
 	a.stopForwarding(r)
+	if delete(a.exempted, key); !reassigned {
+		deleteExemption(r.Address)
+	}
 	if err := os.Remove(a.path(key)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+	delete(a.unsaved, key)
 	a.mu.Lock()
 	delete(a.records, key)
 	a.mu.Unlock()
@@ -173,9 +200,7 @@ func (r record) eachRule(do func(t *iptables.IPTables, position int, rule []stri
 	if !r.Previous.IsValid() {
 		return nil
 	}
-	const lockSeconds = 2
-	family := map[bool]iptables.Protocol{true: iptables.ProtocolIPv4, false: iptables.ProtocolIPv6}[r.Address.Is4()]
-	t, err := iptables.New(iptables.IPFamily(family), iptables.Timeout(lockSeconds))
+	t, err := firewallOf(r.Address)
 	if err != nil {
 		return err
 	}
