@@ -184,6 +184,8 @@ func (r *renderer) accessLog(l *berthv1.Listener) {
 	fields := `"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","listener":"` + r.value(r.name(strings.Trim(l.GetName(), "()"))) +
 		`","client":"%ci","host":"%[var(txn.host),bytes(0,128),json(ascii)]"`
 	if isHTTP(l) {
+		// Routing cuts the host at its first colon, which may be part of an IPv6 address.
+		r.line("http-request set-var(txn.host) 'req.fhdr(host),regsub(:[0-9]*$,)' if { var(txn.host) -m beg [ }")
 		r.line("http-request set-var(txn.path) path,bytes(0,400)")
 		fields += `,"method":"%[capture.req.method,bytes(0,16),json(ascii)]","path":"%[var(txn.path),json(ascii)]","status":%ST,"duration_ms":%Ta`
 	} else {

@@ -107,9 +107,11 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 		r.line("retry-on conn-failure empty-response")
 		r.line("http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }")
 	}
-	r.line("http-request del-header x-forwarded- -m beg")
-	r.line("http-request del-header forwarded")
-	r.line("http-request del-header x-real-ip")
+	// CGI and WSGI servers read an underscore in a name as a hyphen.
+	r.line("http-request del-header '^(x[-_](forwarded[-_].*|real[-_]ip)|forwarded)$' -m reg")
+	// An instance that is a proxy would remove the headers that Connection names, including those set below.
+	r.line("http-request set-header connection upgrade if { req.hdr(connection) -i upgrade }")
+	r.line("http-request del-header connection unless { req.hdr(connection) -i upgrade }")
 	r.line("http-request add-header x-forwarded-proto %s", scheme(l))
 	r.line("http-request add-header x-forwarded-for %%[src]")
 	rewrite := route.GetRewrite()
@@ -163,6 +165,9 @@ func (r *renderer) replacePrefix(route *berthv1.Route, replacement string) {
 
 func (r *renderer) redirect(l *berthv1.Listener, route *berthv1.Route) {
 	to := route.GetRedirect()
+	if to.GetHost() == "" {
+		r.line(`http-request return status 400 content-type text/plain string "The request has no Host header.\n" unless { req.fhdr(host) -m len gt 0 }`)
+	}
 	r.replacePrefix(route, to.GetPath())
 	r.line("http-request set-var(txn.name) 'req.fhdr(host),regsub(:[0-9]*$,)'")
 	host, port, target := cmp.Or(r.value(to.GetHost()), "%[var(txn.name)]"), "", cmp.Or(to.GetScheme(), scheme(l))

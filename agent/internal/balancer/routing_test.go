@@ -82,6 +82,13 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	if strings.Contains(got.body, "192.0.2.1") || fmt.Sprint(got.Header["X-Forwarded-For"], got.Header["X-Forwarded-Proto"]) != "[127.0.0.1] [http]" {
 		t.Errorf("the client's own forwarding headers: %+v", got.Header)
 	}
+	got = l.get("/", "X_Forwarded_For", "192.0.2.1", "X-Forwarded_Host", "192.0.2.1", "X_Real_IP", "192.0.2.1", "Connection", "X-Forwarded-For", "X_Other", "1")
+	if strings.Contains(got.body, "192.0.2.1") || got.Header.Get("Connection") != "" || got.Header.Get("X_other") != "1" {
+		t.Errorf("headers that could replace or remove the forwarding headers: %+v", got.Header)
+	}
+	if got := exchange(t, l.dial(8080), "GET /old HTTP/1.0\r\n\r\n"); !strings.Contains(got, " 400 ") {
+		t.Errorf("a redirect without a host: %s", got)
+	}
 }
 
 func TestWeights(t *testing.T) {
@@ -199,4 +206,9 @@ func TestAccessLog(t *testing.T) {
 		!strings.HasPrefix(fmt.Sprint(entries["raw"]["instance"]), "web-") {
 		t.Errorf("log:\n%s", strings.Join(lines, "\n"))
 	}
+	l.get("/", "Host", "[2001:db8::1]:8080")
+	l.eventually("an IPv6 host is logged", func() bool {
+		b, _ := os.ReadFile(l.output)
+		return strings.Contains(string(b), `"host":"[2001:db8::1]"`)
+	})
 }
