@@ -22,8 +22,13 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/haproxy"
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// portTimeout is how long a starting replica waits for a port before it fails and is rescheduled. It
+// exceeds the time that a stopping replica keeps its ports.
+const portTimeout = 25 * time.Second
 
 // Config connects a Manager to the agent.
 type Config struct {
@@ -41,6 +46,7 @@ type Manager struct {
 	cfg            Config
 	metrics        *metrics
 	reportInterval time.Duration
+	portTimeout    time.Duration
 
 	mu       sync.Mutex
 	replicas map[string]*replica // by allocation
@@ -56,7 +62,7 @@ type probe struct {
 
 // New returns a manager without replicas.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, metrics: newMetrics(), reportInterval: reportInterval, replicas: map[string]*replica{}}
+	return &Manager{cfg: cfg, metrics: newMetrics(), reportInterval: reportInterval, portTimeout: portTimeout, replicas: map[string]*replica{}}
 }
 
 // Attributes returns the node attributes that describe HAProxy, or nil if it cannot run replicas.
@@ -111,7 +117,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 	if err != nil {
 		return hook.Result{}, hook.Transient(err)
 	}
-	for reported := ""; ; {
+	for reported, began := "", time.Now(); ; {
 		select {
 		case <-r.prepared:
 			return hook.Result{Mounts: []drivers.Mount{{Source: program, Destination: haproxy.ProgramPath, ReadOnly: true}}}, nil
@@ -119,9 +125,17 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 			return hook.Result{}, ctx.Err()
 		case <-time.After(time.Second):
 		}
-		if o := r.outcome.Load(); o != nil && o.problem != "" && o.problem != reported {
+		o := r.outcome.Load()
+		if o == nil || o.problem == "" {
+			continue
+		}
+		if o.problem != reported {
 			reported = o.problem
 			t.Progress(haproxy.EventRejected, reported)
+		}
+		if o.portInUse && time.Since(began) > m.portTimeout {
+			signal(r.stop)
+			return hook.Result{}, problem.New(problem.Unsupported, "", "%s", o.problem).WithRemedy("stop that program, or use another port")
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/berthd/berth/internal/testkit/suite"
+	"github.com/berthd/berth/problem"
 )
 
 // load sends requests without retries until stop is called, which returns how many succeeded.
@@ -205,5 +206,21 @@ func TestStopFinishesRequests(t *testing.T) {
 	close(web.release)
 	if resp, body, err := idle.get(); err != nil || resp.StatusCode != http.StatusOK || (<-slow).Instance != "web" {
 		t.Errorf("requests to a stopping replica: %q, %v", body, err)
+	}
+}
+
+func TestReplicaFailsOnNodeWhosePortIsInUse(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	squatter, err := net.Listen("tcp", l.at(8080))
+	check(t, err)
+	defer squatter.Close()
+	l.serve("web")
+	l.routes(`{'service': 'web'}`)
+	task := l.startAgent()
+	l.m.portTimeout = 0
+	// The runner does not retry this code on the same node.
+	if _, err := l.m.Setup(t.Context(), task); !problem.Is(err, problem.Unsupported) || !strings.Contains(err.Error(), "listens on "+l.at(8080)) {
+		t.Errorf("Setup: %v", err)
 	}
 }

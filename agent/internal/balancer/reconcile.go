@@ -24,6 +24,8 @@ const (
 	waitGrace = 3 * time.Second
 )
 
+var errPortInUse = errors.New("another program on the node listens")
+
 // rejection is why the desired configuration is not in use.
 type rejection struct {
 	configID string // empty if none was rendered
@@ -62,7 +64,7 @@ func (r *replica) reconcile(ctx context.Context) error {
 		r.rejected = rejection{config.ID, err, time.Now()}
 	}
 	if !errors.Is(r.rejected.err, errWaiting) || time.Since(r.rejected.since) > waitGrace {
-		r.setOutcome(outcome{problem: r.rejected.err.Error()})
+		r.setOutcome(outcome{problem: r.rejected.err.Error(), portInUse: errors.Is(r.rejected.err, errPortInUse)})
 	}
 	if r.accepted == nil {
 		return nil
@@ -92,7 +94,7 @@ func (r *replica) check(ctx context.Context, in *haproxy.Input, config *haproxy.
 	// A failed bind would pause the running worker's listeners for seconds.
 	for _, address := range in.Binds {
 		if in.Network == "" && (r.accepted == nil || !slices.Contains(r.accepted.Binds, address)) && inUse(address) {
-			return fmt.Errorf("another program on the node listens on %s", address)
+			return fmt.Errorf("%w on %s", errPortInUse, address)
 		}
 	}
 	if err := r.write(candidateFile, config); err != nil {

@@ -35,6 +35,8 @@ type outcome struct {
 	configID string
 	// problem is why the desired configuration is not in use.
 	problem string
+	// portInUse is set if the problem is a conflict that another node may not have.
+	portInUse bool
 }
 
 // replica controls one HAProxy.

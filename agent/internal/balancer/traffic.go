@@ -30,6 +30,8 @@ type serviceTraffic struct {
 	// arrived counts a held request when it is held. Its release subtracts it, and an instance adds it again.
 	arrived      int64
 	active, held uint64
+	// carried reports whether arrived started the period below zero.
+	carried bool
 	// needsInstance reports whether a request was held or went to a standby instance.
 	needsInstance bool
 	lastUrgent    time.Time
@@ -179,7 +181,11 @@ func (r *replica) report() {
 		if s.urgent() {
 			s.lastUrgent = now
 		}
-		s.arrived, s.needsInstance = 0, false
+		// A released request may reach its instance only after this sample.
+		if s.carried = s.arrived < 0 && !s.carried; !s.carried {
+			s.arrived = 0
+		}
+		s.needsInstance = false
 		clear(s.instances)
 	}
 	if r.since = now; len(routed) > 0 {
