@@ -64,7 +64,8 @@ func (c *incident) advance() {
 // findNode returns the incident's node. A reinstalled host joins as a new node with the same name.
 func (c *incident) findNode() *berthv1.Node {
 	n, successor := c.byID[c.in.GetNodeId()], c.byName[c.in.GetNodeName()]
-	if (n == nil || silent(n)) && successor != nil && !silent(successor) && c.running().GetStep().GetAction() == reinstall {
+	reinstalled := slices.ContainsFunc(c.in.GetSteps(), func(s *berthv1.IncidentStep) bool { return s.GetStep().GetAction() == reinstall })
+	if (n == nil || silent(n)) && successor != nil && !silent(successor) && reinstalled {
 		c.in.NodeId = successor.GetId()
 		return successor
 	}

@@ -151,7 +151,7 @@ func TestRandomFaults(t *testing.T) {
 					case 7:
 						f.hosts[i].hangs, f.hosts[i].busy = rng.IntN(2) == 0, rng.IntN(4) == 0
 					case 8:
-						if i < 3 {
+						if i < 3 && f.node(f.hosts[i]) != nil { // a host that is being reinstalled has no node
 							cordoned[f.hosts[i].id] = true
 							f.change(f.hosts[i], &berthv1.NodesChanged{Eligibility: berthv1.Node_ineligible.Enum()})
 						}
