@@ -107,8 +107,8 @@ func (a *app) printSizing(s *berthv1.JobStatus) {
 		a.printDecision(d)
 	}
 	for _, r := range s.GetRecommendations() {
-		a.Printf("%s used up to %s of %s CPU and %s of %s memory per instance over %s", r.GetGroup(),
-			ui.Millicores(r.GetUsedCpuMilli()), ui.Millicores(r.GetRequestedCpuMilli()), ui.MiB(r.GetUsedMemoryMib()), ui.MiB(r.GetRequestedMemoryMib()),
+		a.Printf("%s used up to %dm of %dm CPU and %s of %s memory per instance over %s", r.GetGroup(),
+			r.GetUsedCpuMilli(), r.GetRequestedCpuMilli(), ui.MiB(r.GetUsedMemoryMib()), ui.MiB(r.GetRequestedMemoryMib()),
 			ui.Age(r.GetPeriod().AsDuration()))
 		var sizes []string
 		if r.GetCpuMilli() > 0 {
