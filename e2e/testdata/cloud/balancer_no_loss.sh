@@ -32,12 +32,12 @@ load_balancer "www" {
 }
 END
 }
-# site VERSION prints the job.
+# site VERSION [SCALING] prints the job.
 site() {
 	cat <<END
 job "site" {
   group "web" {
-    count = 4
+    ${2:-count = 4}
     network {
       port "http" {}
     }
@@ -73,9 +73,9 @@ leader() { berth operator raft list -t '{{range .peers}}{{if .leader}}{{.name}}{
 # nodes_of JOB prints the node of each of the job's running allocations.
 nodes_of() { berth alloc status -filter "job == \"$1\" and status == \"running\"" -t '{{range .}}{{.node_name}} {{end}}' | xargs -n 1; }
 runs() { [ "$(nodes_of "$1" | wc -w)" -eq "$2" ]; }
-instances=4
+instances=4 standby=0
 settle() {
-	until_true runs site $instances
+	until_true runs site $((instances + standby))
 	until_true runs berth-lb-www 2
 	until_true prints '2 of 2 ready' berth get load_balancer www
 	until_true prints "site +$instances/$instances" berth get load_balancer www
@@ -164,6 +164,20 @@ cloudlab start "$old" server
 step 'A scale-down under the new leader and the restarted agents'
 instances=2
 berth job scale site $instances
+
+step 'The autoscaler scales up, and then down to standby'
+autoscaled() {
+	site v2 "scaling {
+      min     = 1
+      max     = $1
+      standby = 1
+      target \"requests\" { per_instance = 1 }
+    }" | berth apply -f -
+	instances=$1 standby=1
+	settle
+}
+autoscaled 4
+autoscaled 2
 
 step Result
 kill "$load"
