@@ -23,6 +23,7 @@ import (
 	"github.com/berthd/berth/agent/internal/announce"
 	"github.com/berthd/berth/agent/internal/balancer"
 	"github.com/berthd/berth/agent/internal/chassis"
+	"github.com/berthd/berth/agent/internal/condition"
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
@@ -73,6 +74,10 @@ type Agent struct {
 	diskPressure atomic.Bool
 	hostPorts    hostPorts // used only by readNetwork
 
+	conditions *condition.Monitor // nil unless Config.Conditions is set
+	// unanswered maps a driver's name to the start of its first probe that has not responded in time.
+	unanswered sync.Map
+
 	mu          sync.Mutex
 	stopSession context.CancelFunc
 	sessionDone chan struct{}
@@ -112,6 +117,10 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	if a.conductor, err = a.newConductor(); err != nil {
+		st.Close()
+		return nil, err
+	}
+	if a.conditions, err = a.newConditions(); err != nil {
 		st.Close()
 		return nil, err
 	}
@@ -196,6 +205,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		wg.Go(func() { a.serveMetrics(runCtx) })
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
+	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })
 	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.pools.Run(runCtx) })
@@ -253,6 +263,9 @@ func (a *Agent) compose(reports *session.Reports) error {
 	streams.WithHostActions(a.hostActions())
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
+	}
+	if a.conditions != nil {
+		streams.WithConditions(a.conditions.Clear)
 	}
 	client := session.New(session.Config{
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,

@@ -84,6 +84,8 @@ type Config struct {
 	MaxDeadAllocs int
 	// Disk is the disk pressure policy for the filesystem of DataDir.
 	Disk DiskPolicy
+	// Conditions configures the detection of faults. If it is nil, the node reports no conditions.
+	Conditions *Conditions
 	// Watch is how often the node is fingerprinted, by default every 30 s.
 	Watch time.Duration
 	// DNS configures the resolver for service names.

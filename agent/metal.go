@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/condition"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/switchhook"
@@ -59,6 +60,10 @@ func (a *Agent) newConductor() (*conductor.Conductor, error) {
 		Attempts: m.Attempts, BootTimeout: m.BootTimeout, StallTimeout: m.StallTimeout, LLDPWait: m.LLDPWait, Log: a.log, Version: a.cfg.Version,
 		// The conductor runs only after compose has set the client.
 		Servers: func() (berthv1.ConductorServiceClient, error) { return a.client.Conductor() },
+	}
+	if c := a.cfg.Conditions; c != nil {
+		action := c.Action(berthv1.ConditionBMCAlarm)
+		cfg.Alarms, cfg.AlarmsStopPlacement = action != condition.Off, action == condition.Taint
 	}
 	if len(m.SwitchHook) > 0 {
 		cfg.MovePort, cfg.SwitchTimeout = switchhook.Command(m.SwitchHook).Move, m.SwitchTimeout

@@ -148,6 +148,9 @@ func changedFields(old, n *berthv1.Node) []string {
 	if !slices.EqualFunc(old.GetHostPorts(), n.GetHostPorts(), sameHostPort) {
 		fields = append(fields, "host ports")
 	}
+	if !slices.Equal(old.ConditionTypes(), n.ConditionTypes()) {
+		fields = append(fields, "conditions")
+	}
 	sort.Strings(fields)
 	return fields
 }
@@ -194,6 +197,9 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	n.Volumes, n.StoragePools = a.volumes.List(), a.pools.Pools()
 	settings := a.reloadable.Load()
 	n.Meta, n.Taints = settings.meta, a.withPressureTaint(settings.taints)
+	if a.conditions != nil {
+		a.conditions.AddTo(n)
+	}
 	delete(n.Attributes, inventory.AttrClockSkew)
 	if ahead, skewed := a.clock.skew(); skewed {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
@@ -243,6 +249,7 @@ func (a *Agent) probe(ctx context.Context) (infos []*berthv1.DriverInfo, all boo
 	var wg sync.WaitGroup
 	for i, d := range a.cfg.Drivers {
 		wg.Go(func() {
+			defer a.timeProbe(d.Info().Name)()
 			var err error
 			if infos[i], err = probeOne(ctx, d); err != nil {
 				unresponsive.Store(true)

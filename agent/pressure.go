@@ -3,6 +3,7 @@ package agent
 import (
 	"slices"
 
+	"github.com/berthd/berth/agent/internal/condition"
 	"github.com/berthd/berth/agent/runner"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -18,7 +19,7 @@ func (a *Agent) setDiskPressure(on bool) {
 
 // withPressureTaint returns the configured taints, plus the disk pressure taint if it applies.
 func (a *Agent) withPressureTaint(configured []*berthv1.Taint) []*berthv1.Taint {
-	if !a.diskPressure.Load() {
+	if c := a.cfg.Conditions; !a.diskPressure.Load() || c != nil && c.Action(berthv1.ConditionDiskPressure) != condition.Taint {
 		return configured
 	}
 	return append(slices.Clone(configured), &berthv1.Taint{Key: berthv1.TaintDiskPressure})

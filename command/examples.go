@@ -54,6 +54,8 @@ var examples = map[string][]string{
 	"node list":          {`berth node list -filter 'status == "down"'`},
 	"node drain":         {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -disable n1"},
 	"incident close":     {"berth incident close -note 'replaced the disk' 41"},
+	"node clear":         {"berth node clear n1", "berth node clear n1 kernel-oops"},
+	"node crashes":       {"berth node crashes", "berth node crashes 3f2a"},
 	"node taint":         {"berth node taint -add dedicated=gpu:keep_off n1", "berth node taint -remove dedicated n1"},
 	"namespace apply":    {"berth namespace apply -quota cpu=64,memory=256GiB,gpu=8 research"},
 	"reservation create": {"berth reservation create -count 4 -job training -end 48h big-run"},

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/scheduler/internal/explain"
 )
@@ -29,7 +30,8 @@ func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	}
 	allowed := true
 	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, detail string) bool {
-		allowed = name == "status" || detail == explain.DiskPressure || name == "eligibility" || name == "volume" || name == "reservation" && g.checks.reservation.name == ""
+		allowed = name == "status" || detail == explain.DiskPressure || strings.HasPrefix(detail, explain.ConditionPrefix) ||
+			name == "eligibility" || name == "volume" || name == "reservation" && g.checks.reservation.name == ""
 		return allowed
 	})
 	return allowed

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/balancer"
+	"github.com/berthd/berth/server/internal/conditions"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/dnszone"
 	"github.com/berthd/berth/server/internal/northbound"
@@ -66,6 +67,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
+		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
 		"vm-backups":          untilCancelled(s.api.RunBackups),

@@ -1,12 +1,16 @@
 package server
 
 import (
+	"iter"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/conditions"
 	"github.com/berthd/berth/server/internal/northbound"
 )
 
@@ -38,5 +42,11 @@ func registerMetrics(s *Server) {
 	s.metrics.MustRegister(controller.Collectors()...)
 	s.metrics.MustRegister(northbound.Collectors()...)
 	s.metrics.MustRegister(ovn.Restarts)
+	s.metrics.MustRegister(conditions.Collector(func() iter.Seq[*berthv1.Node] {
+		if s.leader.broker() == nil { // a follower
+			return nil
+		}
+		return s.store.View().Nodes("")
+	}))
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }

@@ -43,6 +43,8 @@ type Server struct {
 	balancers Balancers
 	host      HostActions
 
+	clearConditions func(types []string) (cleared []string, err error)
+
 	networks   Networks
 	capturesMu sync.Mutex
 	captures   map[string]int // running captures by allocation ID
@@ -133,6 +135,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &migrationStream{ctx, out, in})
 	case *berthv1.StreamOrder_DeviceStats, *berthv1.StreamOrder_PartitionDevice:
 		return s.serveDevices(ctx, order, out)
+	case *berthv1.StreamOrder_ClearConditions:
+		return s.serveConditions(o.ClearConditions, out)
 	case *berthv1.StreamOrder_Machine:
 		return s.serveMetal(ctx, o.Machine, out, in)
 	case *berthv1.StreamOrder_CapturePackets:

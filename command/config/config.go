@@ -77,6 +77,8 @@ type Agent struct {
 	Repair    Repair            `cfg:"repair" doc:"Commands that restart components and reboot the host; see [remediation.md](../operate/remediation.md)."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 
+	Conditions Conditions `cfg:"conditions" doc:"Detection of faults of the host; see [conditions.md](../operate/conditions.md)."`
+
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`
 }
 

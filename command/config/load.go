@@ -157,6 +157,7 @@ func (c *Config) Check() error {
 	}
 	c.Agent.Devices.check(report)
 	c.Agent.Repair.check(report)
+	c.Agent.Conditions.check(report)
 	c.Agent.Metal.check(c.Agent.Drivers, report)
 	low, high := c.Agent.MinPort, c.Agent.MaxPort
 	if low == 0 {

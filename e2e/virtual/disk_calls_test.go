@@ -58,7 +58,8 @@ var callRules = map[string]callRule{
 	"NodeService/SetNodeEligibility": {harmless: "affects only new placements"},
 	"NodeService/SetNodeTaints":      {harmless: "moves an instance as a drain does"},
 
-	"IncidentService/CloseIncident": {harmless: "only cancels a drain"},
+	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},
+	"NodeService/ClearNodeConditions": {harmless: "affects only new placements"},
 
 	"BackupService/RestoreAlloc":  exercisedBy((*markedVM).restoreInPlace),
 	"BackupService/StageBackup":   exercisedBy(func(v *markedVM) { v.restoreAsJob(false) }, func(v *markedVM) { v.restoreAsJob(true) }),

@@ -99,6 +99,10 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 	}
 	for _, r := range q.GetRemove() {
 		fromOperator := slices.ContainsFunc(node.GetOperatorTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() })
+		if name, ok := strings.CutPrefix(r, berthv1.TaintConditionPrefix); ok && !fromOperator && node.Condition(name) != nil {
+			return nil, problem.New(problem.Conflict, "remove", "the taint %q of node %s comes from a condition", r, node.GetName()).
+				WithRemedy("fix the cause that berth node status %s shows", node.GetName())
+		}
 		if fromAgent := slices.ContainsFunc(node.GetTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() }); !fromOperator && fromAgent {
 			return nil, problem.New(problem.Conflict, "remove", "the taint %q of node %s comes from its agent's configuration", r, node.GetName()).
 				WithRemedy("remove it from taints in the agent's configuration, and reload the agent")

@@ -56,6 +56,7 @@ func sameNode(stored, node *berthv1.Node) bool {
 	reported.Eligibility, reported.OperatorTaints, reported.Drain = stored.GetEligibility(), stored.GetOperatorTaints(), stored.GetDrain()
 	reported.Hold = stored.GetHold()
 	reported.VolumeMib = stored.GetVolumeMib()
+	reported.SetServerConditions(stored.ServerConditions())
 	reported.CreateRevision, reported.ModifyRevision = stored.GetCreateRevision(), stored.GetModifyRevision()
 	return proto.Equal(stored, reported)
 }

@@ -22,6 +22,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 		n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision()
 		n.Status, n.StatusReason, n.StatusTime = berthv1.Node_ready, "", a.timestamp
 		n.OperatorTaints, n.Drain, n.Hold = stored.GetOperatorTaints(), stored.GetDrain(), stored.GetHold()
+		n.SetServerConditions(stored.ServerConditions())
 		if stored == nil {
 			return
 		}
@@ -61,6 +62,7 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 			}
 			applyDrain(n, cmd)
 			overrideHold(n, cmd)
+			n.SetServerConditions(cmd.GetConditions())
 			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), cmd.GetAddTaints(), cmd.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()
 		}))

@@ -54,7 +54,7 @@ func (d *daemon) newAgent() error {
 		backups = []string{filepath.Join(dir, "backups")}
 	}
 	a, err := agent.New(agent.Config{
-		Devices: Devices(cfg.Agent.Devices, d.opts.FakeHardware),
+		Devices: Devices(cfg.Agent.Devices, d.opts.FakeHardware), Conditions: d.conditions(),
 		DataDir: dir, Name: cfg.Name, Region: cfg.Region, Pool: cfg.Agent.Pool, Meta: cfg.Agent.Meta, Taints: taints,
 		Servers: servers, TLS: tlsConfig, Certificate: certificate, Logger: d.log, Drivers: all,
 		Reserved: d.reserved(), ServerPorts: []uint32{uint32(cfg.Ports.HTTP), uint32(cfg.Ports.GRPC), uint32(cfg.Ports.Raft), uint32(cfg.Ports.Gossip)},

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("node", "Inspect, drain and manage nodes", "",
-		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
+		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {
@@ -58,17 +59,22 @@ func (a *app) listNodes(ctx context.Context, o *cli.Output, filter string, long 
 			a.Printf("No nodes. Run `berth agent` on a host to add one.\n")
 			return nil
 		}
-		t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ELIGIBLE", Drop: 5},
-			ui.Column{Title: "POOL", Drop: 4}, ui.Column{Title: "ARCH", Drop: 6}, ui.Column{Title: "CORES", Right: true, Drop: 3},
-			ui.Column{Title: "MEMORY", Right: true, Drop: 3}, ui.Column{Title: "DRIVERS", Drop: 2, Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 7}, ui.Column{Title: "VERSION", Drop: 8})
+		columns := []ui.Column{{Title: "NODE"}, {Title: "NAME", Shrink: 8}, {Title: "STATUS"}, {Title: "ELIGIBLE", Drop: 5},
+			{Title: "POOL", Drop: 4}, {Title: "ARCH", Drop: 6}, {Title: "CORES", Right: true, Drop: 3},
+			{Title: "MEMORY", Right: true, Drop: 3}, {Title: "DRIVERS", Drop: 2, Shrink: 8}, {Title: "ADDRESS", Drop: 7}, {Title: "VERSION", Drop: 8}}
+		if slices.ContainsFunc(nodes, func(n *berthv1.Node) bool { return len(n.GetConditions()) > 0 }) {
+			columns = append(columns, ui.Column{Title: "CONDITIONS", Shrink: 12})
+		}
+		t := ui.NewTable(columns...)
 		for _, n := range nodes {
 			cores, _, memory := hardwareSums(n.GetHardware())
 			status := ui.Status(n.GetStatus().String())
 			if n.GetHardware().GetSimulated() != "" {
 				status.Text += " (simulated)"
 			}
-			t.Add(cli.FormatID(n.GetId(), long), n.GetName(), status, eligibilityCell(n), n.GetPool(), n.GetArch(),
-				cores, ui.MiB(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion())
+			cells := []any{cli.FormatID(n.GetId(), long), n.GetName(), status, eligibilityCell(n), n.GetPool(), n.GetArch(),
+				cores, ui.MiB(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion(), conditionsCell(n)}
+			t.Add(cells[:len(columns)]...)
 		}
 		return a.Table(t)
 	})
@@ -170,6 +176,7 @@ func (a *app) printNode(n *berthv1.Node) {
 		a.Printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.Paint(ui.Warn, "ineligible"), cli.NodeLabel(n.GetName(), n.GetId()))
 	}
 	a.printTaints(n)
+	a.printConditions(n)
 	for _, c := range n.GetHardware().GetCells() {
 		a.Printf("cell %d  cores %s  %s", c.GetId(), cmp.Or(coreList(c), "none"), ui.MiB(c.GetMemoryMib()))
 		for _, h := range c.GetHugepages() {

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/config"
@@ -53,7 +55,11 @@ func (a *app) nodeTaint() *cobra.Command {
 
 func (a *app) printTaints(n *berthv1.Node) {
 	for _, t := range n.GetTaints() {
-		a.Printf("taint %s  (from the agent's configuration)\n", formatTaint(t))
+		source := "the agent's configuration"
+		if strings.HasPrefix(t.GetKey(), berthv1.TaintConditionPrefix) {
+			source = "a condition"
+		}
+		a.Printf("taint %s  (from %s)\n", formatTaint(t), source)
 	}
 	for _, t := range n.GetOperatorTaints() {
 		a.Printf("taint %s\n", formatTaint(t))

@@ -36,8 +36,9 @@ const (
 
 // Prefixes and values of Check.Detail for taints.
 const (
-	TaintPrefix  = "taint "
-	DiskPressure = TaintPrefix + berthv1.TaintDiskPressure
+	TaintPrefix     = "taint "
+	DiskPressure    = TaintPrefix + berthv1.TaintDiskPressure
+	ConditionPrefix = TaintPrefix + berthv1.TaintConditionPrefix
 )
 
 // Report collects the reason why each node cannot fit one request.
@@ -156,6 +157,9 @@ func remedy(check Check, b blockedNodes) string {
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s)", b.first, wouldFit)
 	case "taint":
+		if name, ok := strings.CutPrefix(check.Detail, ConditionPrefix); ok {
+			return fmt.Sprintf("fix the condition %s; see berth node status %s (%s)", name, b.first, wouldFit)
+		}
 		if check.Detail == DiskPressure {
 			return fmt.Sprintf("free disk space on %s (%s)", b.first, wouldFit)
 		}

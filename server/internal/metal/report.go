@@ -21,7 +21,7 @@ const (
 
 // Report persists the progress or the result of an operation.
 func (c *Controller) Report(ctx context.Context, q *berthv1.ReportMachineRequest) error {
-	size := proto.Size(q.GetProgress()) + proto.Size(q.GetBmcInfo()) + proto.Size(q.GetFailure().GetProblem())
+	size := proto.Size(q.GetProgress()) + proto.Size(q.GetBmcInfo()) + proto.Size(q.GetSensors()) + proto.Size(q.GetFailure().GetProblem())
 	if size > maxProgress || len(q.GetAddresses()) > 64 {
 		return problem.New(problem.Invalid, "progress", "the report exceeds %d KiB or 64 addresses", maxProgress>>10)
 	}
@@ -52,6 +52,7 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 	}
 	m.Power, m.BmcInfo = cmp.Or(q.GetPower(), m.GetPower()), cmp.Or(q.GetBmcInfo(), m.GetBmcInfo())
 	c.pinFirstCertificate(q.GetFirstUse())
+	c.recordAlarm(q.GetSensors())
 	if id == "" {
 		return nil
 	}
@@ -79,6 +80,20 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 	case berthv1.ReportMachineRequest_running:
 	}
 	return nil
+}
+
+// recordAlarm starts or ends the machine's alarm. An alarm that continues keeps its start and evidence.
+func (c *change) recordAlarm(r *berthv1.BmcAlarmReport) {
+	if r == nil {
+		return
+	}
+	alarm := r.GetAlarm()
+	if alarm != nil {
+		stopsPlacement := alarm.GetStopsPlacement()
+		alarm = cmp.Or(c.m.GetAlarm(), alarm)
+		alarm.Type, alarm.StopsPlacement, alarm.Widespread = berthv1.ConditionBMCAlarm, stopsPlacement, false
+	}
+	c.m.Alarm = alarm
 }
 
 func (c *change) completeOperation(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) {

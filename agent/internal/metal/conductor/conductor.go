@@ -81,6 +81,8 @@ type Config struct {
 	// MovePort moves a machine's switch port to a VLAN, within SwitchTimeout. It may be nil.
 	MovePort      func(ctx context.Context, m *berthv1.Machine, vlan uint32) error
 	SwitchTimeout time.Duration
+	// Alarms enables the condition bmc-alarm, and AlarmsStopPlacement its taint.
+	Alarms, AlarmsStopPlacement bool
 
 	// Servers returns a client on the agent's current server connection.
 	Servers func() (berthv1.ConductorServiceClient, error)

@@ -172,13 +172,13 @@ func (m *machine) execute(ctx, term context.Context, op *operation, conn *connec
 	return nil
 }
 
-// watchPower reports changes to the power state of an idle machine until ctx is cancelled.
+// watchPower reports changes to the power state and the alarms of an idle machine until ctx is cancelled.
 func (m *machine) watchPower(ctx context.Context, machine *berthv1.Machine, conn *connection) {
 	if conn.err != nil || machine.GetQuarantine() != nil || machine.GetMaintenance() != "" {
 		return
 	}
-	last := machine.GetPower()
-	for now := conn.awaitsPin(); now || sleep(ctx, powerPollInterval/2+rand.N(powerPollInterval)) == nil; now = false {
+	last, alarms := machine.GetPower(), m.newAlarmWatch(machine)
+	for now := conn.awaitsPin(); now || sleep(ctx, alarms.interval()/2+rand.N(alarms.interval())) == nil; now = false {
 		state, err := conn.bmc.Power(ctx)
 		if problem.Is(err, problem.Denied) {
 			return // more logins could lock the account
@@ -187,6 +187,7 @@ func (m *machine) watchPower(ctx context.Context, machine *berthv1.Machine, conn
 		if changed := power != berthv1.Machine_unknown && power != last; (changed || conn.firstUse() != nil) && m.reportPower(ctx, machine, conn, power) == nil {
 			last = power
 		}
+		alarms.poll(ctx, conn.bmc, power)
 	}
 }
 

@@ -1,0 +1,128 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// conditionsCell lists a node's conditions for the node list.
+func conditionsCell(n *berthv1.Node) ui.Cell {
+	return ui.Cell{Text: strings.Join(n.ConditionTypes(), " "), Style: ui.Warn}
+}
+
+func (a *app) printConditions(n *berthv1.Node) {
+	now, name := time.Now(), cli.NodeLabel(n.GetName(), n.GetId())
+	for _, c := range n.GetConditions() {
+		style, effect := ui.Warn, "reported only"
+		if c.GetWidespread() {
+			effect = "shared by most of the pool, so the node is a last resort"
+		} else if c.GetStopsPlacement() {
+			style, effect = ui.Bad, "stops placement"
+		}
+		a.Printf("condition %s  %s  (started %s, %s)\n", a.Paint(style, ui.OneLine(c.GetType())), ui.OneLine(c.GetMessage()), ui.Ago(c.GetSince(), now), effect)
+		a.printIndented(c.GetEvidence())
+		if c.GetLatched() {
+			a.Printf("  Lasts until a reboot. Clear with: berth node clear %s %s\n", name, ui.OneLine(c.GetType()))
+		}
+	}
+	for _, c := range n.GetUnknownConditions() {
+		a.Printf("check %s is unknown  %s\n", ui.OneLine(c.GetType()), ui.OneLine(c.GetMessage()))
+		a.printIndented(c.GetEvidence())
+	}
+	for _, c := range n.GetCrashes() {
+		a.Printf("kernel crash %s  %s  (%s, %s)\n", ui.OneLine(c.GetSignature()), ui.OneLine(c.GetTitle()), ui.Ago(c.GetTime(), now), ui.OneLine(c.GetPath()))
+	}
+}
+
+func (a *app) printIndented(lines []string) {
+	for _, line := range lines {
+		a.Printf("    %s\n", ui.OneLine(line))
+	}
+}
+
+func (a *app) nodeClear() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("clear NODE [CONDITION...]", "Clear node conditions that came from the kernel log",
+		"Without CONDITION, clears all of them. A new kernel message starts a condition again. Other conditions end when their cause is fixed.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			r, err := c.Nodes.ClearNodeConditions(ctx, &berthv1.ClearNodeConditionsRequest{NodeId: args[0], Types: args[1:]})
+			if err != nil {
+				return err
+			}
+			return a.Show(&o, r, func() error {
+				if len(r.GetCleared()) == 0 {
+					a.Printf("Node %s has no conditions from the kernel log.\n", args[0])
+					return nil
+				}
+				a.Printf("Cleared %s on node %s.\n", ui.OneLine(strings.Join(r.GetCleared(), ", ")), args[0])
+				return nil
+			})
+		})
+	o.Register(cmd)
+	cmd.ValidArgsFunction = a.CompleteNodes
+	return cmd
+}
+
+func (a *app) nodeCrashes() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("crashes [SIGNATURE]", "List kernel crashes, grouped by signature",
+		"Agents summarize the dumps of pstore and kdump, and report the latest 4 of each node. With SIGNATURE or a prefix of one, shows the nodes and the latest stack trace.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			r, err := c.Nodes.ListCrashGroups(ctx, &berthv1.ListCrashGroupsRequest{Signature: strings.Join(args, "")})
+			if err != nil {
+				return err
+			}
+			if len(args) > 0 && len(r.GetGroups()) == 0 {
+				return problem.New(problem.NotFound, "", "no kernel crash has the signature %q", args[0]).WithRemedy("run berth node crashes")
+			}
+			return cli.ShowList(a.App, &o, r.GetGroups(), func() error {
+				if len(args) == 0 {
+					return a.listCrashes(r.GetGroups())
+				}
+				for _, g := range r.GetGroups() {
+					a.printCrashGroup(g)
+				}
+				return nil
+			})
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a *app) listCrashes(groups []*berthv1.CrashGroup) error {
+	if len(groups) == 0 {
+		a.Printf("No node reports a kernel crash.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "SIGNATURE"}, ui.Column{Title: "CRASHES", Right: true}, ui.Column{Title: "NODES", Right: true},
+		ui.Column{Title: "LATEST", Drop: 1}, ui.Column{Title: "KERNELS", Drop: 2, Shrink: 8}, ui.Column{Title: "CAUSE", Shrink: 20})
+	for _, g := range groups {
+		t.Add(g.GetSignature(), int(g.GetCount()), len(g.GetNodes()), ui.Ago(g.GetLatest().GetTime(), time.Now()), strings.Join(g.GetKernels(), " "), g.GetLatest().GetTitle())
+	}
+	return a.Table(t)
+}
+
+func (a *app) printCrashGroup(g *berthv1.CrashGroup) {
+	latest, now := g.GetLatest(), time.Now()
+	a.Printf("%s  %s\n", a.Paint(ui.Bold, ui.OneLine(g.GetSignature())), ui.OneLine(latest.GetTitle()))
+	a.Printf("crashes %d  first %s  latest %s\n", g.GetCount(), ui.Ago(g.GetFirstTime(), now), ui.Ago(latest.GetTime(), now))
+	a.Printf("nodes %s\nkernels %s\n", ui.OneLine(strings.Join(g.GetNodes(), " ")), ui.OneLine(cmp.Or(strings.Join(g.GetKernels(), " "), "unknown")))
+	a.printIndented(latest.GetSummary())
+}

@@ -1,0 +1,122 @@
+// Package conditions maintains the part of node conditions that no agent can know: the alarms of
+// BMCs, and whether a condition is widespread. It also exports conditions as metrics and groups
+// kernel crashes. The leader runs its controller.
+package conditions
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/controller"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// interval is the minimum time between two scans of the nodes.
+	interval         = time.Second
+	maxNodesPerEntry = 1000
+)
+
+// Controller returns the controller that keeps Node.ServerConditions up to date.
+func Controller(l controllers.Leader) *controller.Controller[struct{}] {
+	var last time.Time
+	return &controller.Controller[struct{}]{
+		Name: "node-conditions", Log: l.Log,
+		Sources: []controller.Source[struct{}]{controllers.OnChange(l.Store, state.TableNodes), controllers.OnChange(l.Store, state.TableMachines)},
+		Reconcile: func(ctx context.Context, _ struct{}) (time.Duration, error) {
+			if wait := time.Until(last.Add(interval)); wait > 0 {
+				return wait, nil
+			}
+			last = time.Now()
+			view := l.Store.View()
+			for _, change := range outdated(view.Nodes(""), view.Machines("")) {
+				if view.FeatureLevel() < berthv1.RequirementOf(change).Level {
+					return time.Minute, nil
+				}
+				result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+					e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: change}
+				}))
+				if err = cmp.Or(err, result.Err); err != nil {
+					return 0, err
+				}
+			}
+			return 0, nil
+		},
+	}
+}
+
+// peers identifies nodes that can take each other's work, and optionally one of their conditions.
+type peers struct {
+	pool      string
+	machines  bool
+	condition string
+}
+
+// outdated returns the changes that bring the nodes' server conditions up to date.
+func outdated(nodes iter.Seq[*berthv1.Node], machines iter.Seq[*berthv1.Machine]) (changes []*berthv1.NodesChanged) {
+	byID, byHost := map[string]*berthv1.NodeCondition{}, map[string]*berthv1.NodeCondition{}
+	for m := range machines {
+		if m.GetAlarm() != nil {
+			byID[m.GetId()], byHost[cmp.Or(m.GetSpec().GetHostNode(), m.GetInstallation().GetNodeName())] = m.GetAlarm(), m.GetAlarm()
+		}
+	}
+	alarmOf := func(n *berthv1.Node) *berthv1.NodeCondition { return cmp.Or(byID[n.GetId()], byHost[n.GetName()]) }
+	ready := map[peers]int{}
+	var affected []*berthv1.Node
+	for n := range nodes {
+		if len(n.GetConditions()) > 0 || alarmOf(n) != nil {
+			affected = append(affected, n)
+		}
+		if n.GetStatus() == berthv1.Node_ready {
+			ready[peers{n.GetPool(), n.IsMachine(), ""}]++
+			for _, name := range tainting(n, alarmOf(n)) {
+				ready[peers{n.GetPool(), n.IsMachine(), name}]++
+			}
+		}
+	}
+	batches := map[string]*berthv1.NodesChanged{} // for nodes without an alarm, by widespread types
+	for _, n := range affected {
+		want := &berthv1.ServerConditions{BmcAlarm: alarmOf(n)}
+		want.Widespread = slices.DeleteFunc(tainting(n, alarmOf(n)), func(name string) bool {
+			count := ready[peers{n.GetPool(), n.IsMachine(), name}]
+			return count < 2 || 2*count <= ready[peers{n.GetPool(), n.IsMachine(), ""}]
+		})
+		if proto.Equal(want, cmp.Or(n.ServerConditions(), &berthv1.ServerConditions{})) {
+			continue
+		}
+		key := strings.Join(want.Widespread, " ")
+		change := batches[key]
+		if change == nil || want.BmcAlarm != nil || len(change.NodeIds) == maxNodesPerEntry {
+			change = &berthv1.NodesChanged{Conditions: want}
+			if changes = append(changes, change); want.BmcAlarm == nil {
+				batches[key] = change
+			}
+		}
+		change.NodeIds = append(change.NodeIds, n.GetId())
+	}
+	return changes
+}
+
+// tainting returns the sorted types of the conditions whose taints can be relaxed. Disk pressure is
+// never a false alarm.
+func tainting(n *berthv1.Node, alarm *berthv1.NodeCondition) (types []string) {
+	for _, c := range n.GetConditions() {
+		if c.GetStopsPlacement() && c.GetType() != berthv1.ConditionDiskPressure && c.GetType() != berthv1.ConditionBMCAlarm {
+			types = append(types, c.GetType())
+		}
+	}
+	if alarm.GetStopsPlacement() {
+		types = append(types, berthv1.ConditionBMCAlarm)
+	}
+	slices.Sort(types)
+	return types
+}
