@@ -187,3 +187,30 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Storage pool {{ $labels.pool }} is more than 90% full.
+
+      - alert: BerthNodeCondition
+        expr: berth_nodes_with_condition > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The condition {{ $labels.type }} taints {{ $value }} nodes. Run berth node list.
+
+      - alert: BerthNodeConditionWidespread
+        expr: berth_nodes_with_widespread_condition > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Most nodes of a pool have the same condition, which is a shared fault or a false alarm.
+
+      - alert: BerthNodeCheckUnknown
+        expr: berth_nodes_with_unknown_condition > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: A check cannot run on {{ $value }} nodes. Run berth node status NODE.
+
+      - alert: BerthKernelCrash
+        expr: time() - berth_last_kernel_crash_timestamp_seconds < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: A node's kernel crashed in the last hour. Run berth node crashes.

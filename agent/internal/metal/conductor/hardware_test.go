@@ -45,6 +45,7 @@ type hardwareState struct {
 	arm, unplugged, skipsKernel, panics, mute, hangs, ignoresButton bool
 	uuid                                                            string
 	lateDisk                                                        bool
+	overheats                                                       bool
 	orderError                                                      *order.Result
 
 	// Faults of the BMC. claims overrides the reported power state.
@@ -186,6 +187,9 @@ func (b *fakeBMC) Info(ctx context.Context) (bmc.Info, error) {
 }
 
 func (b *fakeBMC) Sensors(ctx context.Context) ([]bmc.Sensor, error) {
+	if b.h.get().overheats {
+		return []bmc.Sensor{{Name: "CPU", Value: new(99.0), Unit: "C", Status: "critical"}}, nil
+	}
 	return []bmc.Sensor{{Name: "Inlet", Value: new(23.0), Status: "ok"}, {Name: "Fan", Status: "unknown"}}, b.request(ctx, false, func(hardwareState) {})
 }
 
