@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -69,7 +70,18 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("FIRST_RELEASED", os.Getenv("BERTH_FIRST_RELEASED_BINARY"))
 	env.Setenv("SCREENSHOTS", os.Getenv("BERTH_SCREENSHOTS"))
 	env.Defer(c.cleanup)
-	return err
+	return errors.Join(err, hideHostConditions(env))
+}
+
+// hideHostConditions gives the agents' checks an empty root, so that the load and the kernel log of
+// the host do not change a script's output.
+func hideHostConditions(env *testscript.Env) error {
+	root := filepath.Join(env.WorkDir, ".host")
+	env.Setenv("BERTH_AGENT_CONDITIONS_ROOT", root)
+	if err := os.MkdirAll(filepath.Join(root, "dev"), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(root, "dev/kmsg"), nil, 0o644)
 }
 
 type clusterKey struct{}
