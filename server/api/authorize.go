@@ -123,6 +123,9 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 	if current.GetStatus() == berthv1.Job_dead {
 		return nil
 	}
+	if owner := current.GetOwner(); owner != "" {
+		return problem.New(problem.Conflict, "name", "job %q belongs to %s", job.GetName(), owner).WithRemedy("choose another name")
+	}
 	for _, group := range current.GetGroups() {
 		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return problem.From(err).WithRemedy("the job's current version needs this capability; stop the job first")
