@@ -18,6 +18,10 @@ const (
 	connectTimeout = 5 * time.Second
 	// callTimeout covers the first download of a large database.
 	callTimeout = time.Minute
+	// A transaction's timeout grows with its size up to callTimeout. The base is short because a
+	// timeout is the first sign that the member's host has died.
+	transactionTimeout = 10 * time.Second
+	operationTimeout   = 20 * time.Millisecond
 )
 
 // errRefused wraps the errors of transactions that the database answered.
@@ -88,7 +92,7 @@ func (db *database) transact(ctx context.Context, ops []ovsdb.Operation) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, min(callTimeout, transactionTimeout+time.Duration(len(ops))*operationTimeout))
 	defer cancel()
 	results, err := db.client.Transact(ctx, ops...)
 	if err != nil {
