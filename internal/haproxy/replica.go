@@ -28,9 +28,10 @@ const (
 	ProgramPath = "/berth/haproxy"
 	// WorkDir is the directory of the configuration and sockets, below the task's secrets directory.
 	WorkDir = "haproxy"
-	// EventLoaded and EventRejected are the types of the task events that follow a change of the
-	// configuration.
-	EventLoaded, EventRejected = "config loaded", "config rejected"
+	// EventLoaded is the type of the task event that follows a change of the configuration.
+	EventLoaded = "config loaded"
+	// EventRejected is the type of the task event for a configuration that HAProxy refuses.
+	EventRejected = "config rejected"
 
 	acmePort = 80
 	// stopTimeout is how long a stopping replica may finish its requests.

@@ -211,7 +211,7 @@ func TestGRPC(t *testing.T) {
 	client, errs := healthpb.NewHealthClient(conn), make(chan error, 2)
 	call := func(name string, want codes.Code) {
 		if _, err := client.Check(t.Context(), &healthpb.HealthCheckRequest{Service: name}); status.Code(err) != want {
-			errs <- fmt.Errorf("check of %q: got %v, want %s", name, err, want)
+			errs <- fmt.Errorf("check of %q: got %w, want %s", name, err, want)
 		} else {
 			errs <- nil
 		}

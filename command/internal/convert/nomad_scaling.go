@@ -84,9 +84,10 @@ func totalQuery(query string) string {
 func isEnclosed(text string) bool {
 	depth := 0
 	for i, r := range text {
-		if r == '(' {
+		switch r {
+		case '(':
 			depth++
-		} else if r == ')' {
+		case ')':
 			depth--
 		}
 		if depth == 0 {

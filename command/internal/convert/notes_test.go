@@ -43,10 +43,8 @@ func TestNoteKinds(t *testing.T) {
 		return dockerJob("", fmt.Sprintf("template {\ndestination = \"local/c\"\ndata = %q\n}", data), "redis:7", "")
 	}
 	pair := func(a, b string) string { return service("image: redis, "+a) + "  b: {" + b + "}" }
-	const (
-		none   Kind = ""
-		consul      = "Consul's API"
-	)
+	const none Kind = ""
+	const consul = "Consul's API"
 	for _, c := range []struct {
 		src, text string
 		kind      Kind

@@ -300,7 +300,9 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, allocs []*
 			}
 		}
 	}
-	if !slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.Wanted() && !a.GetStandby() && a.GetStatus() == berthv1.Alloc_running }) {
+	if !slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool {
+		return a.Wanted() && !a.GetStandby() && a.GetStatus() == berthv1.Alloc_running
+	}) {
 		return "", nil, nil
 	}
 	return "disruption budget, " + formatBudget(job, allocs[0].GetGroup()), nil, nil

@@ -51,8 +51,8 @@ func (s *Scaling) Range() (lowest, highest uint32) {
 
 // KeepCounts copies the counts of the autoscaled groups from the stored job, which may be nil, and
 // limits them to the groups' ranges.
-func (j *Job) KeepCounts(stored *Job) {
-	for _, g := range j.GetGroups() {
+func (x *Job) KeepCounts(stored *Job) {
+	for _, g := range x.GetGroups() {
 		if old := stored.GroupNamed(g.GetName()); g.Autoscaled() && old != nil && old.Count != nil {
 			lowest, highest := g.GetScaling().Range()
 			g.Count, g.StandbyCount = new(min(max(old.GetCount(), lowest), highest)), nil
@@ -65,9 +65,9 @@ func (j *Job) KeepCounts(stored *Job) {
 
 // InheritCounts is KeepCounts for a new version. An idle group starts one instance, because its
 // deployment would otherwise succeed without running the version.
-func (j *Job) InheritCounts(stored *Job) {
-	j.KeepCounts(stored)
-	for _, g := range j.GetGroups() {
+func (x *Job) InheritCounts(stored *Job) {
+	x.KeepCounts(stored)
+	for _, g := range x.GetGroups() {
 		if stored.GroupNamed(g.GetName()) != nil && len(g.GetScaling().GetTargets()) > 0 && g.GetCount() == 0 {
 			g.Count, g.StandbyCount = new(uint32(1)), nil
 		}
@@ -75,8 +75,8 @@ func (j *Job) InheritCounts(stored *Job) {
 }
 
 // SameCounts reports whether the groups of two jobs have the same counts and standby counts.
-func (j *Job) SameCounts(other *Job) bool {
-	return slices.EqualFunc(j.GetGroups(), other.GetGroups(), func(a, b *Group) bool {
+func (x *Job) SameCounts(other *Job) bool {
+	return slices.EqualFunc(x.GetGroups(), other.GetGroups(), func(a, b *Group) bool {
 		return a.GetCount() == b.GetCount() && a.DesiredStandby() == b.DesiredStandby()
 	})
 }

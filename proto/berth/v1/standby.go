@@ -9,13 +9,13 @@ func (g *Group) DesiredStandby() uint32 {
 }
 
 // StandbyObstacle returns why a group of the job cannot have standby instances, or "".
-func (j *Job) StandbyObstacle(g *Group) string {
-	switch t := j.GetType(); {
+func (x *Job) StandbyObstacle(g *Group) string {
+	switch t := x.GetType(); {
 	case t == Job_system || t == Job_sysbatch:
 		return "a " + t.String() + " job runs once on every node"
 	case t == Job_batch:
 		return "the instances of a batch job run to completion"
-	case j.GetGang() || g.GetGang():
+	case x.GetGang() || g.GetGang():
 		return "the members of a gang work together"
 	case g.GetStateful() != nil:
 		return "the instances of a stateful group are not interchangeable"
@@ -27,8 +27,8 @@ func (j *Job) StandbyObstacle(g *Group) string {
 
 // StandbyOf returns the number of standby instances of a group of the job. They have the indexes
 // after the group's count.
-func (j *Job) StandbyOf(g *Group) uint32 {
-	if n := g.DesiredStandby(); n > 0 && j.StandbyObstacle(g) == "" {
+func (x *Job) StandbyOf(g *Group) uint32 {
+	if n := g.DesiredStandby(); n > 0 && x.StandbyObstacle(g) == "" {
 		return n
 	}
 	return 0
@@ -41,9 +41,9 @@ const CapabilityStandby = "standby"
 func (a *Alloc) Reduced() bool { return a.GetAssignment().GetStandby() != nil }
 
 // ActiveTasks returns the tasks' grants as they are, or were, before a reduction for standby.
-func (a *Assignment) ActiveTasks() []*TaskGrant {
-	if s := a.GetStandby(); s != nil {
+func (x *Assignment) ActiveTasks() []*TaskGrant {
+	if s := x.GetStandby(); s != nil {
 		return s.GetActiveTasks()
 	}
-	return a.GetTasks()
+	return x.GetTasks()
 }

@@ -169,8 +169,8 @@ func (r *reconciler) decideStep(ro *rollout, step *berthv1.TrafficStep) {
 }
 
 // describeStep describes what a step is waiting for, or why it has failed.
-func (ro *rollout) describeStep() string {
-	spec, step := ro.strategy.GetTraffic(), ro.state.GetTraffic()
+func (r *rollout) describeStep() string {
+	spec, step := r.strategy.GetTraffic(), r.state.GetTraffic()
 	canary, stable := step.GetCanary(), step.GetStable()
 	text := fmt.Sprintf("step %d of %d (%d%% of the requests): ", step.GetStep(), step.GetSteps(), step.GetPercent())
 	if step.GetSlow() && !step.GetWorse() {
