@@ -209,7 +209,8 @@ func TestAutoscalingAcrossALeaderChange(t *testing.T) {
 				t.Fatal(err)
 			}
 			points := h.GetUsage()[0].GetPoints()
-			if p := points[len(points)-2]; p.GetInstances() < 3.9 || p.GetCpuMilli() < 185 || p.GetCpuMilli() > 195 {
+			// The previous minute is incomplete until every node has reported again.
+			if p := points[len(points)-3]; p.GetInstances() < 3.9 || p.GetCpuMilli() < 185 || p.GetCpuMilli() > 195 {
 				t.Errorf("history through %s: %v", name, h)
 			}
 		}
