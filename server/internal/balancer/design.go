@@ -67,8 +67,6 @@ func (b *balancer) design() (placement, *berthv1.Job, error) {
 	switch {
 	case p.network == "" && b.spec.GetExternalNetwork() != "":
 		return p, nil, problem.New(problem.Invalid, "external_network", "external_network needs a tenant network, and no routed service is on one").WithRemedy("set network")
-	case p.network != "" && cmp.Or(b.spec.GetExternalNetwork(), b.spec.GetAddress()) != "":
-		return p, nil, problem.New(problem.Unsupported, "external_network", "a load balancer on a tenant network cannot have a floating IP").WithRemedy("remove external_network and address")
 	case p == (placement{}) && b.spec.GetAddress() != "":
 		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
 	}
