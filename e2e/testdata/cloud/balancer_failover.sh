@@ -31,7 +31,7 @@ END
 both() { balancer four $v4 "$1" && balancer six $v6 "$1"; }
 has() { prints " $2/" cloudlab on "$1" ip -o address show dev eth0 >/dev/null; }
 lacks() { ! has "$@"; }
-holders() { for host in h1 h2 h3; do if has $host "$1"; then echo $host; fi; done; }
+holders() { for host in h1 h2 h3; do if has "$host" "$1"; then echo "$host"; fi; done; }
 holder() { prints '^h[123]$' echo "$(holders "$1" | xargs)"; }
 answers() { [ "$(curl -gs --noproxy '*' -m 0.5 -o /dev/null -w '%{http_code}' "http://$1/")" = 308 ]; }
 settled() {
@@ -90,6 +90,7 @@ drain() {
 	exec 7<>"/dev/tcp/$1/7"
 	echoes 7 before
 	berth node drain -detach -yes "$host"
+	# shellcheck disable=SC2317 # called through until_true
 	moved() { holders "$1" | grep -v "$host"; }
 	other=$(output_of moved "$1")
 	until_true prints "02:00:00:00:00:0${other#h}" ip neighbour show "$1"
@@ -102,7 +103,7 @@ drain() {
 without_loss drain $v4
 without_loss drain $v6
 for host in h1 h2 h3; do
-	no_rules() { ! prints berth-handover cloudlab on $host sh -c 'iptables-save; ip6tables-save'; }
+	no_rules() { ! prints berth-handover cloudlab on "$host" sh -c 'iptables-save; ip6tables-save'; }
 	until_true no_rules
 done
 
@@ -120,10 +121,10 @@ without_loss outage
 
 say 'A holder that cannot reach the servers releases the address to its successor'
 for address in $v4 $v6; do
-	host=$(holder $address)
+	host=$(holder "$address")
 	cloudlab on "$host" iptables -I OUTPUT -p tcp --dport 7461 -j DROP
-	until_true lacks "$host" $address
-	until_true holder $address
+	until_true lacks "$host" "$address"
+	until_true holder "$address"
 	cloudlab on "$host" iptables -D OUTPUT -p tcp --dport 7461 -j DROP
 	until_true prints '^ready' berth node status -t '{{.status}}' "$host"
 	settled
@@ -154,6 +155,6 @@ SIGNAL=KILL cloudlab stop "$host" agent
 both 96MiB | berth delete -yes -f -
 until_true prints 'No objects' berth get load_balancer
 cloudlab start "$host" agent
-for host in h1 h2 h3; do for address in $v4 $v6; do until_true lacks $host $address; done; done
+for host in h1 h2 h3; do for address in $v4 $v6; do until_true lacks $host "$address"; done; done
 until_true prints '^0$' berth job status -owned -t '{{len .}}'
 say Done
