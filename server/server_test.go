@@ -24,6 +24,20 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
+// gossipAddress returns a free address for server i. Its port is below the ephemeral range, so that
+// no other listener or connection takes it before the server binds it.
+func gossipAddress(t *testing.T, i int) string {
+	t.Helper()
+	for port := 9000 + 100*i; port < 9100+100*i; port++ {
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			_ = l.Close()
+			return l.Addr().String()
+		}
+	}
+	t.Fatal("no free port for gossip")
+	return ""
+}
+
 // Any of three real servers, on loopback and with on-disk stores, accepts a write and replicates
 // it to all.
 func TestThreeServersTakeWritesAnywhere(t *testing.T) {
@@ -33,9 +47,7 @@ func TestThreeServersTakeWritesAnywhere(t *testing.T) {
 	var conns []*grpc.ClientConn
 	gossip := ""
 	for i := range 3 {
-		g := listen(t)
-		address := g.Addr().String()
-		_ = g.Close()
+		address := gossipAddress(t, i)
 		cfg := Config{GRPCListener: listen(t), HTTPListener: listen(t)}
 		cfg.Consensus = consensus.Config{
 			Name: fmt.Sprint("s", i), Cluster: "test", DataDir: t.TempDir(), Listener: listen(t), GossipBind: address,
