@@ -73,7 +73,7 @@ func newCluster(env *testscript.Env) error {
 	return errors.Join(err, hideHostConditions(env))
 }
 
-// hideHostConditions gives the agents' checks an empty root, so that the load and the kernel log of
+// hideHostConditions points the agents' checks at an empty root, so that the load and the kernel log of
 // the host do not change a script's output.
 func hideHostConditions(env *testscript.Env) error {
 	root := filepath.Join(env.WorkDir, ".host")

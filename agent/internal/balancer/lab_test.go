@@ -139,7 +139,7 @@ func (l *lab) serve(service string, instances ...*berthv1.ServiceInstance) {
 	l.know(&berthv1.Known{Topic: berthv1.ServiceTopic("default", service), Instances: instances})
 }
 
-// certify gives a listener a new self-signed certificate.
+// certify installs a new self-signed certificate on a listener.
 func (l *lab) certify(listener, host string) *x509.Certificate {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(l.t, err)

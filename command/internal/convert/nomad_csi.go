@@ -77,7 +77,7 @@ func controllerStep(settings string) string {
 	return "remove any argument that selects only the node service"
 }
 
-// pluginMounts gives a plugin its socket directory on the host, also at the path that it had in Nomad.
+// pluginMounts mounts the plugin's socket directory from the host, also at the path that it had in Nomad.
 func pluginMounts(task *block, host, dir string) {
 	config := task.section("config")
 	config.setExpr("privileged", "true") // as Nomad requires of node plugins

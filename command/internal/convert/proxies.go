@@ -53,7 +53,7 @@ func (c *converter) fileProvider(task *block, n *node, args []string, settings s
 	return append(args, "--providers.file.directory="+routesDir)
 }
 
-// traefikReplacement gives the settings for a load balancer in place of Traefik.
+// traefikReplacement describes the settings for a load balancer in place of Traefik.
 func (c *converter) traefikReplacement(task *block, n *node, settings string) {
 	const shown = 16
 	var listeners []string
@@ -129,7 +129,7 @@ func (c *compose) customisesNginx(n *node) bool {
 	})
 }
 
-// labelProxy gives the steps that replace the discovery of nginx-proxy or caddy-docker-proxy, and
+// labelProxy describes the steps that replace the discovery of nginx-proxy or caddy-docker-proxy, and
 // reports whether n is one of them.
 func (c *compose) labelProxy(task *block, n *node) bool {
 	switch image := n.peek("image").text(); {
