@@ -191,6 +191,9 @@ type Job struct {
 	ResultGroup string `protobuf:"bytes,45,opt,name=result_group,json=resultGroup,proto3" json:"result_group,omitempty"`
 	// For a service with gang = true: restart all members when one fails, as batch gangs always do.
 	GangRestart bool `protobuf:"varint,46,opt,name=gang_restart,json=gangRestart,proto3" json:"gang_restart,omitempty"`
+	// Resolve the tags of container images to digests at submission, so that every instance and every
+	// revert of a version runs the same image.
+	PinImages bool `protobuf:"varint,180,opt,name=pin_images,json=pinImages,proto3" json:"pin_images,omitempty"`
 	// Version number, starting at 1. Assigned on submission.
 	Version uint64 `protobuf:"varint,50,opt,name=version,proto3" json:"version,omitempty"`
 	// The job was stopped, and no allocation should run.
@@ -444,6 +447,13 @@ func (x *Job) GetResultGroup() string {
 func (x *Job) GetGangRestart() bool {
 	if x != nil {
 		return x.GangRestart
+	}
+	return false
+}
+
+func (x *Job) GetPinImages() bool {
+	if x != nil {
+		return x.PinImages
 	}
 	return false
 }
@@ -3499,7 +3509,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x13\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa9\x13\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3543,7 +3553,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"depends_on\x18, \x03(\v2\x14.berth.v1.DependencyB\x04\xf0\xe0\x18\x03R\tdependsOn\x12'\n" +
 	"\fresult_group\x18- \x01(\tB\x04\xf0\xe0\x18\x03R\vresultGroup\x12'\n" +
-	"\fgang_restart\x18. \x01(\bB\x04\xf0\xe0\x18\x03R\vgangRestart\x12 \n" +
+	"\fgang_restart\x18. \x01(\bB\x04\xf0\xe0\x18\x03R\vgangRestart\x12$\n" +
+	"\n" +
+	"pin_images\x18\xb4\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\tpinImages\x12 \n" +
 	"\aversion\x182 \x01(\x04B\x06\xea\xe0\x18\x02(\x01R\aversion\x12 \n" +
 	"\astopped\x183 \x01(\bB\x06\xea\xe0\x18\x02(\x01R\astopped\x124\n" +
 	"\x06status\x184 \x01(\x0e2\x14.berth.v1.Job.StatusB\x06\xea\xe0\x18\x02(\x01R\x06status\x12+\n" +
