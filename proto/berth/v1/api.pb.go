@@ -6282,7 +6282,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6838,7 +6838,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\fGetNamespace\x12\x1d.berth.v1.GetNamespaceRequest\x1a\x13.berth.v1.Namespace\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/namespaces/{name}\x12v\n" +
 	"\x11GetNamespaceUsage\x12\".berth.v1.GetNamespaceUsageRequest\x1a\x18.berth.v1.NamespaceUsage\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/namespaces/{name}/usage\x12v\n" +
 	"\fSetNamespace\x12\x1d.berth.v1.SetNamespaceRequest\x1a\x13.berth.v1.Namespace\"2\x82\xd3\xe4\x93\x02,:\tnamespace\x1a\x1f/v1/namespaces/{namespace.name}\x12u\n" +
-	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\xf8\a\n" +
+	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\xca\t\n" +
 	"\x0fOperatorService\x12Y\n" +
 	"\aGetRaft\x12\x18.berth.v1.GetRaftRequest\x1a\x19.berth.v1.GetRaftResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/operator/raft\x12z\n" +
 	"\x0eRemoveRaftPeer\x12\x1f.berth.v1.RemoveRaftPeerRequest\x1a .berth.v1.RemoveRaftPeerResponse\"%\x82\xd3\xe4\x93\x02\x1f*\x1d/v1/operator/raft/{server_id}\x12\x86\x01\n" +
@@ -6847,7 +6847,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x0fRestoreSnapshot\x12\x17.berth.v1.SnapshotChunk\x1a!.berth.v1.RestoreSnapshotResponse(\x01\x12t\n" +
 	"\x12GetSchedulerConfig\x12#.berth.v1.GetSchedulerConfigRequest\x1a\x19.berth.v1.SchedulerConfig\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/operator/scheduler\x12|\n" +
 	"\x12SetSchedulerConfig\x12#.berth.v1.SetSchedulerConfigRequest\x1a\x19.berth.v1.SchedulerConfig\"&\x82\xd3\xe4\x93\x02 :\x06config\x1a\x16/v1/operator/scheduler\x12h\n" +
-	"\rPlanRebalance\x12\x1e.berth.v1.PlanRebalanceRequest\x1a\x17.berth.v1.RebalancePlan\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/operator/rebalance\x12m\n" +
+	"\rPlanRebalance\x12\x1e.berth.v1.PlanRebalanceRequest\x1a\x17.berth.v1.RebalancePlan\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/operator/rebalance\x12d\n" +
+	"\fCheckUpgrade\x12\x1d.berth.v1.CheckUpgradeRequest\x1a\x17.berth.v1.UpgradeReport\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/operator/upgrade\x12j\n" +
+	"\x0eGetDiagnostics\x12\x1f.berth.v1.GetDiagnosticsRequest\x1a\x15.berth.v1.Diagnostics\" \x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/operator/diagnostics\x12m\n" +
 	"\x0eCollectGarbage\x12\x1f.berth.v1.CollectGarbageRequest\x1a .berth.v1.CollectGarbageResponse\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/system/gc2\xb8\x04\n" +
 	"\rStatusService\x12\\\n" +
 	"\n" +
@@ -7011,24 +7013,28 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*ListCrashGroupsRequest)(nil),      // 132: berth.v1.ListCrashGroupsRequest
 	(*GetQueueRequest)(nil),             // 133: berth.v1.GetQueueRequest
 	(*PlanRebalanceRequest)(nil),        // 134: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 135: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 136: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 137: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 138: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 139: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 140: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 141: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 142: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 143: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 144: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 145: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 146: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 147: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 148: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil), // 149: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),     // 150: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                       // 151: berth.v1.Queue
-	(*RebalancePlan)(nil),               // 152: berth.v1.RebalancePlan
+	(*CheckUpgradeRequest)(nil),         // 135: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),       // 136: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),        // 137: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 138: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 139: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 140: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 141: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 142: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 143: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 144: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 145: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 146: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 147: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 148: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 149: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 150: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil), // 151: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),     // 152: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                       // 153: berth.v1.Queue
+	(*RebalancePlan)(nil),               // 154: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),               // 155: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                 // 156: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7166,83 +7172,87 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	70,  // 132: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
 	71,  // 133: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
 	134, // 134: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 135: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 136: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 137: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 138: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 139: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 140: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 141: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 142: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 143: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 144: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 145: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 146: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 147: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 148: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 149: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 150: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 151: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 152: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 153: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 154: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 155: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 156: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 157: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 158: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 159: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 160: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 161: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 162: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	135, // 163: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	136, // 164: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	137, // 165: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	119, // 166: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	120, // 167: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	138, // 168: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	139, // 169: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	140, // 170: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	141, // 171: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	142, // 172: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	143, // 173: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	144, // 174: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	145, // 175: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	146, // 176: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	147, // 177: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 178: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 179: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	148, // 180: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 181: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 182: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 183: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	149, // 184: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	150, // 185: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 186: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 187: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 188: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	151, // 189: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 190: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 191: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 192: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 193: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 194: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 195: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 196: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 197: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 198: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 199: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	108, // 200: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	108, // 201: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	152, // 202: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 203: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 204: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 205: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 206: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 207: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 208: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 209: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	142, // [142:210] is the sub-list for method output_type
-	74,  // [74:142] is the sub-list for method input_type
+	135, // 135: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	136, // 136: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 137: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 138: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 139: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 140: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 141: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 142: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 143: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 144: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 145: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 146: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 147: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 148: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 149: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 150: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 151: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 152: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 153: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 154: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 155: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 156: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 157: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 158: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 159: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 160: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 161: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 162: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 163: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 164: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	137, // 165: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	138, // 166: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	139, // 167: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	119, // 168: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	120, // 169: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	140, // 170: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	141, // 171: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	142, // 172: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	143, // 173: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	144, // 174: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	145, // 175: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	146, // 176: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	147, // 177: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	148, // 178: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	149, // 179: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 180: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 181: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	150, // 182: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 183: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 184: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 185: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	151, // 186: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	152, // 187: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 188: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 189: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 190: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	153, // 191: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 192: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 193: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 194: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 195: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 196: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 197: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 198: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 199: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 200: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 201: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	108, // 202: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	108, // 203: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	154, // 204: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	155, // 205: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	156, // 206: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 207: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 208: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 209: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 210: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 211: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 212: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 213: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	144, // [144:214] is the sub-list for method output_type
+	74,  // [74:144] is the sub-list for method input_type
 	74,  // [74:74] is the sub-list for extension type_name
 	74,  // [74:74] is the sub-list for extension extendee
 	0,   // [0:74] is the sub-list for field type_name
@@ -7257,6 +7267,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_deployment_proto_init()
+	file_berth_v1_diagnostics_proto_init()
 	file_berth_v1_evaluation_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()

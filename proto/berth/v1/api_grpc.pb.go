@@ -2496,6 +2496,8 @@ const (
 	OperatorService_GetSchedulerConfig_FullMethodName = "/berth.v1.OperatorService/GetSchedulerConfig"
 	OperatorService_SetSchedulerConfig_FullMethodName = "/berth.v1.OperatorService/SetSchedulerConfig"
 	OperatorService_PlanRebalance_FullMethodName      = "/berth.v1.OperatorService/PlanRebalance"
+	OperatorService_CheckUpgrade_FullMethodName       = "/berth.v1.OperatorService/CheckUpgrade"
+	OperatorService_GetDiagnostics_FullMethodName     = "/berth.v1.OperatorService/GetDiagnostics"
 	OperatorService_CollectGarbage_FullMethodName     = "/berth.v1.OperatorService/CollectGarbage"
 )
 
@@ -2521,6 +2523,10 @@ type OperatorServiceClient interface {
 	SetSchedulerConfig(ctx context.Context, in *SetSchedulerConfigRequest, opts ...grpc.CallOption) (*SchedulerConfig, error)
 	// PlanRebalance proposes moves that would free whole nodes, without performing them.
 	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*RebalancePlan, error)
+	// CheckUpgrade reports whether the servers and agents can be restarted and upgraded safely.
+	CheckUpgrade(ctx context.Context, in *CheckUpgradeRequest, opts ...grpc.CallOption) (*UpgradeReport, error)
+	// GetDiagnostics describes the process of a server or an agent. It needs no leader.
+	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error)
 	// CollectGarbage runs garbage collection immediately.
 	CollectGarbage(ctx context.Context, in *CollectGarbageRequest, opts ...grpc.CallOption) (*CollectGarbageResponse, error)
 }
@@ -2625,6 +2631,26 @@ func (c *operatorServiceClient) PlanRebalance(ctx context.Context, in *PlanRebal
 	return out, nil
 }
 
+func (c *operatorServiceClient) CheckUpgrade(ctx context.Context, in *CheckUpgradeRequest, opts ...grpc.CallOption) (*UpgradeReport, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeReport)
+	err := c.cc.Invoke(ctx, OperatorService_CheckUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorServiceClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*Diagnostics, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Diagnostics)
+	err := c.cc.Invoke(ctx, OperatorService_GetDiagnostics_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorServiceClient) CollectGarbage(ctx context.Context, in *CollectGarbageRequest, opts ...grpc.CallOption) (*CollectGarbageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CollectGarbageResponse)
@@ -2657,6 +2683,10 @@ type OperatorServiceServer interface {
 	SetSchedulerConfig(context.Context, *SetSchedulerConfigRequest) (*SchedulerConfig, error)
 	// PlanRebalance proposes moves that would free whole nodes, without performing them.
 	PlanRebalance(context.Context, *PlanRebalanceRequest) (*RebalancePlan, error)
+	// CheckUpgrade reports whether the servers and agents can be restarted and upgraded safely.
+	CheckUpgrade(context.Context, *CheckUpgradeRequest) (*UpgradeReport, error)
+	// GetDiagnostics describes the process of a server or an agent. It needs no leader.
+	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error)
 	// CollectGarbage runs garbage collection immediately.
 	CollectGarbage(context.Context, *CollectGarbageRequest) (*CollectGarbageResponse, error)
 	mustEmbedUnimplementedOperatorServiceServer()
@@ -2692,6 +2722,12 @@ func (UnimplementedOperatorServiceServer) SetSchedulerConfig(context.Context, *S
 }
 func (UnimplementedOperatorServiceServer) PlanRebalance(context.Context, *PlanRebalanceRequest) (*RebalancePlan, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlanRebalance not implemented")
+}
+func (UnimplementedOperatorServiceServer) CheckUpgrade(context.Context, *CheckUpgradeRequest) (*UpgradeReport, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckUpgrade not implemented")
+}
+func (UnimplementedOperatorServiceServer) GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*Diagnostics, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDiagnostics not implemented")
 }
 func (UnimplementedOperatorServiceServer) CollectGarbage(context.Context, *CollectGarbageRequest) (*CollectGarbageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CollectGarbage not implemented")
@@ -2843,6 +2879,42 @@ func _OperatorService_PlanRebalance_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _OperatorService_CheckUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).CheckUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_CheckUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).CheckUpgrade(ctx, req.(*CheckUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _OperatorService_GetDiagnostics_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDiagnosticsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).GetDiagnostics(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_GetDiagnostics_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).GetDiagnostics(ctx, req.(*GetDiagnosticsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _OperatorService_CollectGarbage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CollectGarbageRequest)
 	if err := dec(in); err != nil {
@@ -2891,6 +2963,14 @@ var OperatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PlanRebalance",
 			Handler:    _OperatorService_PlanRebalance_Handler,
+		},
+		{
+			MethodName: "CheckUpgrade",
+			Handler:    _OperatorService_CheckUpgrade_Handler,
+		},
+		{
+			MethodName: "GetDiagnostics",
+			Handler:    _OperatorService_GetDiagnostics_Handler,
 		},
 		{
 			MethodName: "CollectGarbage",

@@ -34,3 +34,20 @@ func (x *NodeHold) Counts() bool { return x != nil && !x.GetParked() }
 
 // Ended reports whether the incident is resolved or closed.
 func (x *Incident) Ended() bool { return x.GetEndTime() != nil }
+
+// MaintenanceOwner starts the owner of a maintenance's holds and jobs.
+const MaintenanceOwner = "maintenance/"
+
+// Maintenance returns the job's owner if that is a maintenance, or "".
+func (x *Job) Maintenance() string {
+	if strings.HasPrefix(x.GetOwner(), MaintenanceOwner) {
+		return x.GetOwner()
+	}
+	return ""
+}
+
+// MaintainedBy reports whether the node is held by owner, a result of Job.Maintenance. The
+// maintenance's jobs run on the node although it is drained and ineligible.
+func (x *Node) MaintainedBy(owner string) bool {
+	return owner != "" && x.GetHold().GetOwner() == owner
+}

@@ -2016,6 +2016,7 @@ type StreamOrder struct {
 	//	*StreamOrder_PartitionDevice
 	//	*StreamOrder_Machine
 	//	*StreamOrder_HostAction
+	//	*StreamOrder_Diagnostics
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
 	//	*StreamOrder_Drain
@@ -2364,6 +2365,15 @@ func (x *StreamOrder) GetHostAction() *HostAction {
 	return nil
 }
 
+func (x *StreamOrder) GetDiagnostics() *GetDiagnosticsRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Diagnostics); ok {
+			return x.Diagnostics
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetCapturePackets() *CapturePacketsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_CapturePackets); ok {
@@ -2534,6 +2544,10 @@ type StreamOrder_HostAction struct {
 	HostAction *HostAction `protobuf:"bytes,110,opt,name=host_action,json=hostAction,proto3,oneof"`
 }
 
+type StreamOrder_Diagnostics struct {
+	Diagnostics *GetDiagnosticsRequest `protobuf:"bytes,120,opt,name=diagnostics,proto3,oneof"`
+}
+
 type StreamOrder_CapturePackets struct {
 	CapturePackets *CapturePacketsRequest `protobuf:"bytes,80,opt,name=capture_packets,json=capturePackets,proto3,oneof"`
 }
@@ -2614,6 +2628,8 @@ func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 func (*StreamOrder_Machine) isStreamOrder_Order() {}
 
 func (*StreamOrder_HostAction) isStreamOrder_Order() {}
+
+func (*StreamOrder_Diagnostics) isStreamOrder_Order() {}
 
 func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 
@@ -3039,6 +3055,7 @@ type StreamFrame struct {
 	//	*StreamFrame_MachineSensors
 	//	*StreamFrame_MachineCheck
 	//	*StreamFrame_Volume
+	//	*StreamFrame_Diagnostics
 	//	*StreamFrame_ClearedConditions
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -3307,6 +3324,15 @@ func (x *StreamFrame) GetVolume() *VolumeResult {
 	return nil
 }
 
+func (x *StreamFrame) GetDiagnostics() *Diagnostics {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_Diagnostics); ok {
+			return x.Diagnostics
+		}
+	}
+	return nil
+}
+
 func (x *StreamFrame) GetClearedConditions() *ClearNodeConditionsResponse {
 	if x != nil {
 		if x, ok := x.Body.(*StreamFrame_ClearedConditions); ok {
@@ -3424,6 +3450,10 @@ type StreamFrame_Volume struct {
 	Volume *VolumeResult `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
 }
 
+type StreamFrame_Diagnostics struct {
+	Diagnostics *Diagnostics `protobuf:"bytes,120,opt,name=diagnostics,proto3,oneof"`
+}
+
 type StreamFrame_ClearedConditions struct {
 	ClearedConditions *ClearNodeConditionsResponse `protobuf:"bytes,100,opt,name=cleared_conditions,json=clearedConditions,proto3,oneof"`
 }
@@ -3477,6 +3507,8 @@ func (*StreamFrame_MachineSensors) isStreamFrame_Body() {}
 func (*StreamFrame_MachineCheck) isStreamFrame_Body() {}
 
 func (*StreamFrame_Volume) isStreamFrame_Body() {}
+
+func (*StreamFrame_Diagnostics) isStreamFrame_Body() {}
 
 func (*StreamFrame_ClearedConditions) isStreamFrame_Body() {}
 
@@ -3536,7 +3568,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
@@ -3667,7 +3699,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf6\x11\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbb\x12\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
@@ -3709,7 +3741,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
 	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x127\n" +
 	"\vhost_action\x18n \x01(\v2\x14.berth.v1.HostActionH\x00R\n" +
-	"hostAction\x12J\n" +
+	"hostAction\x12C\n" +
+	"\vdiagnostics\x18x \x01(\v2\x1f.berth.v1.GetDiagnosticsRequestH\x00R\vdiagnostics\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
 	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
 	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12Q\n" +
@@ -3737,7 +3770,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xa7\v\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xe2\v\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -3768,7 +3801,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
 	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensors\x12:\n" +
 	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x120\n" +
-	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x12V\n" +
+	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x129\n" +
+	"\vdiagnostics\x18x \x01(\v2\x15.berth.v1.DiagnosticsH\x00R\vdiagnostics\x12V\n" +
 	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditionsB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
@@ -3882,39 +3916,41 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*PartitionDeviceRequest)(nil),      // 73: berth.v1.PartitionDeviceRequest
 	(*MachineCommand)(nil),              // 74: berth.v1.MachineCommand
 	(*HostAction)(nil),                  // 75: berth.v1.HostAction
-	(*CapturePacketsRequest)(nil),       // 76: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 77: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 78: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 79: berth.v1.Migration
-	(*LogFrame)(nil),                    // 80: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 81: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 82: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 83: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 84: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 85: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 86: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 87: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 88: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 89: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 90: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 91: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 92: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 93: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 94: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 95: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 96: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 97: berth.v1.BmcReport
-	(*VolumeResult)(nil),                // 98: berth.v1.VolumeResult
-	(*ClearNodeConditionsResponse)(nil), // 99: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 100: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 101: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),             // 102: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 103: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 104: berth.v1.Image
-	(*ImageChunk)(nil),                  // 105: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                  // 106: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 107: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 108: berth.v1.CloseVolumeResponse
+	(*GetDiagnosticsRequest)(nil),       // 76: berth.v1.GetDiagnosticsRequest
+	(*CapturePacketsRequest)(nil),       // 77: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 78: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 79: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 80: berth.v1.Migration
+	(*LogFrame)(nil),                    // 81: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 82: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 83: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 84: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 85: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 86: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 87: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 88: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 89: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 90: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 91: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 92: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 93: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 94: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 95: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 96: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 97: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 98: berth.v1.BmcReport
+	(*VolumeResult)(nil),                // 99: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 100: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 101: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 102: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 103: berth.v1.FetchImageRequest
+	(*OpenPoolRequest)(nil),             // 104: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 105: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 106: berth.v1.Image
+	(*ImageChunk)(nil),                  // 107: berth.v1.ImageChunk
+	(*PoolAccess)(nil),                  // 108: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 109: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 110: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -3987,67 +4023,69 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	73,  // 67: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
 	74,  // 68: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
 	75,  // 69: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	76,  // 70: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	77,  // 71: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 72: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	78,  // 73: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	79,  // 74: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 75: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 76: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	80,  // 77: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	81,  // 78: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	82,  // 79: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	83,  // 80: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	84,  // 81: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	44,  // 82: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 83: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	85,  // 84: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	86,  // 85: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	87,  // 86: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	88,  // 87: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 88: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 89: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	89,  // 90: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	90,  // 91: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	91,  // 92: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	92,  // 93: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	93,  // 94: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	94,  // 95: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	95,  // 96: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	96,  // 97: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	97,  // 98: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	98,  // 99: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	99,  // 100: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 101: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 102: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 103: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 104: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 105: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	100, // 106: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	101, // 107: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 108: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	4,   // 109: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	102, // 110: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	103, // 111: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	103, // 112: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 113: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 114: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 115: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	84,  // 116: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 117: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	104, // 118: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	105, // 119: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 120: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	5,   // 121: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	106, // 122: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	107, // 123: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	108, // 124: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 125: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	114, // [114:126] is the sub-list for method output_type
-	102, // [102:114] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	76,  // 70: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	77,  // 71: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	78,  // 72: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 73: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	79,  // 74: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	80,  // 75: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 76: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 77: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	81,  // 78: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	82,  // 79: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	83,  // 80: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	84,  // 81: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	85,  // 82: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 83: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 84: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	86,  // 85: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	87,  // 86: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	88,  // 87: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	89,  // 88: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 89: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 90: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	90,  // 91: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	91,  // 92: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	92,  // 93: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	93,  // 94: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	94,  // 95: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	95,  // 96: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	96,  // 97: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	97,  // 98: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	98,  // 99: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	99,  // 100: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	100, // 101: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	101, // 102: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 103: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 104: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 105: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 106: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 107: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	102, // 108: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	103, // 109: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 110: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	4,   // 111: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	104, // 112: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	105, // 113: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	105, // 114: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 115: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 116: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 117: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	85,  // 118: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 119: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	106, // 120: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	107, // 121: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 122: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	5,   // 123: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	108, // 124: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	109, // 125: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	110, // 126: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 127: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	116, // [116:128] is the sub-list for method output_type
+	104, // [104:116] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4061,6 +4099,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_conductor_proto_init()
 	file_berth_v1_device_proto_init()
+	file_berth_v1_diagnostics_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_machine_api_proto_init()
@@ -4137,6 +4176,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_PartitionDevice)(nil),
 		(*StreamOrder_Machine)(nil),
 		(*StreamOrder_HostAction)(nil),
+		(*StreamOrder_Diagnostics)(nil),
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 		(*StreamOrder_Drain)(nil),
@@ -4174,6 +4214,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_MachineSensors)(nil),
 		(*StreamFrame_MachineCheck)(nil),
 		(*StreamFrame_Volume)(nil),
+		(*StreamFrame_Diagnostics)(nil),
 		(*StreamFrame_ClearedConditions)(nil),
 	}
 	type x struct{}
