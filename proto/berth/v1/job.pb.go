@@ -233,7 +233,7 @@ type Job struct {
 	Discarded bool `protobuf:"varint,68,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// Disks that one instance of this version starts with. Set by berth alloc backup restore.
 	Restore *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
-	// Resource in the job's namespace that manages the job, as "KIND/NAME".
+	// Resource of the job's namespace or of the cluster that manages the job, as "KIND/NAME".
 	Owner         string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
