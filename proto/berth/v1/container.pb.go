@@ -83,7 +83,9 @@ type ContainerConfig struct {
 	// IPC namespace and /dev/shm. Default: "private". "host" needs an agent that allows privileged containers.
 	IpcMode string `protobuf:"bytes,35,opt,name=ipc_mode,json=ipcMode,proto3" json:"ipc_mode,omitempty"`
 	// CPU quota that is not reserved: resources.cpu remains the reservation and the weight.
-	CpuMaxMilli   uint32 `protobuf:"varint,36,opt,name=cpu_max_milli,json=cpuMaxMilli,proto3" json:"cpu_max_milli,omitempty"`
+	CpuMaxMilli uint32 `protobuf:"varint,36,opt,name=cpu_max_milli,json=cpuMaxMilli,proto3" json:"cpu_max_milli,omitempty"`
+	// Show the container's own limits and usage in /proc. The task runs only on nodes with lxcfs.
+	Lxcfs         bool `protobuf:"varint,140,opt,name=lxcfs,proto3" json:"lxcfs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -314,6 +316,13 @@ func (x *ContainerConfig) GetCpuMaxMilli() uint32 {
 	return 0
 }
 
+func (x *ContainerConfig) GetLxcfs() bool {
+	if x != nil {
+		return x.Lxcfs
+	}
+	return false
+}
+
 // ContainerMount is a bind mount of a file or directory into a container.
 type ContainerMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -474,7 +483,7 @@ var File_berth_v1_container_proto protoreflect.FileDescriptor
 
 const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xe2\t\n" +
+	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xff\t\n" +
 	"\x0fContainerConfig\x12\x1c\n" +
 	"\x05image\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05image\x12H\n" +
 	"\vpull_policy\x18\x02 \x01(\tB'\xea\xe0\x18#2\amissing2\x06always2\x05never:\t\"missing\"R\n" +
@@ -513,7 +522,8 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"\bpid_mode\x18\" \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\apidMode\x122\n" +
 	"\bipc_mode\x18# \x01(\tB\x17\xea\xe0\x18\x0f2\aprivate2\x04host\xf0\xe0\x18\x03R\aipcMode\x127\n" +
 	"\rcpu_max_milli\x18$ \x01(\rB\x13\xea\xe0\x18\v\n" +
-	"\acpu_max\x10\x02\xf0\xe0\x18\x03R\vcpuMaxMilli\x1a:\n" +
+	"\acpu_max\x10\x02\xf0\xe0\x18\x03R\vcpuMaxMilli\x12\x1b\n" +
+	"\x05lxcfs\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x05lxcfs\x1a:\n" +
 	"\fUlimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

@@ -707,6 +707,7 @@ type DriverTask struct {
 	ImageDigest     string               `protobuf:"bytes,27,opt,name=image_digest,json=imageDigest,proto3" json:"image_digest,omitempty"`
 	Volumes         []*DriverVolume      `protobuf:"bytes,28,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Standby         *DriverStandby       `protobuf:"bytes,29,opt,name=standby,proto3" json:"standby,omitempty"`
+	BestEffort      *DriverBestEffort    `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -944,6 +945,58 @@ func (x *DriverTask) GetStandby() *DriverStandby {
 	return nil
 }
 
+func (x *DriverTask) GetBestEffort() *DriverBestEffort {
+	if x != nil {
+		return x.BestEffort
+	}
+	return nil
+}
+
+// DriverBestEffort is drivers.BestEffort.
+type DriverBestEffort struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CpuMaxMilli   uint32                 `protobuf:"varint,1,opt,name=cpu_max_milli,json=cpuMaxMilli,proto3" json:"cpu_max_milli,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverBestEffort) Reset() {
+	*x = DriverBestEffort{}
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverBestEffort) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverBestEffort) ProtoMessage() {}
+
+func (x *DriverBestEffort) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverBestEffort.ProtoReflect.Descriptor instead.
+func (*DriverBestEffort) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DriverBestEffort) GetCpuMaxMilli() uint32 {
+	if x != nil {
+		return x.CpuMaxMilli
+	}
+	return 0
+}
+
 // DriverStandby is drivers.Standby.
 type DriverStandby struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -957,7 +1010,7 @@ type DriverStandby struct {
 
 func (x *DriverStandby) Reset() {
 	*x = DriverStandby{}
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -969,7 +1022,7 @@ func (x *DriverStandby) String() string {
 func (*DriverStandby) ProtoMessage() {}
 
 func (x *DriverStandby) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -982,7 +1035,7 @@ func (x *DriverStandby) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStandby.ProtoReflect.Descriptor instead.
 func (*DriverStandby) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DriverStandby) GetCpus() string {
@@ -1024,7 +1077,7 @@ type PageOutTaskRequest struct {
 
 func (x *PageOutTaskRequest) Reset() {
 	*x = PageOutTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1089,7 @@ func (x *PageOutTaskRequest) String() string {
 func (*PageOutTaskRequest) ProtoMessage() {}
 
 func (x *PageOutTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1102,7 @@ func (x *PageOutTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PageOutTaskRequest.ProtoReflect.Descriptor instead.
 func (*PageOutTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PageOutTaskRequest) GetId() string {
@@ -1077,7 +1130,7 @@ type DriverResidency struct {
 
 func (x *DriverResidency) Reset() {
 	*x = DriverResidency{}
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1142,7 @@ func (x *DriverResidency) String() string {
 func (*DriverResidency) ProtoMessage() {}
 
 func (x *DriverResidency) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1155,7 @@ func (x *DriverResidency) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverResidency.ProtoReflect.Descriptor instead.
 func (*DriverResidency) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DriverResidency) GetResidentBytes() uint64 {
@@ -1131,7 +1184,7 @@ type DriverOwnedFile struct {
 
 func (x *DriverOwnedFile) Reset() {
 	*x = DriverOwnedFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1196,7 @@ func (x *DriverOwnedFile) String() string {
 func (*DriverOwnedFile) ProtoMessage() {}
 
 func (x *DriverOwnedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1209,7 @@ func (x *DriverOwnedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverOwnedFile.ProtoReflect.Descriptor instead.
 func (*DriverOwnedFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriverOwnedFile) GetDir() string {
@@ -1196,7 +1249,7 @@ type DriverNetwork struct {
 
 func (x *DriverNetwork) Reset() {
 	*x = DriverNetwork{}
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1261,7 @@ func (x *DriverNetwork) String() string {
 func (*DriverNetwork) ProtoMessage() {}
 
 func (x *DriverNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1274,7 @@ func (x *DriverNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverNetwork.ProtoReflect.Descriptor instead.
 func (*DriverNetwork) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DriverNetwork) GetNamespace() string {
@@ -1283,7 +1336,7 @@ type DriverTap struct {
 
 func (x *DriverTap) Reset() {
 	*x = DriverTap{}
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1348,7 @@ func (x *DriverTap) String() string {
 func (*DriverTap) ProtoMessage() {}
 
 func (x *DriverTap) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1361,7 @@ func (x *DriverTap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTap.ProtoReflect.Descriptor instead.
 func (*DriverTap) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DriverTap) GetNetwork() string {
@@ -1387,7 +1440,7 @@ type DriverVolume struct {
 
 func (x *DriverVolume) Reset() {
 	*x = DriverVolume{}
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1452,7 @@ func (x *DriverVolume) String() string {
 func (*DriverVolume) ProtoMessage() {}
 
 func (x *DriverVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1465,7 @@ func (x *DriverVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverVolume.ProtoReflect.Descriptor instead.
 func (*DriverVolume) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DriverVolume) GetName() string {
@@ -1506,7 +1559,7 @@ type DriverMount struct {
 
 func (x *DriverMount) Reset() {
 	*x = DriverMount{}
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1518,7 +1571,7 @@ func (x *DriverMount) String() string {
 func (*DriverMount) ProtoMessage() {}
 
 func (x *DriverMount) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1531,7 +1584,7 @@ func (x *DriverMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverMount.ProtoReflect.Descriptor instead.
 func (*DriverMount) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DriverMount) GetSource() string {
@@ -1584,7 +1637,7 @@ type DriverDeviceNode struct {
 
 func (x *DriverDeviceNode) Reset() {
 	*x = DriverDeviceNode{}
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1649,7 @@ func (x *DriverDeviceNode) String() string {
 func (*DriverDeviceNode) ProtoMessage() {}
 
 func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1662,7 @@ func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDeviceNode.ProtoReflect.Descriptor instead.
 func (*DriverDeviceNode) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DriverDeviceNode) GetHostPath() string {
@@ -1668,7 +1721,7 @@ type DriverOCIHook struct {
 
 func (x *DriverOCIHook) Reset() {
 	*x = DriverOCIHook{}
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1733,7 @@ func (x *DriverOCIHook) String() string {
 func (*DriverOCIHook) ProtoMessage() {}
 
 func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1746,7 @@ func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverOCIHook.ProtoReflect.Descriptor instead.
 func (*DriverOCIHook) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DriverOCIHook) GetStage() string {
@@ -1748,7 +1801,7 @@ type DriverDirs struct {
 
 func (x *DriverDirs) Reset() {
 	*x = DriverDirs{}
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1760,7 +1813,7 @@ func (x *DriverDirs) String() string {
 func (*DriverDirs) ProtoMessage() {}
 
 func (x *DriverDirs) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1773,7 +1826,7 @@ func (x *DriverDirs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDirs.ProtoReflect.Descriptor instead.
 func (*DriverDirs) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DriverDirs) GetAlloc() string {
@@ -1848,7 +1901,7 @@ type DriverHandle struct {
 
 func (x *DriverHandle) Reset() {
 	*x = DriverHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +1913,7 @@ func (x *DriverHandle) String() string {
 func (*DriverHandle) ProtoMessage() {}
 
 func (x *DriverHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +1926,7 @@ func (x *DriverHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverHandle.ProtoReflect.Descriptor instead.
 func (*DriverHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DriverHandle) GetDriver() string {
@@ -1939,7 +1992,7 @@ type DriverExit struct {
 
 func (x *DriverExit) Reset() {
 	*x = DriverExit{}
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2004,7 @@ func (x *DriverExit) String() string {
 func (*DriverExit) ProtoMessage() {}
 
 func (x *DriverExit) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2017,7 @@ func (x *DriverExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverExit.ProtoReflect.Descriptor instead.
 func (*DriverExit) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DriverExit) GetCode() int32 {
@@ -2015,7 +2068,7 @@ type DriverStats struct {
 
 func (x *DriverStats) Reset() {
 	*x = DriverStats{}
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +2080,7 @@ func (x *DriverStats) String() string {
 func (*DriverStats) ProtoMessage() {}
 
 func (x *DriverStats) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +2093,7 @@ func (x *DriverStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStats.ProtoReflect.Descriptor instead.
 func (*DriverStats) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DriverStats) GetTime() *timestamppb.Timestamp {
@@ -2080,7 +2133,7 @@ type PrepareProgress struct {
 
 func (x *PrepareProgress) Reset() {
 	*x = PrepareProgress{}
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2145,7 @@ func (x *PrepareProgress) String() string {
 func (*PrepareProgress) ProtoMessage() {}
 
 func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2105,7 +2158,7 @@ func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareProgress.ProtoReflect.Descriptor instead.
 func (*PrepareProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PrepareProgress) GetMessage() string {
@@ -2124,7 +2177,7 @@ type TaskRef struct {
 
 func (x *TaskRef) Reset() {
 	*x = TaskRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2189,7 @@ func (x *TaskRef) String() string {
 func (*TaskRef) ProtoMessage() {}
 
 func (x *TaskRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2202,7 @@ func (x *TaskRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskRef.ProtoReflect.Descriptor instead.
 func (*TaskRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TaskRef) GetId() string {
@@ -2170,7 +2223,7 @@ type TaskAndHandle struct {
 
 func (x *TaskAndHandle) Reset() {
 	*x = TaskAndHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2182,7 +2235,7 @@ func (x *TaskAndHandle) String() string {
 func (*TaskAndHandle) ProtoMessage() {}
 
 func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2195,7 +2248,7 @@ func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskAndHandle.ProtoReflect.Descriptor instead.
 func (*TaskAndHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TaskAndHandle) GetTask() *DriverTask {
@@ -2220,7 +2273,7 @@ type DriverTaskDone struct {
 
 func (x *DriverTaskDone) Reset() {
 	*x = DriverTaskDone{}
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2232,7 +2285,7 @@ func (x *DriverTaskDone) String() string {
 func (*DriverTaskDone) ProtoMessage() {}
 
 func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2245,7 +2298,7 @@ func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTaskDone.ProtoReflect.Descriptor instead.
 func (*DriverTaskDone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
 }
 
 type StopTaskRequest struct {
@@ -2259,7 +2312,7 @@ type StopTaskRequest struct {
 
 func (x *StopTaskRequest) Reset() {
 	*x = StopTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2324,7 @@ func (x *StopTaskRequest) String() string {
 func (*StopTaskRequest) ProtoMessage() {}
 
 func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2337,7 @@ func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTaskRequest.ProtoReflect.Descriptor instead.
 func (*StopTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StopTaskRequest) GetId() string {
@@ -2318,7 +2371,7 @@ type SignalTaskRequest struct {
 
 func (x *SignalTaskRequest) Reset() {
 	*x = SignalTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2330,7 +2383,7 @@ func (x *SignalTaskRequest) String() string {
 func (*SignalTaskRequest) ProtoMessage() {}
 
 func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2343,7 +2396,7 @@ func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalTaskRequest.ProtoReflect.Descriptor instead.
 func (*SignalTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SignalTaskRequest) GetId() string {
@@ -2380,7 +2433,7 @@ type ExecTaskFrame struct {
 
 func (x *ExecTaskFrame) Reset() {
 	*x = ExecTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2392,7 +2445,7 @@ func (x *ExecTaskFrame) String() string {
 func (*ExecTaskFrame) ProtoMessage() {}
 
 func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2405,7 +2458,7 @@ func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskFrame.ProtoReflect.Descriptor instead.
 func (*ExecTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ExecTaskFrame) GetFrame() isExecTaskFrame_Frame {
@@ -2540,7 +2593,7 @@ type ExecTaskStart struct {
 
 func (x *ExecTaskStart) Reset() {
 	*x = ExecTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2605,7 @@ func (x *ExecTaskStart) String() string {
 func (*ExecTaskStart) ProtoMessage() {}
 
 func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2618,7 @@ func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskStart.ProtoReflect.Descriptor instead.
 func (*ExecTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExecTaskStart) GetId() string {
@@ -2630,7 +2683,7 @@ type AttachTaskFrame struct {
 
 func (x *AttachTaskFrame) Reset() {
 	*x = AttachTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2695,7 @@ func (x *AttachTaskFrame) String() string {
 func (*AttachTaskFrame) ProtoMessage() {}
 
 func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2708,7 @@ func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskFrame.ProtoReflect.Descriptor instead.
 func (*AttachTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AttachTaskFrame) GetFrame() isAttachTaskFrame_Frame {
@@ -2709,7 +2762,7 @@ type AttachTaskStart struct {
 
 func (x *AttachTaskStart) Reset() {
 	*x = AttachTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2721,7 +2774,7 @@ func (x *AttachTaskStart) String() string {
 func (*AttachTaskStart) ProtoMessage() {}
 
 func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2734,7 +2787,7 @@ func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskStart.ProtoReflect.Descriptor instead.
 func (*AttachTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AttachTaskStart) GetId() string {
@@ -2761,7 +2814,7 @@ type ControlTaskRequest struct {
 
 func (x *ControlTaskRequest) Reset() {
 	*x = ControlTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2826,7 @@ func (x *ControlTaskRequest) String() string {
 func (*ControlTaskRequest) ProtoMessage() {}
 
 func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2839,7 @@ func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlTaskRequest.ProtoReflect.Descriptor instead.
 func (*ControlTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ControlTaskRequest) GetId() string {
@@ -2812,7 +2865,7 @@ type DriverScreenshot struct {
 
 func (x *DriverScreenshot) Reset() {
 	*x = DriverScreenshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2877,7 @@ func (x *DriverScreenshot) String() string {
 func (*DriverScreenshot) ProtoMessage() {}
 
 func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2890,7 @@ func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverScreenshot.ProtoReflect.Descriptor instead.
 func (*DriverScreenshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DriverScreenshot) GetPng() []byte {
@@ -2857,7 +2910,7 @@ type TaskDescription struct {
 
 func (x *TaskDescription) Reset() {
 	*x = TaskDescription{}
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2922,7 @@ func (x *TaskDescription) String() string {
 func (*TaskDescription) ProtoMessage() {}
 
 func (x *TaskDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2935,7 @@ func (x *TaskDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskDescription.ProtoReflect.Descriptor instead.
 func (*TaskDescription) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TaskDescription) GetDescription() []byte {
@@ -2904,7 +2957,7 @@ type ReceiveTaskRequest struct {
 
 func (x *ReceiveTaskRequest) Reset() {
 	*x = ReceiveTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2916,7 +2969,7 @@ func (x *ReceiveTaskRequest) String() string {
 func (*ReceiveTaskRequest) ProtoMessage() {}
 
 func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2929,7 +2982,7 @@ func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReceiveTaskRequest) GetTask() *DriverTask {
@@ -2963,7 +3016,7 @@ type TaskOffer struct {
 
 func (x *TaskOffer) Reset() {
 	*x = TaskOffer{}
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3028,7 @@ func (x *TaskOffer) String() string {
 func (*TaskOffer) ProtoMessage() {}
 
 func (x *TaskOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3041,7 @@ func (x *TaskOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskOffer.ProtoReflect.Descriptor instead.
 func (*TaskOffer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TaskOffer) GetOffer() []byte {
@@ -3008,7 +3061,7 @@ type SendTaskRequest struct {
 
 func (x *SendTaskRequest) Reset() {
 	*x = SendTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3073,7 @@ func (x *SendTaskRequest) String() string {
 func (*SendTaskRequest) ProtoMessage() {}
 
 func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3086,7 @@ func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendTaskRequest.ProtoReflect.Descriptor instead.
 func (*SendTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SendTaskRequest) GetId() string {
@@ -3064,7 +3117,7 @@ type SnapshotTaskRequest struct {
 
 func (x *SnapshotTaskRequest) Reset() {
 	*x = SnapshotTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3129,7 @@ func (x *SnapshotTaskRequest) String() string {
 func (*SnapshotTaskRequest) ProtoMessage() {}
 
 func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3142,7 @@ func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTaskRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SnapshotTaskRequest) GetId() string {
@@ -3137,7 +3190,7 @@ type TaskSnapshotRef struct {
 
 func (x *TaskSnapshotRef) Reset() {
 	*x = TaskSnapshotRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3149,7 +3202,7 @@ func (x *TaskSnapshotRef) String() string {
 func (*TaskSnapshotRef) ProtoMessage() {}
 
 func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3162,7 +3215,7 @@ func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSnapshotRef.ProtoReflect.Descriptor instead.
 func (*TaskSnapshotRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TaskSnapshotRef) GetId() string {
@@ -3194,7 +3247,7 @@ type DriverSnapshot struct {
 
 func (x *DriverSnapshot) Reset() {
 	*x = DriverSnapshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +3259,7 @@ func (x *DriverSnapshot) String() string {
 func (*DriverSnapshot) ProtoMessage() {}
 
 func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[40]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +3272,7 @@ func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshot.ProtoReflect.Descriptor instead.
 func (*DriverSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DriverSnapshot) GetName() string {
@@ -3273,7 +3326,7 @@ type DriverSnapshots struct {
 
 func (x *DriverSnapshots) Reset() {
 	*x = DriverSnapshots{}
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3338,7 @@ func (x *DriverSnapshots) String() string {
 func (*DriverSnapshots) ProtoMessage() {}
 
 func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[41]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3351,7 @@ func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshots.ProtoReflect.Descriptor instead.
 func (*DriverSnapshots) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DriverSnapshots) GetSnapshots() []*DriverSnapshot {
@@ -3324,7 +3377,7 @@ type DriverCondition struct {
 
 func (x *DriverCondition) Reset() {
 	*x = DriverCondition{}
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3336,7 +3389,7 @@ func (x *DriverCondition) String() string {
 func (*DriverCondition) ProtoMessage() {}
 
 func (x *DriverCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[42]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3349,7 +3402,7 @@ func (x *DriverCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCondition.ProtoReflect.Descriptor instead.
 func (*DriverCondition) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DriverCondition) GetState() string {
@@ -3423,7 +3476,7 @@ type CopyTaskDisksRequest struct {
 
 func (x *CopyTaskDisksRequest) Reset() {
 	*x = CopyTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3488,7 @@ func (x *CopyTaskDisksRequest) String() string {
 func (*CopyTaskDisksRequest) ProtoMessage() {}
 
 func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[43]
+	mi := &file_berth_v1_driver_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3501,7 @@ func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CopyTaskDisksRequest) GetId() string {
@@ -3548,7 +3601,7 @@ type CopyTaskDisksFrame struct {
 
 func (x *CopyTaskDisksFrame) Reset() {
 	*x = CopyTaskDisksFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3613,7 @@ func (x *CopyTaskDisksFrame) String() string {
 func (*CopyTaskDisksFrame) ProtoMessage() {}
 
 func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[44]
+	mi := &file_berth_v1_driver_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3626,7 @@ func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksFrame.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{44}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CopyTaskDisksFrame) GetFrame() isCopyTaskDisksFrame_Frame {
@@ -3630,7 +3683,7 @@ type DriverCopy struct {
 
 func (x *DriverCopy) Reset() {
 	*x = DriverCopy{}
-	mi := &file_berth_v1_driver_proto_msgTypes[45]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3642,7 +3695,7 @@ func (x *DriverCopy) String() string {
 func (*DriverCopy) ProtoMessage() {}
 
 func (x *DriverCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[45]
+	mi := &file_berth_v1_driver_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3655,7 +3708,7 @@ func (x *DriverCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCopy.ProtoReflect.Descriptor instead.
 func (*DriverCopy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{45}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DriverCopy) GetAt() *timestamppb.Timestamp {
@@ -3699,7 +3752,7 @@ type DriverDiskFile struct {
 
 func (x *DriverDiskFile) Reset() {
 	*x = DriverDiskFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[46]
+	mi := &file_berth_v1_driver_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3764,7 @@ func (x *DriverDiskFile) String() string {
 func (*DriverDiskFile) ProtoMessage() {}
 
 func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[46]
+	mi := &file_berth_v1_driver_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3777,7 @@ func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskFile.ProtoReflect.Descriptor instead.
 func (*DriverDiskFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{46}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DriverDiskFile) GetDisk() string {
@@ -3765,7 +3818,7 @@ type RestoreTaskDisksRequest struct {
 
 func (x *RestoreTaskDisksRequest) Reset() {
 	*x = RestoreTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[47]
+	mi := &file_berth_v1_driver_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3777,7 +3830,7 @@ func (x *RestoreTaskDisksRequest) String() string {
 func (*RestoreTaskDisksRequest) ProtoMessage() {}
 
 func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[47]
+	mi := &file_berth_v1_driver_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3790,7 +3843,7 @@ func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{47}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RestoreTaskDisksRequest) GetId() string {
@@ -3819,7 +3872,7 @@ type DriverDiskLayers struct {
 
 func (x *DriverDiskLayers) Reset() {
 	*x = DriverDiskLayers{}
-	mi := &file_berth_v1_driver_proto_msgTypes[48]
+	mi := &file_berth_v1_driver_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3831,7 +3884,7 @@ func (x *DriverDiskLayers) String() string {
 func (*DriverDiskLayers) ProtoMessage() {}
 
 func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[48]
+	mi := &file_berth_v1_driver_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3844,7 +3897,7 @@ func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskLayers.ProtoReflect.Descriptor instead.
 func (*DriverDiskLayers) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{48}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DriverDiskLayers) GetDisk() string {
@@ -3878,7 +3931,7 @@ type JoinDiskRequest struct {
 
 func (x *JoinDiskRequest) Reset() {
 	*x = JoinDiskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[49]
+	mi := &file_berth_v1_driver_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3890,7 +3943,7 @@ func (x *JoinDiskRequest) String() string {
 func (*JoinDiskRequest) ProtoMessage() {}
 
 func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[49]
+	mi := &file_berth_v1_driver_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3903,7 +3956,7 @@ func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinDiskRequest.ProtoReflect.Descriptor instead.
 func (*JoinDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{49}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *JoinDiskRequest) GetFiles() []string {
@@ -3999,7 +4052,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\xc4\t\n" +
+	"\x12ProbeDriverRequest\"\x82\n" +
+	"\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -4034,10 +4088,14 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"ownedFiles\x12!\n" +
 	"\fimage_digest\x18\x1b \x01(\tR\vimageDigest\x120\n" +
 	"\avolumes\x18\x1c \x03(\v2\x16.berth.v1.DriverVolumeR\avolumes\x121\n" +
-	"\astandby\x18\x1d \x01(\v2\x17.berth.v1.DriverStandbyR\astandby\x1a6\n" +
+	"\astandby\x18\x1d \x01(\v2\x17.berth.v1.DriverStandbyR\astandby\x12<\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\v2\x1a.berth.v1.DriverBestEffortR\n" +
+	"bestEffort\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +
+	"\x10DriverBestEffort\x12\"\n" +
+	"\rcpu_max_milli\x18\x01 \x01(\rR\vcpuMaxMilli\"\x82\x01\n" +
 	"\rDriverStandby\x12\x12\n" +
 	"\x04cpus\x18\x01 \x01(\tR\x04cpus\x12\x1b\n" +
 	"\tcpu_milli\x18\x02 \x01(\rR\bcpuMilli\x12!\n" +
@@ -4320,7 +4378,7 @@ func file_berth_v1_driver_proto_rawDescGZIP() []byte {
 	return file_berth_v1_driver_proto_rawDescData
 }
 
-var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_berth_v1_driver_proto_goTypes = []any{
 	(*ExecConfig)(nil),              // 0: berth.v1.ExecConfig
 	(*ExecMount)(nil),               // 1: berth.v1.ExecMount
@@ -4330,178 +4388,180 @@ var file_berth_v1_driver_proto_goTypes = []any{
 	(*GetDriverResponse)(nil),       // 5: berth.v1.GetDriverResponse
 	(*ProbeDriverRequest)(nil),      // 6: berth.v1.ProbeDriverRequest
 	(*DriverTask)(nil),              // 7: berth.v1.DriverTask
-	(*DriverStandby)(nil),           // 8: berth.v1.DriverStandby
-	(*PageOutTaskRequest)(nil),      // 9: berth.v1.PageOutTaskRequest
-	(*DriverResidency)(nil),         // 10: berth.v1.DriverResidency
-	(*DriverOwnedFile)(nil),         // 11: berth.v1.DriverOwnedFile
-	(*DriverNetwork)(nil),           // 12: berth.v1.DriverNetwork
-	(*DriverTap)(nil),               // 13: berth.v1.DriverTap
-	(*DriverVolume)(nil),            // 14: berth.v1.DriverVolume
-	(*DriverMount)(nil),             // 15: berth.v1.DriverMount
-	(*DriverDeviceNode)(nil),        // 16: berth.v1.DriverDeviceNode
-	(*DriverOCIHook)(nil),           // 17: berth.v1.DriverOCIHook
-	(*DriverDirs)(nil),              // 18: berth.v1.DriverDirs
-	(*DriverHandle)(nil),            // 19: berth.v1.DriverHandle
-	(*DriverExit)(nil),              // 20: berth.v1.DriverExit
-	(*DriverStats)(nil),             // 21: berth.v1.DriverStats
-	(*PrepareProgress)(nil),         // 22: berth.v1.PrepareProgress
-	(*TaskRef)(nil),                 // 23: berth.v1.TaskRef
-	(*TaskAndHandle)(nil),           // 24: berth.v1.TaskAndHandle
-	(*DriverTaskDone)(nil),          // 25: berth.v1.DriverTaskDone
-	(*StopTaskRequest)(nil),         // 26: berth.v1.StopTaskRequest
-	(*SignalTaskRequest)(nil),       // 27: berth.v1.SignalTaskRequest
-	(*ExecTaskFrame)(nil),           // 28: berth.v1.ExecTaskFrame
-	(*ExecTaskStart)(nil),           // 29: berth.v1.ExecTaskStart
-	(*AttachTaskFrame)(nil),         // 30: berth.v1.AttachTaskFrame
-	(*AttachTaskStart)(nil),         // 31: berth.v1.AttachTaskStart
-	(*ControlTaskRequest)(nil),      // 32: berth.v1.ControlTaskRequest
-	(*DriverScreenshot)(nil),        // 33: berth.v1.DriverScreenshot
-	(*TaskDescription)(nil),         // 34: berth.v1.TaskDescription
-	(*ReceiveTaskRequest)(nil),      // 35: berth.v1.ReceiveTaskRequest
-	(*TaskOffer)(nil),               // 36: berth.v1.TaskOffer
-	(*SendTaskRequest)(nil),         // 37: berth.v1.SendTaskRequest
-	(*SnapshotTaskRequest)(nil),     // 38: berth.v1.SnapshotTaskRequest
-	(*TaskSnapshotRef)(nil),         // 39: berth.v1.TaskSnapshotRef
-	(*DriverSnapshot)(nil),          // 40: berth.v1.DriverSnapshot
-	(*DriverSnapshots)(nil),         // 41: berth.v1.DriverSnapshots
-	(*DriverCondition)(nil),         // 42: berth.v1.DriverCondition
-	(*CopyTaskDisksRequest)(nil),    // 43: berth.v1.CopyTaskDisksRequest
-	(*CopyTaskDisksFrame)(nil),      // 44: berth.v1.CopyTaskDisksFrame
-	(*DriverCopy)(nil),              // 45: berth.v1.DriverCopy
-	(*DriverDiskFile)(nil),          // 46: berth.v1.DriverDiskFile
-	(*RestoreTaskDisksRequest)(nil), // 47: berth.v1.RestoreTaskDisksRequest
-	(*DriverDiskLayers)(nil),        // 48: berth.v1.DriverDiskLayers
-	(*JoinDiskRequest)(nil),         // 49: berth.v1.JoinDiskRequest
-	nil,                             // 50: berth.v1.DriverTask.EnvEntry
-	nil,                             // 51: berth.v1.DriverVolume.SecretsEntry
-	nil,                             // 52: berth.v1.DriverDirs.StorageEntry
-	nil,                             // 53: berth.v1.ExecTaskStart.EnvEntry
-	(*durationpb.Duration)(nil),     // 54: google.protobuf.Duration
-	(*structpb.Struct)(nil),         // 55: google.protobuf.Struct
-	(*Resources)(nil),               // 56: berth.v1.Resources
-	(*TaskGrant)(nil),               // 57: berth.v1.TaskGrant
-	(*PortGrant)(nil),               // 58: berth.v1.PortGrant
-	(*Device)(nil),                  // 59: berth.v1.Device
-	(*Cell)(nil),                    // 60: berth.v1.Cell
-	(*timestamppb.Timestamp)(nil),   // 61: google.protobuf.Timestamp
-	(*Check)(nil),                   // 62: berth.v1.Check
-	(*TerminalSize)(nil),            // 63: berth.v1.TerminalSize
-	(*Problem)(nil),                 // 64: berth.v1.Problem
-	(*CopyProgress)(nil),            // 65: berth.v1.CopyProgress
-	(*DriverInfo)(nil),              // 66: berth.v1.DriverInfo
-	(*Migration)(nil),               // 67: berth.v1.Migration
+	(*DriverBestEffort)(nil),        // 8: berth.v1.DriverBestEffort
+	(*DriverStandby)(nil),           // 9: berth.v1.DriverStandby
+	(*PageOutTaskRequest)(nil),      // 10: berth.v1.PageOutTaskRequest
+	(*DriverResidency)(nil),         // 11: berth.v1.DriverResidency
+	(*DriverOwnedFile)(nil),         // 12: berth.v1.DriverOwnedFile
+	(*DriverNetwork)(nil),           // 13: berth.v1.DriverNetwork
+	(*DriverTap)(nil),               // 14: berth.v1.DriverTap
+	(*DriverVolume)(nil),            // 15: berth.v1.DriverVolume
+	(*DriverMount)(nil),             // 16: berth.v1.DriverMount
+	(*DriverDeviceNode)(nil),        // 17: berth.v1.DriverDeviceNode
+	(*DriverOCIHook)(nil),           // 18: berth.v1.DriverOCIHook
+	(*DriverDirs)(nil),              // 19: berth.v1.DriverDirs
+	(*DriverHandle)(nil),            // 20: berth.v1.DriverHandle
+	(*DriverExit)(nil),              // 21: berth.v1.DriverExit
+	(*DriverStats)(nil),             // 22: berth.v1.DriverStats
+	(*PrepareProgress)(nil),         // 23: berth.v1.PrepareProgress
+	(*TaskRef)(nil),                 // 24: berth.v1.TaskRef
+	(*TaskAndHandle)(nil),           // 25: berth.v1.TaskAndHandle
+	(*DriverTaskDone)(nil),          // 26: berth.v1.DriverTaskDone
+	(*StopTaskRequest)(nil),         // 27: berth.v1.StopTaskRequest
+	(*SignalTaskRequest)(nil),       // 28: berth.v1.SignalTaskRequest
+	(*ExecTaskFrame)(nil),           // 29: berth.v1.ExecTaskFrame
+	(*ExecTaskStart)(nil),           // 30: berth.v1.ExecTaskStart
+	(*AttachTaskFrame)(nil),         // 31: berth.v1.AttachTaskFrame
+	(*AttachTaskStart)(nil),         // 32: berth.v1.AttachTaskStart
+	(*ControlTaskRequest)(nil),      // 33: berth.v1.ControlTaskRequest
+	(*DriverScreenshot)(nil),        // 34: berth.v1.DriverScreenshot
+	(*TaskDescription)(nil),         // 35: berth.v1.TaskDescription
+	(*ReceiveTaskRequest)(nil),      // 36: berth.v1.ReceiveTaskRequest
+	(*TaskOffer)(nil),               // 37: berth.v1.TaskOffer
+	(*SendTaskRequest)(nil),         // 38: berth.v1.SendTaskRequest
+	(*SnapshotTaskRequest)(nil),     // 39: berth.v1.SnapshotTaskRequest
+	(*TaskSnapshotRef)(nil),         // 40: berth.v1.TaskSnapshotRef
+	(*DriverSnapshot)(nil),          // 41: berth.v1.DriverSnapshot
+	(*DriverSnapshots)(nil),         // 42: berth.v1.DriverSnapshots
+	(*DriverCondition)(nil),         // 43: berth.v1.DriverCondition
+	(*CopyTaskDisksRequest)(nil),    // 44: berth.v1.CopyTaskDisksRequest
+	(*CopyTaskDisksFrame)(nil),      // 45: berth.v1.CopyTaskDisksFrame
+	(*DriverCopy)(nil),              // 46: berth.v1.DriverCopy
+	(*DriverDiskFile)(nil),          // 47: berth.v1.DriverDiskFile
+	(*RestoreTaskDisksRequest)(nil), // 48: berth.v1.RestoreTaskDisksRequest
+	(*DriverDiskLayers)(nil),        // 49: berth.v1.DriverDiskLayers
+	(*JoinDiskRequest)(nil),         // 50: berth.v1.JoinDiskRequest
+	nil,                             // 51: berth.v1.DriverTask.EnvEntry
+	nil,                             // 52: berth.v1.DriverVolume.SecretsEntry
+	nil,                             // 53: berth.v1.DriverDirs.StorageEntry
+	nil,                             // 54: berth.v1.ExecTaskStart.EnvEntry
+	(*durationpb.Duration)(nil),     // 55: google.protobuf.Duration
+	(*structpb.Struct)(nil),         // 56: google.protobuf.Struct
+	(*Resources)(nil),               // 57: berth.v1.Resources
+	(*TaskGrant)(nil),               // 58: berth.v1.TaskGrant
+	(*PortGrant)(nil),               // 59: berth.v1.PortGrant
+	(*Device)(nil),                  // 60: berth.v1.Device
+	(*Cell)(nil),                    // 61: berth.v1.Cell
+	(*timestamppb.Timestamp)(nil),   // 62: google.protobuf.Timestamp
+	(*Check)(nil),                   // 63: berth.v1.Check
+	(*TerminalSize)(nil),            // 64: berth.v1.TerminalSize
+	(*Problem)(nil),                 // 65: berth.v1.Problem
+	(*CopyProgress)(nil),            // 66: berth.v1.CopyProgress
+	(*DriverInfo)(nil),              // 67: berth.v1.DriverInfo
+	(*Migration)(nil),               // 68: berth.v1.Migration
 }
 var file_berth_v1_driver_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.ExecConfig.mounts:type_name -> berth.v1.ExecMount
 	2,  // 1: berth.v1.ExecConfig.rlimits:type_name -> berth.v1.ExecRlimits
-	54, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
-	54, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
-	54, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
-	54, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
-	55, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
-	50, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
-	56, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
-	57, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
-	18, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
-	54, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
-	58, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
-	59, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
-	60, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
-	12, // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
-	15, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
-	16, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
-	17, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
-	11, // 19: berth.v1.DriverTask.owned_files:type_name -> berth.v1.DriverOwnedFile
-	14, // 20: berth.v1.DriverTask.volumes:type_name -> berth.v1.DriverVolume
-	8,  // 21: berth.v1.DriverTask.standby:type_name -> berth.v1.DriverStandby
-	13, // 22: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
-	51, // 23: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
-	54, // 24: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
-	52, // 25: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
-	61, // 26: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
-	62, // 27: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
-	61, // 28: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
-	61, // 29: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
-	54, // 30: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
-	7,  // 31: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
-	19, // 32: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
-	54, // 33: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
-	29, // 34: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
-	63, // 35: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
-	20, // 36: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
-	53, // 37: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
-	63, // 38: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
-	31, // 39: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
-	7,  // 40: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
-	61, // 41: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
-	40, // 42: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
-	64, // 43: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
-	65, // 44: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
-	45, // 45: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
-	61, // 46: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
-	46, // 47: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
-	48, // 48: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
-	4,  // 49: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
-	6,  // 50: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
-	7,  // 51: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
-	7,  // 52: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
-	7,  // 53: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
-	24, // 54: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
-	23, // 55: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
-	26, // 56: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
-	24, // 57: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
-	27, // 58: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
-	28, // 59: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
-	23, // 60: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
-	7,  // 61: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
-	9,  // 62: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
-	30, // 63: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
-	32, // 64: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
-	23, // 65: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
-	38, // 66: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
-	23, // 67: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
-	39, // 68: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
-	39, // 69: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
-	23, // 70: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
-	23, // 71: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
-	35, // 72: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
-	37, // 73: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
-	43, // 74: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
-	47, // 75: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
-	49, // 76: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
-	5,  // 77: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
-	66, // 78: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
-	22, // 79: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
-	22, // 80: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
-	19, // 81: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
-	25, // 82: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
-	20, // 83: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
-	25, // 84: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
-	25, // 85: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
-	25, // 86: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
-	28, // 87: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
-	21, // 88: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
-	25, // 89: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
-	10, // 90: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
-	30, // 91: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
-	25, // 92: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
-	33, // 93: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
-	40, // 94: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
-	41, // 95: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
-	25, // 96: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
-	25, // 97: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
-	42, // 98: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
-	34, // 99: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
-	36, // 100: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
-	67, // 101: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
-	44, // 102: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
-	25, // 103: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
-	25, // 104: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
-	77, // [77:105] is the sub-list for method output_type
-	49, // [49:77] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	55, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
+	55, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
+	55, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
+	55, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
+	56, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
+	51, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
+	57, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
+	58, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
+	19, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
+	55, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
+	59, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
+	60, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
+	61, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
+	13, // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
+	16, // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
+	17, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
+	18, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
+	12, // 19: berth.v1.DriverTask.owned_files:type_name -> berth.v1.DriverOwnedFile
+	15, // 20: berth.v1.DriverTask.volumes:type_name -> berth.v1.DriverVolume
+	9,  // 21: berth.v1.DriverTask.standby:type_name -> berth.v1.DriverStandby
+	8,  // 22: berth.v1.DriverTask.best_effort:type_name -> berth.v1.DriverBestEffort
+	14, // 23: berth.v1.DriverNetwork.taps:type_name -> berth.v1.DriverTap
+	52, // 24: berth.v1.DriverVolume.secrets:type_name -> berth.v1.DriverVolume.SecretsEntry
+	55, // 25: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
+	53, // 26: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
+	62, // 27: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
+	63, // 28: berth.v1.DriverHandle.image_check:type_name -> berth.v1.Check
+	62, // 29: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
+	62, // 30: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
+	55, // 31: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
+	7,  // 32: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
+	20, // 33: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
+	55, // 34: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
+	30, // 35: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
+	64, // 36: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
+	21, // 37: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
+	54, // 38: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
+	64, // 39: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
+	32, // 40: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
+	7,  // 41: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
+	62, // 42: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
+	41, // 43: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
+	65, // 44: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
+	66, // 45: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
+	46, // 46: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
+	62, // 47: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
+	47, // 48: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
+	49, // 49: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
+	4,  // 50: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
+	6,  // 51: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
+	7,  // 52: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
+	7,  // 53: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
+	7,  // 54: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
+	25, // 55: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
+	24, // 56: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
+	27, // 57: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
+	25, // 58: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
+	28, // 59: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
+	29, // 60: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
+	24, // 61: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
+	7,  // 62: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
+	10, // 63: berth.v1.DriverService.PageOutTask:input_type -> berth.v1.PageOutTaskRequest
+	31, // 64: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
+	33, // 65: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
+	24, // 66: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
+	39, // 67: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
+	24, // 68: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
+	40, // 69: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
+	40, // 70: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
+	24, // 71: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
+	24, // 72: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
+	36, // 73: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
+	38, // 74: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
+	44, // 75: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
+	48, // 76: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
+	50, // 77: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
+	5,  // 78: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
+	67, // 79: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
+	23, // 80: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
+	23, // 81: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
+	20, // 82: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
+	26, // 83: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
+	21, // 84: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
+	26, // 85: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
+	26, // 86: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
+	26, // 87: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
+	29, // 88: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
+	22, // 89: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
+	26, // 90: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
+	11, // 91: berth.v1.DriverService.PageOutTask:output_type -> berth.v1.DriverResidency
+	31, // 92: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
+	26, // 93: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
+	34, // 94: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
+	41, // 95: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
+	42, // 96: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
+	26, // 97: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
+	26, // 98: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
+	43, // 99: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
+	35, // 100: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
+	37, // 101: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
+	68, // 102: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
+	45, // 103: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
+	26, // 104: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
+	26, // 105: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
+	78, // [78:106] is the sub-list for method output_type
+	50, // [50:78] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_driver_proto_init() }
@@ -4518,7 +4578,7 @@ func file_berth_v1_driver_proto_init() {
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_driver_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[2].OneofWrappers = []any{}
-	file_berth_v1_driver_proto_msgTypes[28].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[29].OneofWrappers = []any{
 		(*ExecTaskFrame_Start)(nil),
 		(*ExecTaskFrame_Stdin)(nil),
 		(*ExecTaskFrame_StdinEof)(nil),
@@ -4527,11 +4587,11 @@ func file_berth_v1_driver_proto_init() {
 		(*ExecTaskFrame_Stderr)(nil),
 		(*ExecTaskFrame_Exit)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[30].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[31].OneofWrappers = []any{
 		(*AttachTaskFrame_Start)(nil),
 		(*AttachTaskFrame_Data)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[44].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[45].OneofWrappers = []any{
 		(*CopyTaskDisksFrame_Progress)(nil),
 		(*CopyTaskDisksFrame_Copy)(nil),
 	}
@@ -4541,7 +4601,7 @@ func file_berth_v1_driver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_driver_proto_rawDesc), len(file_berth_v1_driver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -58,7 +58,9 @@ type Limits struct {
 	// Whether volumes may be created without a size. Such a volume can fill its node's disk.
 	UnsizedVolumes *bool `protobuf:"varint,14,opt,name=unsized_volumes,json=unsizedVolumes,proto3,oneof" json:"unsized_volumes,omitempty"`
 	// Domains whose names load balancers may route, such as "shop.example.com", or "all".
-	Domains       []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
+	Domains []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
+	// Whether groups may run as best-effort work.
+	BestEffort    *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -198,11 +200,18 @@ func (x *Limits) GetDomains() []string {
 	return nil
 }
 
+func (x *Limits) GetBestEffort() bool {
+	if x != nil && x.BestEffort != nil {
+		return *x.BestEffort
+	}
+	return false
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xe3\x06\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x9a\a\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -221,7 +230,9 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\vtolerations\x18\f \x03(\tR\vtolerations\x12 \n" +
 	"\tmax_ports\x18\r \x01(\rH\aR\bmaxPorts\x88\x01\x01\x12,\n" +
 	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x12\x18\n" +
-	"\adomains\x18\x0f \x03(\tR\adomains\x1a;\n" +
+	"\adomains\x18\x0f \x03(\tR\adomains\x12%\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\bH\tR\n" +
+	"bestEffort\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -235,7 +246,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\v_whole_nodeB\f\n" +
 	"\n" +
 	"_max_portsB\x12\n" +
-	"\x10_unsized_volumesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x10_unsized_volumesB\x0e\n" +
+	"\f_best_effortB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

@@ -1408,7 +1408,9 @@ type NodesChanged struct {
 	// If set, the entry names one node, and only drain may be set as well.
 	Hold *HoldChange `protobuf:"bytes,110,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Replaces the part of the nodes' conditions that servers maintain.
-	Conditions    *ServerConditions `protobuf:"bytes,100,opt,name=conditions,proto3" json:"conditions,omitempty"`
+	Conditions *ServerConditions `protobuf:"bytes,100,opt,name=conditions,proto3" json:"conditions,omitempty"`
+	// If set, no other field is.
+	BestEffort    *BestEffortOffersChanged `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1516,6 +1518,13 @@ func (x *NodesChanged) GetHold() *HoldChange {
 func (x *NodesChanged) GetConditions() *ServerConditions {
 	if x != nil {
 		return x.Conditions
+	}
+	return nil
+}
+
+func (x *NodesChanged) GetBestEffort() *BestEffortOffersChanged {
+	if x != nil {
+		return x.BestEffort
 	}
 	return nil
 }
@@ -2500,7 +2509,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2605,7 +2614,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"evaluation\x12\x18\n" +
 	"\adiscard\x18\a \x01(\bR\adiscard\"4\n" +
 	"\x0eNodeRegistered\x12\"\n" +
-	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\"\xf6\x03\n" +
+	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\"\xc1\x04\n" +
 	"\fNodesChanged\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x122\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x15.berth.v1.Node.StatusH\x00R\x06status\x88\x01\x01\x12\x16\n" +
@@ -2620,7 +2629,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x04hold\x18n \x01(\v2\x14.berth.v1.HoldChangeB\x04\xf0\xe0\x18\x03R\x04hold\x12@\n" +
 	"\n" +
 	"conditions\x18d \x01(\v2\x1a.berth.v1.ServerConditionsB\x04\xf0\xe0\x18\x03R\n" +
-	"conditionsB\t\n" +
+	"conditions\x12I\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\v2!.berth.v1.BestEffortOffersChangedB\x04\xf0\xe0\x18\x03R\n" +
+	"bestEffortB\t\n" +
 	"\a_statusB\x0e\n" +
 	"\f_eligibility\"[\n" +
 	"\x0eAllocsReported\x125\n" +
@@ -2707,74 +2718,75 @@ func file_berth_v1_log_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_log_proto_goTypes = []any{
-	(*LogEntry)(nil),              // 0: berth.v1.LogEntry
-	(*ClusterCreated)(nil),        // 1: berth.v1.ClusterCreated
-	(*FeatureLevelRaised)(nil),    // 2: berth.v1.FeatureLevelRaised
-	(*JobRegistered)(nil),         // 3: berth.v1.JobRegistered
-	(*GroupScaled)(nil),           // 4: berth.v1.GroupScaled
-	(*ScheduleRun)(nil),           // 5: berth.v1.ScheduleRun
-	(*DeploymentChanged)(nil),     // 6: berth.v1.DeploymentChanged
-	(*AllocHealthSet)(nil),        // 7: berth.v1.AllocHealthSet
-	(*VariableDeleted)(nil),       // 8: berth.v1.VariableDeleted
-	(*VariableSet)(nil),           // 9: berth.v1.VariableSet
-	(*JobStopped)(nil),            // 10: berth.v1.JobStopped
-	(*NodeRegistered)(nil),        // 11: berth.v1.NodeRegistered
-	(*NodesChanged)(nil),          // 12: berth.v1.NodesChanged
-	(*AllocsReported)(nil),        // 13: berth.v1.AllocsReported
-	(*EvaluationsCreated)(nil),    // 14: berth.v1.EvaluationsCreated
-	(*NamespaceDeleted)(nil),      // 15: berth.v1.NamespaceDeleted
-	(*ReservationDeleted)(nil),    // 16: berth.v1.ReservationDeleted
-	(*Collected)(nil),             // 17: berth.v1.Collected
-	(*JobRef)(nil),                // 18: berth.v1.JobRef
-	(*SnapshotHeader)(nil),        // 19: berth.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 20: berth.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),           // 21: berth.v1.SnapshotEnd
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
-	(*TrustChanged)(nil),          // 23: berth.v1.TrustChanged
-	(*Plan)(nil),                  // 24: berth.v1.Plan
-	(*Namespace)(nil),             // 25: berth.v1.Namespace
-	(*SchedulerConfig)(nil),       // 26: berth.v1.SchedulerConfig
-	(*Reservation)(nil),           // 27: berth.v1.Reservation
-	(*GangsDropped)(nil),          // 28: berth.v1.GangsDropped
-	(*Keyring)(nil),               // 29: berth.v1.Keyring
-	(*Variable)(nil),              // 30: berth.v1.Variable
-	(*ImageRegistered)(nil),       // 31: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 32: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),         // 33: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),         // 34: berth.v1.AccessChanged
-	(*MachineChanged)(nil),        // 35: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),       // 36: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),       // 37: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),     // 38: berth.v1.PoolVolumeChanged
-	(*Job)(nil),                   // 39: berth.v1.Job
-	(*Evaluation)(nil),            // 40: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 41: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 42: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 43: berth.v1.Alloc.Health
-	(*Node)(nil),                  // 44: berth.v1.Node
-	(Node_Status)(0),              // 45: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 46: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 47: berth.v1.Taint
-	(*Drain)(nil),                 // 48: berth.v1.Drain
-	(*HoldChange)(nil),            // 49: berth.v1.HoldChange
-	(*ServerConditions)(nil),      // 50: berth.v1.ServerConditions
-	(*AllocStatusUpdate)(nil),     // 51: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 52: berth.v1.Alloc
-	(*Authority)(nil),             // 53: berth.v1.Authority
-	(*JoinToken)(nil),             // 54: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 55: berth.v1.NodeCertificate
-	(*Conductors)(nil),            // 56: berth.v1.Conductors
-	(*StagedGang)(nil),            // 57: berth.v1.StagedGang
-	(*Deployment)(nil),            // 58: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 59: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 60: berth.v1.Image
-	(*Volume)(nil),                // 61: berth.v1.Volume
-	(*Token)(nil),                 // 62: berth.v1.Token
-	(*Policy)(nil),                // 63: berth.v1.Policy
-	(*Machine)(nil),               // 64: berth.v1.Machine
-	(*FencingPolicy)(nil),         // 65: berth.v1.FencingPolicy
-	(*Resource)(nil),              // 66: berth.v1.Resource
-	(*NetworkPort)(nil),           // 67: berth.v1.NetworkPort
+	(*LogEntry)(nil),                // 0: berth.v1.LogEntry
+	(*ClusterCreated)(nil),          // 1: berth.v1.ClusterCreated
+	(*FeatureLevelRaised)(nil),      // 2: berth.v1.FeatureLevelRaised
+	(*JobRegistered)(nil),           // 3: berth.v1.JobRegistered
+	(*GroupScaled)(nil),             // 4: berth.v1.GroupScaled
+	(*ScheduleRun)(nil),             // 5: berth.v1.ScheduleRun
+	(*DeploymentChanged)(nil),       // 6: berth.v1.DeploymentChanged
+	(*AllocHealthSet)(nil),          // 7: berth.v1.AllocHealthSet
+	(*VariableDeleted)(nil),         // 8: berth.v1.VariableDeleted
+	(*VariableSet)(nil),             // 9: berth.v1.VariableSet
+	(*JobStopped)(nil),              // 10: berth.v1.JobStopped
+	(*NodeRegistered)(nil),          // 11: berth.v1.NodeRegistered
+	(*NodesChanged)(nil),            // 12: berth.v1.NodesChanged
+	(*AllocsReported)(nil),          // 13: berth.v1.AllocsReported
+	(*EvaluationsCreated)(nil),      // 14: berth.v1.EvaluationsCreated
+	(*NamespaceDeleted)(nil),        // 15: berth.v1.NamespaceDeleted
+	(*ReservationDeleted)(nil),      // 16: berth.v1.ReservationDeleted
+	(*Collected)(nil),               // 17: berth.v1.Collected
+	(*JobRef)(nil),                  // 18: berth.v1.JobRef
+	(*SnapshotHeader)(nil),          // 19: berth.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),          // 20: berth.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),             // 21: berth.v1.SnapshotEnd
+	(*timestamppb.Timestamp)(nil),   // 22: google.protobuf.Timestamp
+	(*TrustChanged)(nil),            // 23: berth.v1.TrustChanged
+	(*Plan)(nil),                    // 24: berth.v1.Plan
+	(*Namespace)(nil),               // 25: berth.v1.Namespace
+	(*SchedulerConfig)(nil),         // 26: berth.v1.SchedulerConfig
+	(*Reservation)(nil),             // 27: berth.v1.Reservation
+	(*GangsDropped)(nil),            // 28: berth.v1.GangsDropped
+	(*Keyring)(nil),                 // 29: berth.v1.Keyring
+	(*Variable)(nil),                // 30: berth.v1.Variable
+	(*ImageRegistered)(nil),         // 31: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 32: berth.v1.ImageDeleted
+	(*VolumeChanged)(nil),           // 33: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 34: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 35: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 36: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 37: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 38: berth.v1.PoolVolumeChanged
+	(*Job)(nil),                     // 39: berth.v1.Job
+	(*Evaluation)(nil),              // 40: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 41: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 42: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 43: berth.v1.Alloc.Health
+	(*Node)(nil),                    // 44: berth.v1.Node
+	(Node_Status)(0),                // 45: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 46: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 47: berth.v1.Taint
+	(*Drain)(nil),                   // 48: berth.v1.Drain
+	(*HoldChange)(nil),              // 49: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 50: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 51: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 52: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 53: berth.v1.Alloc
+	(*Authority)(nil),               // 54: berth.v1.Authority
+	(*JoinToken)(nil),               // 55: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 56: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 57: berth.v1.Conductors
+	(*StagedGang)(nil),              // 58: berth.v1.StagedGang
+	(*Deployment)(nil),              // 59: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 60: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 61: berth.v1.Image
+	(*Volume)(nil),                  // 62: berth.v1.Volume
+	(*Token)(nil),                   // 63: berth.v1.Token
+	(*Policy)(nil),                  // 64: berth.v1.Policy
+	(*Machine)(nil),                 // 65: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 66: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 67: berth.v1.Resource
+	(*NetworkPort)(nil),             // 68: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2833,42 +2845,43 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	48, // 53: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
 	49, // 54: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
 	50, // 55: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	51, // 56: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	40, // 57: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	18, // 58: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	19, // 59: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	25, // 60: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	26, // 61: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	39, // 62: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	39, // 63: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	44, // 64: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	40, // 65: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	52, // 66: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	27, // 67: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	53, // 68: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	54, // 69: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	55, // 70: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	56, // 71: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	57, // 72: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	58, // 73: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	59, // 74: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	30, // 75: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	29, // 76: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	41, // 77: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	60, // 78: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	61, // 79: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	62, // 80: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	63, // 81: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	64, // 82: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	65, // 83: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	66, // 84: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	67, // 85: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	21, // 86: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	51, // 56: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	52, // 57: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	40, // 58: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	18, // 59: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	19, // 60: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	25, // 61: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	26, // 62: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	39, // 63: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	39, // 64: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	44, // 65: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	40, // 66: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	53, // 67: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	27, // 68: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	54, // 69: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	55, // 70: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	56, // 71: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	57, // 72: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	58, // 73: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	59, // 74: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	60, // 75: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	30, // 76: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	29, // 77: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	41, // 78: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	61, // 79: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	62, // 80: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	63, // 81: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	64, // 82: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	65, // 83: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	66, // 84: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	67, // 85: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	68, // 86: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	21, // 87: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	88, // [88:88] is the sub-list for method output_type
+	88, // [88:88] is the sub-list for method input_type
+	88, // [88:88] is the sub-list for extension type_name
+	88, // [88:88] is the sub-list for extension extendee
+	0,  // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2889,6 +2902,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_node_hold_proto_init()
+	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_port_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()

@@ -123,9 +123,13 @@ type QuotaManifest struct {
 	// Number of devices by kind, such as { gpu = 4 }.
 	Devices map[string]string `protobuf:"bytes,5,rep,name=devices,proto3" json:"devices,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Total size of volumes in pools.
-	StorageMib    uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StorageMib uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
+	// CPU of best-effort work, which is counted separately. Default: the same as cpu.
+	BestEffortCpuMilli uint64 `protobuf:"varint,140,opt,name=best_effort_cpu_milli,json=bestEffortCpuMilli,proto3" json:"best_effort_cpu_milli,omitempty"`
+	// Memory of best-effort work, which is counted separately. Default: the same as memory.
+	BestEffortMemoryMib uint64 `protobuf:"varint,141,opt,name=best_effort_memory_mib,json=bestEffortMemoryMib,proto3" json:"best_effort_memory_mib,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *QuotaManifest) Reset() {
@@ -196,6 +200,20 @@ func (x *QuotaManifest) GetDevices() map[string]string {
 func (x *QuotaManifest) GetStorageMib() uint64 {
 	if x != nil {
 		return x.StorageMib
+	}
+	return 0
+}
+
+func (x *QuotaManifest) GetBestEffortCpuMilli() uint64 {
+	if x != nil {
+		return x.BestEffortCpuMilli
+	}
+	return 0
+}
+
+func (x *QuotaManifest) GetBestEffortMemoryMib() uint64 {
+	if x != nil {
+		return x.BestEffortMemoryMib
 	}
 	return 0
 }
@@ -790,7 +808,7 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\x06borrow\x18\x06 \x01(\bR\x06borrow\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd7\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf6\x03\n" +
 	"\rQuotaManifest\x12(\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04B\v\xea\xe0\x18\a\n" +
 	"\x03cpu\x10\x02R\bcpuMilli\x12-\n" +
@@ -804,7 +822,11 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\adevices\x18\x05 \x03(\v2$.berth.v1.QuotaManifest.DevicesEntryR\adevices\x120\n" +
 	"\vstorage_mib\x18\x06 \x01(\x04B\x0f\xea\xe0\x18\v\n" +
 	"\astorage\x10\x01R\n" +
-	"storageMib\x1a:\n" +
+	"storageMib\x12K\n" +
+	"\x15best_effort_cpu_milli\x18\x8c\x01 \x01(\x04B\x17\xea\xe0\x18\x13\n" +
+	"\x0fbest_effort_cpu\x10\x02R\x12bestEffortCpuMilli\x12P\n" +
+	"\x16best_effort_memory_mib\x18\x8d\x01 \x01(\x04B\x1a\xea\xe0\x18\x16\n" +
+	"\x12best_effort_memory\x10\x01R\x13bestEffortMemoryMib\x1a:\n" +
 	"\fDevicesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x01\n" +

@@ -205,9 +205,12 @@ type Quota struct {
 	// Devices by kind, in milli-devices.
 	DevicesMilli map[string]uint64 `protobuf:"bytes,5,rep,name=devices_milli,json=devicesMilli,proto3" json:"devices_milli,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Total size of the namespace's volumes in pools.
-	StorageMib    uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StorageMib uint64 `protobuf:"varint,6,opt,name=storage_mib,json=storageMib,proto3" json:"storage_mib,omitempty"`
+	// Requests of best-effort work, which are counted separately. 0: the same as cpu_milli and memory_mib.
+	BestEffortCpuMilli  uint64 `protobuf:"varint,140,opt,name=best_effort_cpu_milli,json=bestEffortCpuMilli,proto3" json:"best_effort_cpu_milli,omitempty"`
+	BestEffortMemoryMib uint64 `protobuf:"varint,141,opt,name=best_effort_memory_mib,json=bestEffortMemoryMib,proto3" json:"best_effort_memory_mib,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Quota) Reset() {
@@ -278,6 +281,20 @@ func (x *Quota) GetDevicesMilli() map[string]uint64 {
 func (x *Quota) GetStorageMib() uint64 {
 	if x != nil {
 		return x.StorageMib
+	}
+	return 0
+}
+
+func (x *Quota) GetBestEffortCpuMilli() uint64 {
+	if x != nil {
+		return x.BestEffortCpuMilli
+	}
+	return 0
+}
+
+func (x *Quota) GetBestEffortMemoryMib() uint64 {
+	if x != nil {
+		return x.BestEffortMemoryMib
 	}
 	return 0
 }
@@ -546,7 +563,7 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9c\x03\n" +
 	"\x05Quota\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04R\bcpuMilli\x12\x1d\n" +
 	"\n" +
@@ -555,7 +572,9 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x06allocs\x18\x04 \x01(\x04R\x06allocs\x12F\n" +
 	"\rdevices_milli\x18\x05 \x03(\v2!.berth.v1.Quota.DevicesMilliEntryR\fdevicesMilli\x12%\n" +
 	"\vstorage_mib\x18\x06 \x01(\x04B\x04\xf0\xe0\x18\x03R\n" +
-	"storageMib\x1a?\n" +
+	"storageMib\x128\n" +
+	"\x15best_effort_cpu_milli\x18\x8c\x01 \x01(\x04B\x04\xf0\xe0\x18\x03R\x12bestEffortCpuMilli\x12:\n" +
+	"\x16best_effort_memory_mib\x18\x8d\x01 \x01(\x04B\x04\xf0\xe0\x18\x03R\x13bestEffortMemoryMib\x1a?\n" +
 	"\x11DevicesMilliEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +

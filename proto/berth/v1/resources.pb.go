@@ -458,7 +458,9 @@ type Assignment struct {
 	// Addresses on tenant networks, in the order of the group's attach blocks.
 	Attachments []*AttachmentGrant `protobuf:"bytes,9,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// Set if tasks holds the reduced amounts of a standby instance.
-	Standby       *StandbyGrant `protobuf:"bytes,10,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby *StandbyGrant `protobuf:"bytes,10,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Set for best-effort work, whose tasks are granted no part of a cell.
+	BestEffort    *BestEffortGrant `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -542,6 +544,66 @@ func (x *Assignment) GetStandby() *StandbyGrant {
 	return nil
 }
 
+func (x *Assignment) GetBestEffort() *BestEffortGrant {
+	if x != nil {
+		return x.BestEffort
+	}
+	return nil
+}
+
+// BestEffortGrant is an allocation's part of Node.best_effort.
+type BestEffortGrant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CpuMilli      uint32                 `protobuf:"varint,1,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
+	MemoryMib     uint64                 `protobuf:"varint,2,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BestEffortGrant) Reset() {
+	*x = BestEffortGrant{}
+	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BestEffortGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BestEffortGrant) ProtoMessage() {}
+
+func (x *BestEffortGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BestEffortGrant.ProtoReflect.Descriptor instead.
+func (*BestEffortGrant) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *BestEffortGrant) GetCpuMilli() uint32 {
+	if x != nil {
+		return x.CpuMilli
+	}
+	return 0
+}
+
+func (x *BestEffortGrant) GetMemoryMib() uint64 {
+	if x != nil {
+		return x.MemoryMib
+	}
+	return 0
+}
+
 // StandbyGrant completes the reduced grant of a standby instance.
 type StandbyGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -557,7 +619,7 @@ type StandbyGrant struct {
 
 func (x *StandbyGrant) Reset() {
 	*x = StandbyGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -569,7 +631,7 @@ func (x *StandbyGrant) String() string {
 func (*StandbyGrant) ProtoMessage() {}
 
 func (x *StandbyGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[5]
+	mi := &file_berth_v1_resources_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -582,7 +644,7 @@ func (x *StandbyGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyGrant.ProtoReflect.Descriptor instead.
 func (*StandbyGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *StandbyGrant) GetActiveTasks() []*TaskGrant {
@@ -619,7 +681,7 @@ type TaskGrant struct {
 
 func (x *TaskGrant) Reset() {
 	*x = TaskGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -631,7 +693,7 @@ func (x *TaskGrant) String() string {
 func (*TaskGrant) ProtoMessage() {}
 
 func (x *TaskGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[6]
+	mi := &file_berth_v1_resources_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -644,7 +706,7 @@ func (x *TaskGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskGrant.ProtoReflect.Descriptor instead.
 func (*TaskGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TaskGrant) GetTask() string {
@@ -685,7 +747,7 @@ type CellGrant struct {
 
 func (x *CellGrant) Reset() {
 	*x = CellGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +759,7 @@ func (x *CellGrant) String() string {
 func (*CellGrant) ProtoMessage() {}
 
 func (x *CellGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[7]
+	mi := &file_berth_v1_resources_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +772,7 @@ func (x *CellGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CellGrant.ProtoReflect.Descriptor instead.
 func (*CellGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CellGrant) GetCell() uint32 {
@@ -762,7 +824,7 @@ type DeviceGrant struct {
 
 func (x *DeviceGrant) Reset() {
 	*x = DeviceGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +836,7 @@ func (x *DeviceGrant) String() string {
 func (*DeviceGrant) ProtoMessage() {}
 
 func (x *DeviceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[8]
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +849,7 @@ func (x *DeviceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceGrant.ProtoReflect.Descriptor instead.
 func (*DeviceGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeviceGrant) GetKind() string {
@@ -834,7 +896,7 @@ type PortGrant struct {
 
 func (x *PortGrant) Reset() {
 	*x = PortGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +908,7 @@ func (x *PortGrant) String() string {
 func (*PortGrant) ProtoMessage() {}
 
 func (x *PortGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	mi := &file_berth_v1_resources_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +921,7 @@ func (x *PortGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortGrant.ProtoReflect.Descriptor instead.
 func (*PortGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PortGrant) GetName() string {
@@ -927,7 +989,7 @@ type VolumeGrant struct {
 
 func (x *VolumeGrant) Reset() {
 	*x = VolumeGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +1001,7 @@ func (x *VolumeGrant) String() string {
 func (*VolumeGrant) ProtoMessage() {}
 
 func (x *VolumeGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[10]
+	mi := &file_berth_v1_resources_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1014,7 @@ func (x *VolumeGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeGrant.ProtoReflect.Descriptor instead.
 func (*VolumeGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VolumeGrant) GetNamespace() string {
@@ -1002,7 +1064,7 @@ type AttachmentGrant struct {
 
 func (x *AttachmentGrant) Reset() {
 	*x = AttachmentGrant{}
-	mi := &file_berth_v1_resources_proto_msgTypes[11]
+	mi := &file_berth_v1_resources_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1076,7 @@ func (x *AttachmentGrant) String() string {
 func (*AttachmentGrant) ProtoMessage() {}
 
 func (x *AttachmentGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resources_proto_msgTypes[11]
+	mi := &file_berth_v1_resources_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1089,7 @@ func (x *AttachmentGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachmentGrant.ProtoReflect.Descriptor instead.
 func (*AttachmentGrant) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resources_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AttachmentGrant) GetNetwork() string {
@@ -1133,7 +1195,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +
 	"\x05align\x18\x02 \x03(\tB9\xea\xe0\x1852\x03cpu2\x06memory2\thugepages2\x03gpu2\x03nic:\x11[\"cpu\", \"memory\"]R\x05align\x12\x1c\n" +
-	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\xc8\x02\n" +
+	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\x8b\x03\n" +
 	"\n" +
 	"Assignment\x12)\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\x05tasks\x12)\n" +
@@ -1144,7 +1206,13 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\avolumes\x18\b \x03(\v2\x15.berth.v1.VolumeGrantR\avolumes\x12A\n" +
 	"\vattachments\x18\t \x03(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\vattachments\x126\n" +
 	"\astandby\x18\n" +
-	" \x01(\v2\x16.berth.v1.StandbyGrantB\x04\xf0\xe0\x18\x03R\astandby\"\x8f\x01\n" +
+	" \x01(\v2\x16.berth.v1.StandbyGrantB\x04\xf0\xe0\x18\x03R\astandby\x12A\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortGrantB\x04\xf0\xe0\x18\x03R\n" +
+	"bestEffort\"M\n" +
+	"\x0fBestEffortGrant\x12\x1b\n" +
+	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
+	"\n" +
+	"memory_mib\x18\x02 \x01(\x04R\tmemoryMib\"\x8f\x01\n" +
 	"\fStandbyGrant\x126\n" +
 	"\factive_tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\vactiveTasks\x12\x19\n" +
 	"\bswap_mib\x18\x02 \x01(\x04R\aswapMib\x12,\n" +
@@ -1200,40 +1268,42 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(*Resources)(nil),       // 0: berth.v1.Resources
 	(*Hugepages)(nil),       // 1: berth.v1.Hugepages
 	(*DeviceAsk)(nil),       // 2: berth.v1.DeviceAsk
 	(*TopologyPolicy)(nil),  // 3: berth.v1.TopologyPolicy
 	(*Assignment)(nil),      // 4: berth.v1.Assignment
-	(*StandbyGrant)(nil),    // 5: berth.v1.StandbyGrant
-	(*TaskGrant)(nil),       // 6: berth.v1.TaskGrant
-	(*CellGrant)(nil),       // 7: berth.v1.CellGrant
-	(*DeviceGrant)(nil),     // 8: berth.v1.DeviceGrant
-	(*PortGrant)(nil),       // 9: berth.v1.PortGrant
-	(*VolumeGrant)(nil),     // 10: berth.v1.VolumeGrant
-	(*AttachmentGrant)(nil), // 11: berth.v1.AttachmentGrant
-	(*Constraint)(nil),      // 12: berth.v1.Constraint
+	(*BestEffortGrant)(nil), // 5: berth.v1.BestEffortGrant
+	(*StandbyGrant)(nil),    // 6: berth.v1.StandbyGrant
+	(*TaskGrant)(nil),       // 7: berth.v1.TaskGrant
+	(*CellGrant)(nil),       // 8: berth.v1.CellGrant
+	(*DeviceGrant)(nil),     // 9: berth.v1.DeviceGrant
+	(*PortGrant)(nil),       // 10: berth.v1.PortGrant
+	(*VolumeGrant)(nil),     // 11: berth.v1.VolumeGrant
+	(*AttachmentGrant)(nil), // 12: berth.v1.AttachmentGrant
+	(*Constraint)(nil),      // 13: berth.v1.Constraint
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.Resources.hugepages:type_name -> berth.v1.Hugepages
 	2,  // 1: berth.v1.Resources.devices:type_name -> berth.v1.DeviceAsk
-	12, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
-	6,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
-	9,  // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
-	10, // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
-	11, // 6: berth.v1.Assignment.attachments:type_name -> berth.v1.AttachmentGrant
-	5,  // 7: berth.v1.Assignment.standby:type_name -> berth.v1.StandbyGrant
-	6,  // 8: berth.v1.StandbyGrant.active_tasks:type_name -> berth.v1.TaskGrant
-	7,  // 9: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
-	8,  // 10: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
-	1,  // 11: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	13, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
+	7,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
+	10, // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
+	11, // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
+	12, // 6: berth.v1.Assignment.attachments:type_name -> berth.v1.AttachmentGrant
+	6,  // 7: berth.v1.Assignment.standby:type_name -> berth.v1.StandbyGrant
+	5,  // 8: berth.v1.Assignment.best_effort:type_name -> berth.v1.BestEffortGrant
+	7,  // 9: berth.v1.StandbyGrant.active_tasks:type_name -> berth.v1.TaskGrant
+	8,  // 10: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
+	9,  // 11: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
+	1,  // 12: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -1249,7 +1319,7 @@ func file_berth_v1_resources_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -35,7 +35,9 @@ type UsageReport struct {
 	// Time that node and allocs cover.
 	Period *durationpb.Duration `protobuf:"bytes,5,opt,name=period,proto3" json:"period,omitempty"`
 	// Servers forward the report without batching.
-	Urgent        bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
+	Urgent bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
+	// Current capacity for best-effort work, if the node's pool offers any.
+	BestEffort    *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,6 +112,13 @@ func (x *UsageReport) GetUrgent() bool {
 		return x.Urgent
 	}
 	return false
+}
+
+func (x *UsageReport) GetBestEffort() *BestEffortOffer {
+	if x != nil {
+		return x.BestEffort
+	}
+	return nil
 }
 
 // NodeSample is the measured use of a whole host.
@@ -444,14 +453,16 @@ var File_berth_v1_telemetry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x1egoogle/protobuf/duration.proto\"\xfe\x01\n" +
+	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x18berth/v1/node_pool.proto\x1a\x1egoogle/protobuf/duration.proto\"\xbb\x02\n" +
 	"\vUsageReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12(\n" +
 	"\x04node\x18\x02 \x01(\v2\x14.berth.v1.NodeSampleR\x04node\x12-\n" +
 	"\x06allocs\x18\x03 \x03(\v2\x15.berth.v1.AllocSampleR\x06allocs\x122\n" +
 	"\atraffic\x18\x04 \x03(\v2\x18.berth.v1.ServiceTrafficR\atraffic\x121\n" +
 	"\x06period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12\x16\n" +
-	"\x06urgent\x18\x06 \x01(\bR\x06urgent\"H\n" +
+	"\x06urgent\x18\x06 \x01(\bR\x06urgent\x12;\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortOfferR\n" +
+	"bestEffort\"H\n" +
 	"\n" +
 	"NodeSample\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
@@ -504,20 +515,22 @@ var file_berth_v1_telemetry_proto_goTypes = []any{
 	(*ServiceTraffic)(nil),      // 3: berth.v1.ServiceTraffic
 	(*InstanceTraffic)(nil),     // 4: berth.v1.InstanceTraffic
 	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
+	(*BestEffortOffer)(nil),     // 6: berth.v1.BestEffortOffer
 }
 var file_berth_v1_telemetry_proto_depIdxs = []int32{
 	1, // 0: berth.v1.UsageReport.node:type_name -> berth.v1.NodeSample
 	2, // 1: berth.v1.UsageReport.allocs:type_name -> berth.v1.AllocSample
 	3, // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
 	5, // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
-	5, // 4: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
-	4, // 5: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
-	5, // 6: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	6, // 4: berth.v1.UsageReport.best_effort:type_name -> berth.v1.BestEffortOffer
+	5, // 5: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
+	4, // 6: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
+	5, // 7: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_telemetry_proto_init() }
@@ -525,6 +538,7 @@ func file_berth_v1_telemetry_proto_init() {
 	if File_berth_v1_telemetry_proto != nil {
 		return
 	}
+	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_telemetry_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
