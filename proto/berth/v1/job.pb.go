@@ -1660,7 +1660,10 @@ type Group struct {
 	// Number of standby instances that the autoscaler has chosen. Absent: scaling.standby.
 	StandbyCount *uint32 `protobuf:"varint,91,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`
 	// Maximum number of instances of a batch group that run at a time. 0: no limit.
-	MaxParallel   uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
+	MaxParallel uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
+	// Run a batch group on CPU and memory that other work does not use. It reserves neither, runs at idle
+	// priority, and is evicted and requeued when the node needs them.
+	BestEffort    bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1910,6 +1913,13 @@ func (x *Group) GetMaxParallel() uint32 {
 		return x.MaxParallel
 	}
 	return 0
+}
+
+func (x *Group) GetBestEffort() bool {
+	if x != nil {
+		return x.BestEffort
+	}
+	return false
 }
 
 // GroupDependency delays a group until another group of its job has started or completed.
@@ -3697,7 +3707,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd6\r\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\r\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3754,7 +3764,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x06backup\x18Z \x01(\v2\x16.berth.v1.BackupPolicyB\x04\xf0\xe0\x18\x03R\x06backup\x124\n" +
 	"\rstandby_count\x18[ \x01(\rB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03H\x01R\fstandbyCount\x88\x01\x01\x12/\n" +
-	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x1a7\n" +
+	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x12&\n" +
+	"\vbest_effort\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\n" +
+	"bestEffort\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
