@@ -34,6 +34,8 @@ const (
 	HoldChange_park    HoldChange_Action = 2
 	// Undo the owner's drain and ineligibility, and delete the hold.
 	HoldChange_release HoldChange_Action = 3
+	// Set NodeHold.awaits_successor.
+	HoldChange_await_successor HoldChange_Action = 4
 )
 
 // Enum value maps for HoldChange_Action.
@@ -43,12 +45,14 @@ var (
 		1: "acquire",
 		2: "park",
 		3: "release",
+		4: "await_successor",
 	}
 	HoldChange_Action_value = map[string]int32{
-		"keep":    0,
-		"acquire": 1,
-		"park":    2,
-		"release": 3,
+		"keep":            0,
+		"acquire":         1,
+		"park":            2,
+		"release":         3,
+		"await_successor": 4,
 	}
 )
 
@@ -92,9 +96,12 @@ type NodeHold struct {
 	// The node waits for an operator, and does not count against budgets.
 	Parked bool `protobuf:"varint,5,opt,name=parked,proto3" json:"parked,omitempty"`
 	// An operator has changed the node's drain or eligibility during the hold.
-	Overridden    bool `protobuf:"varint,6,opt,name=overridden,proto3" json:"overridden,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Overridden bool `protobuf:"varint,6,opt,name=overridden,proto3" json:"overridden,omitempty"`
+	// The host is being reinstalled. The next new node with this node's name replaces it, and inherits
+	// the hold, the eligibility, the drain and the operator's taints.
+	AwaitsSuccessor bool `protobuf:"varint,150,opt,name=awaits_successor,json=awaitsSuccessor,proto3" json:"awaits_successor,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NodeHold) Reset() {
@@ -165,6 +172,13 @@ func (x *NodeHold) GetParked() bool {
 func (x *NodeHold) GetOverridden() bool {
 	if x != nil {
 		return x.Overridden
+	}
+	return false
+}
+
+func (x *NodeHold) GetAwaitsSuccessor() bool {
+	if x != nil {
+		return x.AwaitsSuccessor
 	}
 	return false
 }
@@ -354,7 +368,7 @@ var File_berth_v1_node_hold_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/node_hold.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc0\x01\n" +
+	"\x18berth/v1/node_hold.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x01\n" +
 	"\bNodeHold\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
@@ -363,7 +377,8 @@ const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\x06parked\x18\x05 \x01(\bR\x06parked\x12\x1e\n" +
 	"\n" +
 	"overridden\x18\x06 \x01(\bR\n" +
-	"overridden\"\xe6\x01\n" +
+	"overridden\x12*\n" +
+	"\x10awaits_successor\x18\x96\x01 \x01(\bR\x0fawaitsSuccessor\"\xfb\x01\n" +
 	"\n" +
 	"HoldChange\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x123\n" +
@@ -371,12 +386,13 @@ const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\tmax_nodes\x18\x03 \x01(\rR\bmaxNodes\x12 \n" +
 	"\fmax_per_rack\x18\x04 \x01(\rR\n" +
 	"maxPerRack\x12\x16\n" +
-	"\x06cordon\x18\x05 \x01(\bR\x06cordon\"6\n" +
+	"\x06cordon\x18\x05 \x01(\bR\x06cordon\"K\n" +
 	"\x06Action\x12\b\n" +
 	"\x04keep\x10\x00\x12\v\n" +
 	"\aacquire\x10\x01\x12\b\n" +
 	"\x04park\x10\x02\x12\v\n" +
-	"\arelease\x10\x03\"w\n" +
+	"\arelease\x10\x03\x12\x13\n" +
+	"\x0fawait_successor\x10\x04\"w\n" +
 	"\n" +
 	"HostAction\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x17\n" +

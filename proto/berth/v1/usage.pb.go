@@ -602,8 +602,12 @@ type NodeSummary struct {
 	UnhealthyDevices uint32          `protobuf:"varint,10,opt,name=unhealthy_devices,json=unhealthyDevices,proto3" json:"unhealthy_devices,omitempty"`
 	Capacity         *ResourceTotals `protobuf:"bytes,11,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	Allocated        *ResourceTotals `protobuf:"bytes,12,opt,name=allocated,proto3" json:"allocated,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Types of the node's conditions.
+	Conditions []string `protobuf:"bytes,150,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// Owner of the node's hold, such as "incident/41". Empty: none.
+	HoldOwner     string `protobuf:"bytes,151,opt,name=hold_owner,json=holdOwner,proto3" json:"hold_owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeSummary) Reset() {
@@ -718,6 +722,20 @@ func (x *NodeSummary) GetAllocated() *ResourceTotals {
 		return x.Allocated
 	}
 	return nil
+}
+
+func (x *NodeSummary) GetConditions() []string {
+	if x != nil {
+		return x.Conditions
+	}
+	return nil
+}
+
+func (x *NodeSummary) GetHoldOwner() string {
+	if x != nil {
+		return x.HoldOwner
+	}
+	return ""
 }
 
 // GetAllocStatsRequest names an allocation.
@@ -1495,7 +1513,7 @@ const file_berth_v1_usage_proto_rawDesc = "" +
 	"\x06search\x18s \x01(\tR\x06search\"p\n" +
 	"\x19ListNodeSummariesResponse\x12+\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x15.berth.v1.NodeSummaryR\x05nodes\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xb3\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xf4\x03\n" +
 	"\vNodeSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1509,7 +1527,12 @@ const file_berth_v1_usage_proto_rawDesc = "" +
 	"\x11unhealthy_devices\x18\n" +
 	" \x01(\rR\x10unhealthyDevices\x124\n" +
 	"\bcapacity\x18\v \x01(\v2\x18.berth.v1.ResourceTotalsR\bcapacity\x126\n" +
-	"\tallocated\x18\f \x01(\v2\x18.berth.v1.ResourceTotalsR\tallocated\"1\n" +
+	"\tallocated\x18\f \x01(\v2\x18.berth.v1.ResourceTotalsR\tallocated\x12\x1f\n" +
+	"\n" +
+	"conditions\x18\x96\x01 \x03(\tR\n" +
+	"conditions\x12\x1e\n" +
+	"\n" +
+	"hold_owner\x18\x97\x01 \x01(\tR\tholdOwner\"1\n" +
 	"\x14GetAllocStatsRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\"7\n" +
 	"\n" +
