@@ -9,6 +9,8 @@ package berthv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -20,6 +22,66 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+type RebalanceMove_State int32
+
+const (
+	RebalanceMove_pending RebalanceMove_State = 0
+	RebalanceMove_moving  RebalanceMove_State = 1
+	RebalanceMove_done    RebalanceMove_State = 2
+	RebalanceMove_failed  RebalanceMove_State = 3
+	// The round ended before the move started.
+	RebalanceMove_cancelled RebalanceMove_State = 4
+	// The policy has dry_run set.
+	RebalanceMove_proposed RebalanceMove_State = 5
+)
+
+// Enum value maps for RebalanceMove_State.
+var (
+	RebalanceMove_State_name = map[int32]string{
+		0: "pending",
+		1: "moving",
+		2: "done",
+		3: "failed",
+		4: "cancelled",
+		5: "proposed",
+	}
+	RebalanceMove_State_value = map[string]int32{
+		"pending":   0,
+		"moving":    1,
+		"done":      2,
+		"failed":    3,
+		"cancelled": 4,
+		"proposed":  5,
+	}
+)
+
+func (x RebalanceMove_State) Enum() *RebalanceMove_State {
+	p := new(RebalanceMove_State)
+	*p = x
+	return p
+}
+
+func (x RebalanceMove_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RebalanceMove_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_berth_v1_rebalance_proto_enumTypes[0].Descriptor()
+}
+
+func (RebalanceMove_State) Type() protoreflect.EnumType {
+	return &file_berth_v1_rebalance_proto_enumTypes[0]
+}
+
+func (x RebalanceMove_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RebalanceMove_State.Descriptor instead.
+func (RebalanceMove_State) EnumDescriptor() ([]byte, []int) {
+	return file_berth_v1_rebalance_proto_rawDescGZIP(), []int{5, 0}
+}
 
 // PlanRebalanceRequest requests moves that would free whole nodes.
 type PlanRebalanceRequest struct {
@@ -202,7 +264,13 @@ type Move struct {
 	ToNodeId   string                 `protobuf:"bytes,8,opt,name=to_node_id,json=toNodeId,proto3" json:"to_node_id,omitempty"`
 	ToNode     string                 `protobuf:"bytes,9,opt,name=to_node,json=toNode,proto3" json:"to_node,omitempty"`
 	// Its grant on the destination.
-	Assignment    *Assignment `protobuf:"bytes,10,opt,name=assignment,proto3" json:"assignment,omitempty"`
+	Assignment *Assignment `protobuf:"bytes,10,opt,name=assignment,proto3" json:"assignment,omitempty"`
+	// The goal that the move serves: "waiting", "load" or "consolidate".
+	Goal string `protobuf:"bytes,130,opt,name=goal,proto3" json:"goal,omitempty"`
+	// Human-readable reason for the move.
+	Reason string `protobuf:"bytes,131,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The allocation migrates live. Otherwise it is restarted on the destination.
+	Live          bool `protobuf:"varint,132,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -307,11 +375,387 @@ func (x *Move) GetAssignment() *Assignment {
 	return nil
 }
 
+func (x *Move) GetGoal() string {
+	if x != nil {
+		return x.Goal
+	}
+	return ""
+}
+
+func (x *Move) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Move) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
+}
+
+// RebalancePolicy moves allocations between nodes continuously.
+type RebalancePolicy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What to achieve. "waiting" frees NUMA cells, GPUs or hosts for waiting jobs, "load" relieves
+	// nodes with a high measured load, and "consolidate" empties lightly used nodes.
+	Goals []string `protobuf:"bytes,1,rep,name=goals,proto3" json:"goals,omitempty"`
+	// Only nodes of this pool. Empty: all pools. A pool has at most one policy.
+	Pool string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Budget: at most this many moves start within any period.
+	MaxMoves uint32 `protobuf:"varint,3,opt,name=max_moves,json=maxMoves,proto3" json:"max_moves,omitempty"`
+	// Period of max_moves, at most 168h. Within it, no instance returns to a node that it has left.
+	Period *durationpb.Duration `protobuf:"bytes,4,opt,name=period,proto3" json:"period,omitempty"`
+	// An allocation stays for this long after its placement, a move or a failed move.
+	Cooldown *durationpb.Duration `protobuf:"bytes,5,opt,name=cooldown,proto3" json:"cooldown,omitempty"`
+	// A round holds its source nodes. It starts only if remediation, maintenance and rebalancing
+	// together then hold at most this many nodes.
+	MaxNodes uint32 `protobuf:"varint,6,opt,name=max_nodes,json=maxNodes,proto3" json:"max_nodes,omitempty"`
+	// Time between rounds.
+	Interval *durationpb.Duration `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"`
+	// How long a load must last, or a job must wait, before it causes a move. At most 1h.
+	After *durationpb.Duration `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
+	// For load: a node is overloaded above this measured use of its CPUs.
+	CpuPercent uint32 `protobuf:"varint,9,opt,name=cpu_percent,json=cpuPercent,proto3" json:"cpu_percent,omitempty"`
+	// For load: the same limit for memory. Default: memory is ignored.
+	MemoryPercent uint32 `protobuf:"varint,10,opt,name=memory_percent,json=memoryPercent,proto3" json:"memory_percent,omitempty"`
+	// For load: every move leaves its destination this many percentage points below the limits.
+	MarginPercent uint32 `protobuf:"varint,11,opt,name=margin_percent,json=marginPercent,proto3" json:"margin_percent,omitempty"`
+	// Also move stateless service instances that are not VMs, by restarting them.
+	AllowRestart bool `protobuf:"varint,12,opt,name=allow_restart,json=allowRestart,proto3" json:"allow_restart,omitempty"`
+	// Namespaces, and jobs as "NAMESPACE/JOB", that are never moved.
+	Exclude []string `protobuf:"bytes,13,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	// How long a move may take. A live migration is then cancelled.
+	Timeout *durationpb.Duration `protobuf:"bytes,14,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	// Report the moves of the next round in the status, but perform none.
+	DryRun bool `protobuf:"varint,15,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Start no move.
+	Paused        bool `protobuf:"varint,16,opt,name=paused,proto3" json:"paused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebalancePolicy) Reset() {
+	*x = RebalancePolicy{}
+	mi := &file_berth_v1_rebalance_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebalancePolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebalancePolicy) ProtoMessage() {}
+
+func (x *RebalancePolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_rebalance_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebalancePolicy.ProtoReflect.Descriptor instead.
+func (*RebalancePolicy) Descriptor() ([]byte, []int) {
+	return file_berth_v1_rebalance_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RebalancePolicy) GetGoals() []string {
+	if x != nil {
+		return x.Goals
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *RebalancePolicy) GetMaxMoves() uint32 {
+	if x != nil {
+		return x.MaxMoves
+	}
+	return 0
+}
+
+func (x *RebalancePolicy) GetPeriod() *durationpb.Duration {
+	if x != nil {
+		return x.Period
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetCooldown() *durationpb.Duration {
+	if x != nil {
+		return x.Cooldown
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetMaxNodes() uint32 {
+	if x != nil {
+		return x.MaxNodes
+	}
+	return 0
+}
+
+func (x *RebalancePolicy) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetAfter() *durationpb.Duration {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetCpuPercent() uint32 {
+	if x != nil {
+		return x.CpuPercent
+	}
+	return 0
+}
+
+func (x *RebalancePolicy) GetMemoryPercent() uint32 {
+	if x != nil {
+		return x.MemoryPercent
+	}
+	return 0
+}
+
+func (x *RebalancePolicy) GetMarginPercent() uint32 {
+	if x != nil {
+		return x.MarginPercent
+	}
+	return 0
+}
+
+func (x *RebalancePolicy) GetAllowRestart() bool {
+	if x != nil {
+		return x.AllowRestart
+	}
+	return false
+}
+
+func (x *RebalancePolicy) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *RebalancePolicy) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *RebalancePolicy) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+// RebalanceStatus is the status of a rebalance_policy.
+type RebalanceStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Human-readable summary of what the policy does, or why it moves nothing.
+	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// The current round and the latest finished moves, oldest first. At most 40.
+	Moves []*RebalanceMove `protobuf:"bytes,2,rep,name=moves,proto3" json:"moves,omitempty"`
+	// Moves that started within the period.
+	BudgetUsed uint32 `protobuf:"varint,3,opt,name=budget_used,json=budgetUsed,proto3" json:"budget_used,omitempty"`
+	// Nodes that the last plan wanted to relieve or empty but could not, counted by reason.
+	Kept map[string]uint32 `protobuf:"bytes,4,rep,name=kept,proto3" json:"kept,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The moves within the period, in an internal encoding.
+	Journal       []byte `protobuf:"bytes,5,opt,name=journal,proto3" json:"journal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebalanceStatus) Reset() {
+	*x = RebalanceStatus{}
+	mi := &file_berth_v1_rebalance_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebalanceStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebalanceStatus) ProtoMessage() {}
+
+func (x *RebalanceStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_rebalance_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebalanceStatus.ProtoReflect.Descriptor instead.
+func (*RebalanceStatus) Descriptor() ([]byte, []int) {
+	return file_berth_v1_rebalance_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RebalanceStatus) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *RebalanceStatus) GetMoves() []*RebalanceMove {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *RebalanceStatus) GetBudgetUsed() uint32 {
+	if x != nil {
+		return x.BudgetUsed
+	}
+	return 0
+}
+
+func (x *RebalanceStatus) GetKept() map[string]uint32 {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *RebalanceStatus) GetJournal() []byte {
+	if x != nil {
+		return x.Journal
+	}
+	return nil
+}
+
+// RebalanceMove is a move of a policy, with its progress.
+type RebalanceMove struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The move, without its assignment.
+	Move  *Move               `protobuf:"bytes,1,opt,name=move,proto3" json:"move,omitempty"`
+	State RebalanceMove_State `protobuf:"varint,2,opt,name=state,proto3,enum=berth.v1.RebalanceMove_State" json:"state,omitempty"`
+	// Why the move failed or was cancelled.
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// The successor on the destination.
+	NewAllocId string `protobuf:"bytes,4,opt,name=new_alloc_id,json=newAllocId,proto3" json:"new_alloc_id,omitempty"`
+	// When the move entered its state.
+	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`
+	// Revision of the state that the round was planned on. It is equal for the moves of a round.
+	Round         uint64 `protobuf:"varint,6,opt,name=round,proto3" json:"round,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RebalanceMove) Reset() {
+	*x = RebalanceMove{}
+	mi := &file_berth_v1_rebalance_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RebalanceMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RebalanceMove) ProtoMessage() {}
+
+func (x *RebalanceMove) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_rebalance_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RebalanceMove.ProtoReflect.Descriptor instead.
+func (*RebalanceMove) Descriptor() ([]byte, []int) {
+	return file_berth_v1_rebalance_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RebalanceMove) GetMove() *Move {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *RebalanceMove) GetState() RebalanceMove_State {
+	if x != nil {
+		return x.State
+	}
+	return RebalanceMove_pending
+}
+
+func (x *RebalanceMove) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RebalanceMove) GetNewAllocId() string {
+	if x != nil {
+		return x.NewAllocId
+	}
+	return ""
+}
+
+func (x *RebalanceMove) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *RebalanceMove) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
 var File_berth_v1_rebalance_proto protoreflect.FileDescriptor
 
 const file_berth_v1_rebalance_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/rebalance.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\"f\n" +
+	"\x18berth/v1/rebalance.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"f\n" +
 	"\x14PlanRebalanceRequest\x12\x1b\n" +
 	"\tnode_pool\x18\x01 \x01(\tR\bnodePool\x12\x1b\n" +
 	"\tmax_moves\x18\x02 \x01(\rR\bmaxMoves\x12\x14\n" +
@@ -328,7 +772,7 @@ const file_berth_v1_rebalance_proto_rawDesc = "" +
 	"\x04kept\x18\b \x03(\v2!.berth.v1.RebalancePlan.KeptEntryR\x04kept\x1a7\n" +
 	"\tKeptEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xa9\x02\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xec\x02\n" +
 	"\x04Move\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -344,7 +788,61 @@ const file_berth_v1_rebalance_proto_rawDesc = "" +
 	"\n" +
 	"assignment\x18\n" +
 	" \x01(\v2\x14.berth.v1.AssignmentR\n" +
-	"assignmentB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"assignment\x12\x13\n" +
+	"\x04goal\x18\x82\x01 \x01(\tR\x04goal\x12\x17\n" +
+	"\x06reason\x18\x83\x01 \x01(\tR\x06reason\x12\x13\n" +
+	"\x04live\x18\x84\x01 \x01(\bR\x04live\"\xda\x05\n" +
+	"\x0fRebalancePolicy\x12\x1c\n" +
+	"\x05goals\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05goals\x12\x12\n" +
+	"\x04pool\x18\x02 \x01(\tR\x04pool\x12)\n" +
+	"\tmax_moves\x18\x03 \x01(\rB\f\xea\xe0\x18\b:\x03100H\xe8\aR\bmaxMoves\x12>\n" +
+	"\x06period\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"24h\"R\x06period\x12A\n" +
+	"\bcooldown\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"1h\"R\bcooldown\x12&\n" +
+	"\tmax_nodes\x18\x06 \x01(\rB\t\xea\xe0\x18\x05:\x012H R\bmaxNodes\x12A\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"1m\"R\binterval\x12;\n" +
+	"\x05after\x18\b \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"5m\"R\x05after\x12+\n" +
+	"\vcpu_percent\x18\t \x01(\rB\n" +
+	"\xea\xe0\x18\x06:\x0280HdR\n" +
+	"cpuPercent\x12-\n" +
+	"\x0ememory_percent\x18\n" +
+	" \x01(\rB\x06\xea\xe0\x18\x02HdR\rmemoryPercent\x121\n" +
+	"\x0emargin_percent\x18\v \x01(\rB\n" +
+	"\xea\xe0\x18\x06:\x0220HcR\rmarginPercent\x12#\n" +
+	"\rallow_restart\x18\f \x01(\bR\fallowRestart\x12\x18\n" +
+	"\aexclude\x18\r \x03(\tR\aexclude\x12@\n" +
+	"\atimeout\x18\x0e \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"30m\"R\atimeout\x12\x17\n" +
+	"\adry_run\x18\x0f \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06paused\x18\x10 \x01(\bR\x06paused\"\x87\x02\n" +
+	"\x0fRebalanceStatus\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\x12-\n" +
+	"\x05moves\x18\x02 \x03(\v2\x17.berth.v1.RebalanceMoveR\x05moves\x12\x1f\n" +
+	"\vbudget_used\x18\x03 \x01(\rR\n" +
+	"budgetUsed\x127\n" +
+	"\x04kept\x18\x04 \x03(\v2#.berth.v1.RebalanceStatus.KeptEntryR\x04kept\x12\x18\n" +
+	"\ajournal\x18\x05 \x01(\fR\ajournal\x1a7\n" +
+	"\tKeptEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xbb\x02\n" +
+	"\rRebalanceMove\x12\"\n" +
+	"\x04move\x18\x01 \x01(\v2\x0e.berth.v1.MoveR\x04move\x123\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1d.berth.v1.RebalanceMove.StateR\x05state\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12 \n" +
+	"\fnew_alloc_id\x18\x04 \x01(\tR\n" +
+	"newAllocId\x12.\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05round\x18\x06 \x01(\x04R\x05round\"S\n" +
+	"\x05State\x12\v\n" +
+	"\apending\x10\x00\x12\n" +
+	"\n" +
+	"\x06moving\x10\x01\x12\b\n" +
+	"\x04done\x10\x02\x12\n" +
+	"\n" +
+	"\x06failed\x10\x03\x12\r\n" +
+	"\tcancelled\x10\x04\x12\f\n" +
+	"\bproposed\x10\x05B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_rebalance_proto_rawDescOnce sync.Once
@@ -358,23 +856,41 @@ func file_berth_v1_rebalance_proto_rawDescGZIP() []byte {
 	return file_berth_v1_rebalance_proto_rawDescData
 }
 
-var file_berth_v1_rebalance_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_berth_v1_rebalance_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_berth_v1_rebalance_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_berth_v1_rebalance_proto_goTypes = []any{
-	(*PlanRebalanceRequest)(nil), // 0: berth.v1.PlanRebalanceRequest
-	(*RebalancePlan)(nil),        // 1: berth.v1.RebalancePlan
-	(*Move)(nil),                 // 2: berth.v1.Move
-	nil,                          // 3: berth.v1.RebalancePlan.KeptEntry
-	(*Assignment)(nil),           // 4: berth.v1.Assignment
+	(RebalanceMove_State)(0),      // 0: berth.v1.RebalanceMove.State
+	(*PlanRebalanceRequest)(nil),  // 1: berth.v1.PlanRebalanceRequest
+	(*RebalancePlan)(nil),         // 2: berth.v1.RebalancePlan
+	(*Move)(nil),                  // 3: berth.v1.Move
+	(*RebalancePolicy)(nil),       // 4: berth.v1.RebalancePolicy
+	(*RebalanceStatus)(nil),       // 5: berth.v1.RebalanceStatus
+	(*RebalanceMove)(nil),         // 6: berth.v1.RebalanceMove
+	nil,                           // 7: berth.v1.RebalancePlan.KeptEntry
+	nil,                           // 8: berth.v1.RebalanceStatus.KeptEntry
+	(*Assignment)(nil),            // 9: berth.v1.Assignment
+	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
 }
 var file_berth_v1_rebalance_proto_depIdxs = []int32{
-	2, // 0: berth.v1.RebalancePlan.moves:type_name -> berth.v1.Move
-	3, // 1: berth.v1.RebalancePlan.kept:type_name -> berth.v1.RebalancePlan.KeptEntry
-	4, // 2: berth.v1.Move.assignment:type_name -> berth.v1.Assignment
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	3,  // 0: berth.v1.RebalancePlan.moves:type_name -> berth.v1.Move
+	7,  // 1: berth.v1.RebalancePlan.kept:type_name -> berth.v1.RebalancePlan.KeptEntry
+	9,  // 2: berth.v1.Move.assignment:type_name -> berth.v1.Assignment
+	10, // 3: berth.v1.RebalancePolicy.period:type_name -> google.protobuf.Duration
+	10, // 4: berth.v1.RebalancePolicy.cooldown:type_name -> google.protobuf.Duration
+	10, // 5: berth.v1.RebalancePolicy.interval:type_name -> google.protobuf.Duration
+	10, // 6: berth.v1.RebalancePolicy.after:type_name -> google.protobuf.Duration
+	10, // 7: berth.v1.RebalancePolicy.timeout:type_name -> google.protobuf.Duration
+	6,  // 8: berth.v1.RebalanceStatus.moves:type_name -> berth.v1.RebalanceMove
+	8,  // 9: berth.v1.RebalanceStatus.kept:type_name -> berth.v1.RebalanceStatus.KeptEntry
+	3,  // 10: berth.v1.RebalanceMove.move:type_name -> berth.v1.Move
+	0,  // 11: berth.v1.RebalanceMove.state:type_name -> berth.v1.RebalanceMove.State
+	11, // 12: berth.v1.RebalanceMove.time:type_name -> google.protobuf.Timestamp
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_rebalance_proto_init() }
@@ -383,18 +899,20 @@ func file_berth_v1_rebalance_proto_init() {
 		return
 	}
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_rebalance_proto_rawDesc), len(file_berth_v1_rebalance_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      1,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_rebalance_proto_goTypes,
 		DependencyIndexes: file_berth_v1_rebalance_proto_depIdxs,
+		EnumInfos:         file_berth_v1_rebalance_proto_enumTypes,
 		MessageInfos:      file_berth_v1_rebalance_proto_msgTypes,
 	}.Build()
 	File_berth_v1_rebalance_proto = out.File
