@@ -49,6 +49,7 @@ type LogEntry struct {
 	//	*LogEntry_SchedulerConfigSet
 	//	*LogEntry_ReservationSet
 	//	*LogEntry_ReservationDeleted
+	//	*LogEntry_ReservationAdvanced
 	//	*LogEntry_Collected
 	//	*LogEntry_GangsDropped
 	//	*LogEntry_DeploymentChanged
@@ -253,6 +254,15 @@ func (x *LogEntry) GetReservationDeleted() *ReservationDeleted {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_ReservationDeleted); ok {
 			return x.ReservationDeleted
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetReservationAdvanced() *ReservationAdvanced {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_ReservationAdvanced); ok {
+			return x.ReservationAdvanced
 		}
 	}
 	return nil
@@ -484,6 +494,10 @@ type LogEntry_ReservationDeleted struct {
 	ReservationDeleted *ReservationDeleted `protobuf:"bytes,54,opt,name=reservation_deleted,json=reservationDeleted,proto3,oneof"`
 }
 
+type LogEntry_ReservationAdvanced struct {
+	ReservationAdvanced *ReservationAdvanced `protobuf:"bytes,135,opt,name=reservation_advanced,json=reservationAdvanced,proto3,oneof"`
+}
+
 type LogEntry_Collected struct {
 	Collected *Collected `protobuf:"bytes,60,opt,name=collected,proto3,oneof"`
 }
@@ -587,6 +601,8 @@ func (*LogEntry_SchedulerConfigSet) isLogEntry_Fact() {}
 func (*LogEntry_ReservationSet) isLogEntry_Fact() {}
 
 func (*LogEntry_ReservationDeleted) isLogEntry_Fact() {}
+
+func (*LogEntry_ReservationAdvanced) isLogEntry_Fact() {}
 
 func (*LogEntry_Collected) isLogEntry_Fact() {}
 
@@ -2509,7 +2525,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x12\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa4\x13\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2529,7 +2545,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x11namespace_deleted\x183 \x01(\v2\x1a.berth.v1.NamespaceDeletedH\x00R\x10namespaceDeleted\x12M\n" +
 	"\x14scheduler_config_set\x184 \x01(\v2\x19.berth.v1.SchedulerConfigH\x00R\x12schedulerConfigSet\x12@\n" +
 	"\x0freservation_set\x185 \x01(\v2\x15.berth.v1.ReservationH\x00R\x0ereservationSet\x12O\n" +
-	"\x13reservation_deleted\x186 \x01(\v2\x1c.berth.v1.ReservationDeletedH\x00R\x12reservationDeleted\x123\n" +
+	"\x13reservation_deleted\x186 \x01(\v2\x1c.berth.v1.ReservationDeletedH\x00R\x12reservationDeleted\x12Y\n" +
+	"\x14reservation_advanced\x18\x87\x01 \x01(\v2\x1d.berth.v1.ReservationAdvancedB\x04\xf0\xe0\x18\x03H\x00R\x13reservationAdvanced\x123\n" +
 	"\tcollected\x18< \x01(\v2\x13.berth.v1.CollectedH\x00R\tcollected\x12=\n" +
 	"\rgangs_dropped\x18F \x01(\v2\x16.berth.v1.GangsDroppedH\x00R\fgangsDropped\x12L\n" +
 	"\x12deployment_changed\x18P \x01(\v2\x1b.berth.v1.DeploymentChangedH\x00R\x11deploymentChanged\x12D\n" +
@@ -2746,47 +2763,48 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*Namespace)(nil),               // 25: berth.v1.Namespace
 	(*SchedulerConfig)(nil),         // 26: berth.v1.SchedulerConfig
 	(*Reservation)(nil),             // 27: berth.v1.Reservation
-	(*GangsDropped)(nil),            // 28: berth.v1.GangsDropped
-	(*Keyring)(nil),                 // 29: berth.v1.Keyring
-	(*Variable)(nil),                // 30: berth.v1.Variable
-	(*ImageRegistered)(nil),         // 31: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),            // 32: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),           // 33: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),           // 34: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 35: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 36: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 37: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 38: berth.v1.PoolVolumeChanged
-	(*Job)(nil),                     // 39: berth.v1.Job
-	(*Evaluation)(nil),              // 40: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 41: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 42: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 43: berth.v1.Alloc.Health
-	(*Node)(nil),                    // 44: berth.v1.Node
-	(Node_Status)(0),                // 45: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 46: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 47: berth.v1.Taint
-	(*Drain)(nil),                   // 48: berth.v1.Drain
-	(*HoldChange)(nil),              // 49: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 50: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 51: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 52: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 53: berth.v1.Alloc
-	(*Authority)(nil),               // 54: berth.v1.Authority
-	(*JoinToken)(nil),               // 55: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 56: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 57: berth.v1.Conductors
-	(*StagedGang)(nil),              // 58: berth.v1.StagedGang
-	(*Deployment)(nil),              // 59: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 60: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 61: berth.v1.Image
-	(*Volume)(nil),                  // 62: berth.v1.Volume
-	(*Token)(nil),                   // 63: berth.v1.Token
-	(*Policy)(nil),                  // 64: berth.v1.Policy
-	(*Machine)(nil),                 // 65: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 66: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 67: berth.v1.Resource
-	(*NetworkPort)(nil),             // 68: berth.v1.NetworkPort
+	(*ReservationAdvanced)(nil),     // 28: berth.v1.ReservationAdvanced
+	(*GangsDropped)(nil),            // 29: berth.v1.GangsDropped
+	(*Keyring)(nil),                 // 30: berth.v1.Keyring
+	(*Variable)(nil),                // 31: berth.v1.Variable
+	(*ImageRegistered)(nil),         // 32: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 33: berth.v1.ImageDeleted
+	(*VolumeChanged)(nil),           // 34: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 35: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 36: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 37: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 38: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 39: berth.v1.PoolVolumeChanged
+	(*Job)(nil),                     // 40: berth.v1.Job
+	(*Evaluation)(nil),              // 41: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 42: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 43: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 44: berth.v1.Alloc.Health
+	(*Node)(nil),                    // 45: berth.v1.Node
+	(Node_Status)(0),                // 46: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 47: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 48: berth.v1.Taint
+	(*Drain)(nil),                   // 49: berth.v1.Drain
+	(*HoldChange)(nil),              // 50: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 51: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 52: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 53: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 54: berth.v1.Alloc
+	(*Authority)(nil),               // 55: berth.v1.Authority
+	(*JoinToken)(nil),               // 56: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 57: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 58: berth.v1.Conductors
+	(*StagedGang)(nil),              // 59: berth.v1.StagedGang
+	(*Deployment)(nil),              // 60: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 61: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 62: berth.v1.Image
+	(*Volume)(nil),                  // 63: berth.v1.Volume
+	(*Token)(nil),                   // 64: berth.v1.Token
+	(*Policy)(nil),                  // 65: berth.v1.Policy
+	(*Machine)(nil),                 // 66: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 67: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 68: berth.v1.Resource
+	(*NetworkPort)(nil),             // 69: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2805,83 +2823,84 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	26, // 13: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
 	27, // 14: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
 	16, // 15: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	17, // 16: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	28, // 17: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	6,  // 18: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	7,  // 19: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	9,  // 20: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	8,  // 21: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	29, // 22: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
-	30, // 23: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
-	5,  // 24: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	31, // 25: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	32, // 26: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	33, // 27: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	34, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	35, // 29: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	36, // 30: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	37, // 31: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	38, // 32: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	4,  // 33: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	36, // 34: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	39, // 35: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	40, // 36: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	41, // 37: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	24, // 38: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	41, // 39: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	40, // 40: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	22, // 41: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	39, // 42: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	40, // 43: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	40, // 44: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	42, // 45: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	43, // 46: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	30, // 47: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	40, // 48: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	44, // 49: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	45, // 50: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	46, // 51: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	47, // 52: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	48, // 53: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	49, // 54: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	50, // 55: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	51, // 56: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	52, // 57: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	40, // 58: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	18, // 59: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	19, // 60: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	25, // 61: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	26, // 62: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	39, // 63: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	39, // 64: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	44, // 65: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	40, // 66: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	53, // 67: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	27, // 68: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	54, // 69: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	55, // 70: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	56, // 71: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	57, // 72: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	58, // 73: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	59, // 74: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	60, // 75: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	30, // 76: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	29, // 77: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	41, // 78: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	61, // 79: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	62, // 80: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	63, // 81: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	64, // 82: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	65, // 83: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	66, // 84: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	67, // 85: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	68, // 86: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	21, // 87: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	88, // [88:88] is the sub-list for method output_type
-	88, // [88:88] is the sub-list for method input_type
-	88, // [88:88] is the sub-list for extension type_name
-	88, // [88:88] is the sub-list for extension extendee
-	0,  // [0:88] is the sub-list for field type_name
+	28, // 16: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
+	17, // 17: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	29, // 18: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	6,  // 19: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	7,  // 20: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	9,  // 21: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	8,  // 22: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	30, // 23: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	31, // 24: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	5,  // 25: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	32, // 26: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	33, // 27: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	34, // 28: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	35, // 29: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	36, // 30: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	37, // 31: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	38, // 32: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	39, // 33: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	4,  // 34: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	37, // 35: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	40, // 36: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	41, // 37: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	42, // 38: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	24, // 39: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	42, // 40: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	41, // 41: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	22, // 42: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	40, // 43: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	41, // 44: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	41, // 45: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	43, // 46: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	44, // 47: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	31, // 48: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	41, // 49: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	45, // 50: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	46, // 51: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	47, // 52: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	48, // 53: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	49, // 54: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	50, // 55: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	51, // 56: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	52, // 57: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	53, // 58: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	41, // 59: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	18, // 60: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	19, // 61: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	25, // 62: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	26, // 63: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	40, // 64: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	40, // 65: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	45, // 66: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	41, // 67: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	54, // 68: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	27, // 69: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	55, // 70: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	56, // 71: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	57, // 72: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	58, // 73: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	59, // 74: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	60, // 75: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	61, // 76: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	31, // 77: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	30, // 78: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	42, // 79: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	62, // 80: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	63, // 81: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	64, // 82: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	65, // 83: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	66, // 84: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	67, // 85: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	68, // 86: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	69, // 87: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	21, // 88: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2925,6 +2944,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_SchedulerConfigSet)(nil),
 		(*LogEntry_ReservationSet)(nil),
 		(*LogEntry_ReservationDeleted)(nil),
+		(*LogEntry_ReservationAdvanced)(nil),
 		(*LogEntry_Collected)(nil),
 		(*LogEntry_GangsDropped)(nil),
 		(*LogEntry_DeploymentChanged)(nil),

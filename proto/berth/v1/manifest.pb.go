@@ -347,7 +347,9 @@ type ReservationManifest struct {
 	// Start, such as "2030-01-31T08:00:00Z". Default: immediately.
 	Start string `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
 	// End, in the same form. Default: never.
-	End           string `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
+	End string `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
+	// Makes the reservation recur between start and end.
+	Schedule      *ReservationSchedule `protobuf:"bytes,130,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -422,6 +424,13 @@ func (x *ReservationManifest) GetEnd() string {
 		return x.End
 	}
 	return ""
+}
+
+func (x *ReservationManifest) GetSchedule() *ReservationSchedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
 }
 
 // VariableManifest is a variable: key/value data for task templates.
@@ -837,7 +846,7 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\x05allowR\x05rules\"h\n" +
 	"\x12PolicyRuleManifest\x12&\n" +
 	"\tnamespace\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\tnamespace\x12*\n" +
-	"\fcapabilities\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\fcapabilities\"\xb1\x01\n" +
+	"\fcapabilities\x18\x02 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\fcapabilities\"\xed\x01\n" +
 	"\x13ReservationManifest\x12 \n" +
 	"\vdescription\x18\x01 \x01(\tR\vdescription\x12\x1e\n" +
 	"\n" +
@@ -846,7 +855,8 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\x04jobs\x18\x03 \x03(\tR\x04jobs\x12\x1c\n" +
 	"\x05nodes\x18\x04 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\x05nodes\x12\x14\n" +
 	"\x05start\x18\x05 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x06 \x01(\tR\x03end\"\x9d\x01\n" +
+	"\x03end\x18\x06 \x01(\tR\x03end\x12:\n" +
+	"\bschedule\x18\x82\x01 \x01(\v2\x1d.berth.v1.ReservationScheduleR\bschedule\"\x9d\x01\n" +
 	"\x10VariableManifest\x12;\n" +
 	"\x05items\x18\x01 \x03(\v2%.berth.v1.VariableManifest.ItemsEntryR\x05items\x12\x12\n" +
 	"\x04keep\x18\x02 \x03(\tR\x04keep\x1a8\n" +
@@ -914,26 +924,28 @@ var file_berth_v1_manifest_proto_goTypes = []any{
 	nil,                           // 9: berth.v1.NamespaceManifest.MetaEntry
 	nil,                           // 10: berth.v1.QuotaManifest.DevicesEntry
 	nil,                           // 11: berth.v1.VariableManifest.ItemsEntry
-	(*SnapshotPolicy)(nil),        // 12: berth.v1.SnapshotPolicy
-	(*BackupPolicy)(nil),          // 13: berth.v1.BackupPolicy
-	(*MachineSpec)(nil),           // 14: berth.v1.MachineSpec
-	(SchedulerConfig_Strategy)(0), // 15: berth.v1.SchedulerConfig.Strategy
+	(*ReservationSchedule)(nil),   // 12: berth.v1.ReservationSchedule
+	(*SnapshotPolicy)(nil),        // 13: berth.v1.SnapshotPolicy
+	(*BackupPolicy)(nil),          // 14: berth.v1.BackupPolicy
+	(*MachineSpec)(nil),           // 15: berth.v1.MachineSpec
+	(SchedulerConfig_Strategy)(0), // 16: berth.v1.SchedulerConfig.Strategy
 }
 var file_berth_v1_manifest_proto_depIdxs = []int32{
 	9,  // 0: berth.v1.NamespaceManifest.meta:type_name -> berth.v1.NamespaceManifest.MetaEntry
 	1,  // 1: berth.v1.NamespaceManifest.quota:type_name -> berth.v1.QuotaManifest
 	10, // 2: berth.v1.QuotaManifest.devices:type_name -> berth.v1.QuotaManifest.DevicesEntry
 	3,  // 3: berth.v1.PolicyManifest.rules:type_name -> berth.v1.PolicyRuleManifest
-	11, // 4: berth.v1.VariableManifest.items:type_name -> berth.v1.VariableManifest.ItemsEntry
-	12, // 5: berth.v1.VolumeManifest.snapshot:type_name -> berth.v1.SnapshotPolicy
-	13, // 6: berth.v1.VolumeManifest.backup:type_name -> berth.v1.BackupPolicy
-	14, // 7: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
-	15, // 8: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	12, // 4: berth.v1.ReservationManifest.schedule:type_name -> berth.v1.ReservationSchedule
+	11, // 5: berth.v1.VariableManifest.items:type_name -> berth.v1.VariableManifest.ItemsEntry
+	13, // 6: berth.v1.VolumeManifest.snapshot:type_name -> berth.v1.SnapshotPolicy
+	14, // 7: berth.v1.VolumeManifest.backup:type_name -> berth.v1.BackupPolicy
+	15, // 8: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
+	16, // 9: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_manifest_proto_init() }

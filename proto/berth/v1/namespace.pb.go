@@ -67,7 +67,7 @@ func (x SchedulerConfig_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SchedulerConfig_Strategy.Descriptor instead.
 func (SchedulerConfig_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4, 0}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Namespace is a scope for job names.
@@ -363,10 +363,14 @@ type Reservation struct {
 	// IDs of the nodes. The server chooses them if constraints and a count were given.
 	NodeIds []string `protobuf:"bytes,5,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
 	// Period of the reservation. By default it starts immediately and never ends.
-	StartTime      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	EndTime        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	EndTime   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// Makes the reservation active only in recurring periods between start_time and end_time.
+	Schedule *ReservationSchedule `protobuf:"bytes,130,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	// The schedule's current and next periods. Servers maintain them.
+	Upcoming       *ReservationPeriods `protobuf:"bytes,131,opt,name=upcoming,proto3" json:"upcoming,omitempty"`
+	CreateRevision uint64              `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64              `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -450,6 +454,20 @@ func (x *Reservation) GetEndTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Reservation) GetSchedule() *ReservationSchedule {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *Reservation) GetUpcoming() *ReservationPeriods {
+	if x != nil {
+		return x.Upcoming
+	}
+	return nil
+}
+
 func (x *Reservation) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -462,6 +480,251 @@ func (x *Reservation) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+// ReservationSchedule makes a reservation recur. A period lasts from a time of begin to the next
+// time of end, so two schedules with swapped expressions alternate without gaps or overlaps.
+type ReservationSchedule struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Cron expression for the beginning of each period, as in a job's schedule.
+	Begin string `protobuf:"bytes,1,opt,name=begin,proto3" json:"begin,omitempty"`
+	// Cron expression for the end of each period.
+	End string `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	// Time zone of both expressions, such as "Europe/Berlin". Default: UTC.
+	TimeZone string `protobuf:"bytes,3,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
+	// Let allocations run past the end of a period. By default they are stopped, and their
+	// instances are placed again in the next period.
+	KeepRunning   bool `protobuf:"varint,4,opt,name=keep_running,json=keepRunning,proto3" json:"keep_running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReservationSchedule) Reset() {
+	*x = ReservationSchedule{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReservationSchedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReservationSchedule) ProtoMessage() {}
+
+func (x *ReservationSchedule) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReservationSchedule.ProtoReflect.Descriptor instead.
+func (*ReservationSchedule) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ReservationSchedule) GetBegin() string {
+	if x != nil {
+		return x.Begin
+	}
+	return ""
+}
+
+func (x *ReservationSchedule) GetEnd() string {
+	if x != nil {
+		return x.End
+	}
+	return ""
+}
+
+func (x *ReservationSchedule) GetTimeZone() string {
+	if x != nil {
+		return x.TimeZone
+	}
+	return ""
+}
+
+func (x *ReservationSchedule) GetKeepRunning() bool {
+	if x != nil {
+		return x.KeepRunning
+	}
+	return false
+}
+
+// ReservationPeriods holds the periods that the leader has computed from a schedule.
+type ReservationPeriods struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ascending and disjoint.
+	Periods []*ReservationPeriod `protobuf:"bytes,1,rep,name=periods,proto3" json:"periods,omitempty"`
+	// No further period follows.
+	Final         bool `protobuf:"varint,2,opt,name=final,proto3" json:"final,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReservationPeriods) Reset() {
+	*x = ReservationPeriods{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReservationPeriods) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReservationPeriods) ProtoMessage() {}
+
+func (x *ReservationPeriods) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReservationPeriods.ProtoReflect.Descriptor instead.
+func (*ReservationPeriods) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ReservationPeriods) GetPeriods() []*ReservationPeriod {
+	if x != nil {
+		return x.Periods
+	}
+	return nil
+}
+
+func (x *ReservationPeriods) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
+}
+
+// ReservationPeriod is a time in which a reservation is active. It excludes its end.
+type ReservationPeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartTime     *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	EndTime       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReservationPeriod) Reset() {
+	*x = ReservationPeriod{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReservationPeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReservationPeriod) ProtoMessage() {}
+
+func (x *ReservationPeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReservationPeriod.ProtoReflect.Descriptor instead.
+func (*ReservationPeriod) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ReservationPeriod) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *ReservationPeriod) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+// ReservationAdvanced is the log entry that replaces Reservation.upcoming.
+type ReservationAdvanced struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The entry conflicts unless this is the reservation's create_revision.
+	CreateRevision uint64              `protobuf:"varint,2,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	Upcoming       *ReservationPeriods `protobuf:"bytes,3,opt,name=upcoming,proto3" json:"upcoming,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReservationAdvanced) Reset() {
+	*x = ReservationAdvanced{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReservationAdvanced) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReservationAdvanced) ProtoMessage() {}
+
+func (x *ReservationAdvanced) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReservationAdvanced.ProtoReflect.Descriptor instead.
+func (*ReservationAdvanced) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ReservationAdvanced) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReservationAdvanced) GetCreateRevision() uint64 {
+	if x != nil {
+		return x.CreateRevision
+	}
+	return 0
+}
+
+func (x *ReservationAdvanced) GetUpcoming() *ReservationPeriods {
+	if x != nil {
+		return x.Upcoming
+	}
+	return nil
 }
 
 // SchedulerConfig holds the cluster's scheduler settings.
@@ -482,7 +745,7 @@ type SchedulerConfig struct {
 
 func (x *SchedulerConfig) Reset() {
 	*x = SchedulerConfig{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +757,7 @@ func (x *SchedulerConfig) String() string {
 func (*SchedulerConfig) ProtoMessage() {}
 
 func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +770,7 @@ func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerConfig.ProtoReflect.Descriptor instead.
 func (*SchedulerConfig) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SchedulerConfig) GetStrategy() SchedulerConfig_Strategy {
@@ -580,7 +843,7 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"V\n" +
 	"\x0fDefaultQuotaSet\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
-	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\"\xd6\x02\n" +
+	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\"\xd9\x03\n" +
 	"\vReservation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x1e\n" +
@@ -591,9 +854,27 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\bnode_ids\x18\x05 \x03(\tR\anodeIds\x129\n" +
 	"\n" +
 	"start_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
-	"\bend_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12'\n" +
+	"\bend_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12@\n" +
+	"\bschedule\x18\x82\x01 \x01(\v2\x1d.berth.v1.ReservationScheduleB\x04\xf0\xe0\x18\x03R\bschedule\x12?\n" +
+	"\bupcoming\x18\x83\x01 \x01(\v2\x1c.berth.v1.ReservationPeriodsB\x04\xf0\xe0\x18\x03R\bupcoming\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\x81\x02\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\x8d\x01\n" +
+	"\x13ReservationSchedule\x12\x1c\n" +
+	"\x05begin\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05begin\x12\x18\n" +
+	"\x03end\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x03end\x12\x1b\n" +
+	"\ttime_zone\x18\x03 \x01(\tR\btimeZone\x12!\n" +
+	"\fkeep_running\x18\x04 \x01(\bR\vkeepRunning\"a\n" +
+	"\x12ReservationPeriods\x125\n" +
+	"\aperiods\x18\x01 \x03(\v2\x1b.berth.v1.ReservationPeriodR\aperiods\x12\x14\n" +
+	"\x05final\x18\x02 \x01(\bR\x05final\"\x85\x01\n" +
+	"\x11ReservationPeriod\x129\n" +
+	"\n" +
+	"start_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
+	"\bend_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\"\x8c\x01\n" +
+	"\x13ReservationAdvanced\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
+	"\x0fcreate_revision\x18\x02 \x01(\x04R\x0ecreateRevision\x128\n" +
+	"\bupcoming\x18\x03 \x01(\v2\x1c.berth.v1.ReservationPeriodsR\bupcoming\"\x81\x02\n" +
 	"\x0fSchedulerConfig\x12>\n" +
 	"\bstrategy\x18\x01 \x01(\x0e2\".berth.v1.SchedulerConfig.StrategyR\bstrategy\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12#\n" +
@@ -619,32 +900,42 @@ func file_berth_v1_namespace_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_namespace_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_berth_v1_namespace_proto_goTypes = []any{
 	(SchedulerConfig_Strategy)(0), // 0: berth.v1.SchedulerConfig.Strategy
 	(*Namespace)(nil),             // 1: berth.v1.Namespace
 	(*Quota)(nil),                 // 2: berth.v1.Quota
 	(*DefaultQuotaSet)(nil),       // 3: berth.v1.DefaultQuotaSet
 	(*Reservation)(nil),           // 4: berth.v1.Reservation
-	(*SchedulerConfig)(nil),       // 5: berth.v1.SchedulerConfig
-	nil,                           // 6: berth.v1.Namespace.MetaEntry
-	nil,                           // 7: berth.v1.Quota.DevicesMilliEntry
-	(*timestamppb.Timestamp)(nil), // 8: google.protobuf.Timestamp
+	(*ReservationSchedule)(nil),   // 5: berth.v1.ReservationSchedule
+	(*ReservationPeriods)(nil),    // 6: berth.v1.ReservationPeriods
+	(*ReservationPeriod)(nil),     // 7: berth.v1.ReservationPeriod
+	(*ReservationAdvanced)(nil),   // 8: berth.v1.ReservationAdvanced
+	(*SchedulerConfig)(nil),       // 9: berth.v1.SchedulerConfig
+	nil,                           // 10: berth.v1.Namespace.MetaEntry
+	nil,                           // 11: berth.v1.Quota.DevicesMilliEntry
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
 }
 var file_berth_v1_namespace_proto_depIdxs = []int32{
-	6, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
-	2, // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
-	2, // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
-	7, // 3: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
-	2, // 4: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
-	8, // 5: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
-	8, // 6: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
-	0, // 7: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	10, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
+	2,  // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
+	2,  // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
+	11, // 3: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
+	2,  // 4: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
+	12, // 5: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
+	12, // 6: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
+	5,  // 7: berth.v1.Reservation.schedule:type_name -> berth.v1.ReservationSchedule
+	6,  // 8: berth.v1.Reservation.upcoming:type_name -> berth.v1.ReservationPeriods
+	7,  // 9: berth.v1.ReservationPeriods.periods:type_name -> berth.v1.ReservationPeriod
+	12, // 10: berth.v1.ReservationPeriod.start_time:type_name -> google.protobuf.Timestamp
+	12, // 11: berth.v1.ReservationPeriod.end_time:type_name -> google.protobuf.Timestamp
+	6,  // 12: berth.v1.ReservationAdvanced.upcoming:type_name -> berth.v1.ReservationPeriods
+	0,  // 13: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_namespace_proto_init() }
@@ -659,7 +950,7 @@ func file_berth_v1_namespace_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_namespace_proto_rawDesc), len(file_berth_v1_namespace_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
