@@ -919,7 +919,7 @@ var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -988,9 +988,10 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\")\n" +
 	"\x13ResolveImageRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name2\xe5\x02\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name2\xd3\x03\n" +
 	"\fImageService\x12>\n" +
-	"\vImportImage\x12\x1c.berth.v1.ImportImageRequest\x1a\x0f.berth.v1.Image(\x01\x12[\n" +
+	"\vImportImage\x12\x1c.berth.v1.ImportImageRequest\x1a\x0f.berth.v1.Image(\x01\x12l\n" +
+	"\rPrefetchImage\x12\x1e.berth.v1.PrefetchImageRequest\x1a\x1a.berth.v1.PrefetchProgress\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/image-prefetch0\x01\x12[\n" +
 	"\n" +
 	"ListImages\x12\x1b.berth.v1.ListImagesRequest\x1a\x1c.berth.v1.ListImagesResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/images\x12Q\n" +
@@ -1026,6 +1027,8 @@ var file_berth_v1_image_proto_goTypes = []any{
 	(*ResolveImageRequest)(nil),   // 12: berth.v1.ResolveImageRequest
 	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
 	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*PrefetchImageRequest)(nil),  // 15: berth.v1.PrefetchImageRequest
+	(*PrefetchProgress)(nil),      // 16: berth.v1.PrefetchProgress
 }
 var file_berth_v1_image_proto_depIdxs = []int32{
 	13, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
@@ -1036,15 +1039,17 @@ var file_berth_v1_image_proto_depIdxs = []int32{
 	14, // 5: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 6: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
 	2,  // 7: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
-	3,  // 8: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
-	5,  // 9: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
-	6,  // 10: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
-	0,  // 11: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
-	4,  // 12: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
-	0,  // 13: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
-	7,  // 14: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
-	11, // [11:15] is the sub-list for method output_type
-	7,  // [7:11] is the sub-list for method input_type
+	15, // 8: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
+	3,  // 9: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
+	5,  // 10: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
+	6,  // 11: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
+	0,  // 12: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
+	16, // 13: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
+	4,  // 14: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
+	0,  // 15: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
+	7,  // 16: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
+	12, // [12:17] is the sub-list for method output_type
+	7,  // [7:12] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1055,6 +1060,7 @@ func file_berth_v1_image_proto_init() {
 	if File_berth_v1_image_proto != nil {
 		return
 	}
+	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

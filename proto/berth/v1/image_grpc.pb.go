@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ImageService_ImportImage_FullMethodName = "/berth.v1.ImageService/ImportImage"
-	ImageService_ListImages_FullMethodName  = "/berth.v1.ImageService/ListImages"
-	ImageService_GetImage_FullMethodName    = "/berth.v1.ImageService/GetImage"
-	ImageService_DeleteImage_FullMethodName = "/berth.v1.ImageService/DeleteImage"
+	ImageService_ImportImage_FullMethodName   = "/berth.v1.ImageService/ImportImage"
+	ImageService_PrefetchImage_FullMethodName = "/berth.v1.ImageService/PrefetchImage"
+	ImageService_ListImages_FullMethodName    = "/berth.v1.ImageService/ListImages"
+	ImageService_GetImage_FullMethodName      = "/berth.v1.ImageService/GetImage"
+	ImageService_DeleteImage_FullMethodName   = "/berth.v1.ImageService/DeleteImage"
 )
 
 // ImageServiceClient is the client API for ImageService service.
@@ -33,6 +34,9 @@ const (
 type ImageServiceClient interface {
 	// ImportImage uploads an image: first its metadata, then its content.
 	ImportImage(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportImageRequest, Image], error)
+	// PrefetchImage downloads images to nodes, and streams each node's progress. Closing the stream
+	// cancels the downloads that no task needs.
+	PrefetchImage(ctx context.Context, in *PrefetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrefetchProgress], error)
 	// ListImages lists images.
 	ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error)
 	// GetImage returns an image by name or by "name@sha256:...".
@@ -61,6 +65,25 @@ func (c *imageServiceClient) ImportImage(ctx context.Context, opts ...grpc.CallO
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ImageService_ImportImageClient = grpc.ClientStreamingClient[ImportImageRequest, Image]
+
+func (c *imageServiceClient) PrefetchImage(ctx context.Context, in *PrefetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrefetchProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ImageService_ServiceDesc.Streams[1], ImageService_PrefetchImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[PrefetchImageRequest, PrefetchProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImageService_PrefetchImageClient = grpc.ServerStreamingClient[PrefetchProgress]
 
 func (c *imageServiceClient) ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -100,6 +123,9 @@ func (c *imageServiceClient) DeleteImage(ctx context.Context, in *DeleteImageReq
 type ImageServiceServer interface {
 	// ImportImage uploads an image: first its metadata, then its content.
 	ImportImage(grpc.ClientStreamingServer[ImportImageRequest, Image]) error
+	// PrefetchImage downloads images to nodes, and streams each node's progress. Closing the stream
+	// cancels the downloads that no task needs.
+	PrefetchImage(*PrefetchImageRequest, grpc.ServerStreamingServer[PrefetchProgress]) error
 	// ListImages lists images.
 	ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error)
 	// GetImage returns an image by name or by "name@sha256:...".
@@ -118,6 +144,9 @@ type UnimplementedImageServiceServer struct{}
 
 func (UnimplementedImageServiceServer) ImportImage(grpc.ClientStreamingServer[ImportImageRequest, Image]) error {
 	return status.Error(codes.Unimplemented, "method ImportImage not implemented")
+}
+func (UnimplementedImageServiceServer) PrefetchImage(*PrefetchImageRequest, grpc.ServerStreamingServer[PrefetchProgress]) error {
+	return status.Error(codes.Unimplemented, "method PrefetchImage not implemented")
 }
 func (UnimplementedImageServiceServer) ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListImages not implemented")
@@ -155,6 +184,17 @@ func _ImageService_ImportImage_Handler(srv interface{}, stream grpc.ServerStream
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ImageService_ImportImageServer = grpc.ClientStreamingServer[ImportImageRequest, Image]
+
+func _ImageService_PrefetchImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(PrefetchImageRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ImageServiceServer).PrefetchImage(m, &grpc.GenericServerStream[PrefetchImageRequest, PrefetchProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImageService_PrefetchImageServer = grpc.ServerStreamingServer[PrefetchProgress]
 
 func _ImageService_ListImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListImagesRequest)
@@ -235,6 +275,11 @@ var ImageService_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "ImportImage",
 			Handler:       _ImageService_ImportImage_Handler,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "PrefetchImage",
+			Handler:       _ImageService_PrefetchImage_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "berth/v1/image.proto",

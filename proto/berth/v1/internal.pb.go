@@ -667,7 +667,7 @@ var File_berth_v1_internal_proto protoreflect.FileDescriptor
 
 const file_berth_v1_internal_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
+	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
 	"\x13RegisterNodeRequest\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
@@ -702,7 +702,7 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xc1\x06\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xd7\a\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
@@ -712,7 +712,9 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\vRecordUsage\x12\x1c.berth.v1.RecordUsageRequest\x1a\x1d.berth.v1.RecordUsageResponse\x12U\n" +
 	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12F\n" +
 	"\x0fAddVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12P\n" +
-	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12G\n" +
+	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12D\n" +
+	"\tJoinSwarm\x12\x1a.berth.v1.FindPeersRequest\x1a\x1b.berth.v1.FindPeersResponse\x12N\n" +
+	"\vRecordBlobs\x12\x1e.berth.v1.AnnounceBlobsRequest\x1a\x1f.berth.v1.AnnounceBlobsResponse\x12G\n" +
 	"\n" +
 	"LocateNode\x12\x1b.berth.v1.LocateNodeRequest\x1a\x1c.berth.v1.LocateNodeResponse\x129\n" +
 	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12@\n" +
@@ -749,12 +751,16 @@ var file_berth_v1_internal_proto_goTypes = []any{
 	(*UsageReport)(nil),             // 14: berth.v1.UsageReport
 	(*AnnounceRestartRequest)(nil),  // 15: berth.v1.AnnounceRestartRequest
 	(*OpenVolumeRequest)(nil),       // 16: berth.v1.OpenVolumeRequest
-	(*StreamFrame)(nil),             // 17: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),       // 18: berth.v1.FetchImageRequest
-	(*AnnounceRestartResponse)(nil), // 19: berth.v1.AnnounceRestartResponse
-	(*VolumeAccess)(nil),            // 20: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),     // 21: berth.v1.CloseVolumeResponse
-	(*ImageChunk)(nil),              // 22: berth.v1.ImageChunk
+	(*FindPeersRequest)(nil),        // 17: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),    // 18: berth.v1.AnnounceBlobsRequest
+	(*StreamFrame)(nil),             // 19: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),       // 20: berth.v1.FetchImageRequest
+	(*AnnounceRestartResponse)(nil), // 21: berth.v1.AnnounceRestartResponse
+	(*VolumeAccess)(nil),            // 22: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),     // 23: berth.v1.CloseVolumeResponse
+	(*FindPeersResponse)(nil),       // 24: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),   // 25: berth.v1.AnnounceBlobsResponse
+	(*ImageChunk)(nil),              // 26: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	13, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -770,22 +776,26 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	15, // 10: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
 	16, // 11: berth.v1.InternalService.AddVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
 	16, // 12: berth.v1.InternalService.RemoveVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
-	11, // 13: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	17, // 14: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	18, // 15: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 16: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 17: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 18: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 19: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	10, // 20: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
-	19, // 21: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	20, // 22: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
-	21, // 23: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
-	12, // 24: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	17, // 25: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	22, // 26: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	16, // [16:27] is the sub-list for method output_type
-	5,  // [5:16] is the sub-list for method input_type
+	17, // 13: berth.v1.InternalService.JoinSwarm:input_type -> berth.v1.FindPeersRequest
+	18, // 14: berth.v1.InternalService.RecordBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	11, // 15: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	19, // 16: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	20, // 17: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 18: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 19: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 20: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 21: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 22: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
+	21, // 23: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	22, // 24: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	23, // 25: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	24, // 26: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
+	25, // 27: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	12, // 28: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	19, // 29: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	26, // 30: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	18, // [18:31] is the sub-list for method output_type
+	5,  // [5:18] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -797,6 +807,7 @@ func file_berth_v1_internal_proto_init() {
 		return
 	}
 	file_berth_v1_image_proto_init()
+	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_session_proto_init()
 	file_berth_v1_telemetry_proto_init()

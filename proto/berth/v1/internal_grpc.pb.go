@@ -29,6 +29,8 @@ const (
 	InternalService_MarkRestarting_FullMethodName     = "/berth.v1.InternalService/MarkRestarting"
 	InternalService_AddVolumeWriter_FullMethodName    = "/berth.v1.InternalService/AddVolumeWriter"
 	InternalService_RemoveVolumeWriter_FullMethodName = "/berth.v1.InternalService/RemoveVolumeWriter"
+	InternalService_JoinSwarm_FullMethodName          = "/berth.v1.InternalService/JoinSwarm"
+	InternalService_RecordBlobs_FullMethodName        = "/berth.v1.InternalService/RecordBlobs"
 	InternalService_LocateNode_FullMethodName         = "/berth.v1.InternalService/LocateNode"
 	InternalService_Relay_FullMethodName              = "/berth.v1.InternalService/Relay"
 	InternalService_SendImage_FullMethodName          = "/berth.v1.InternalService/SendImage"
@@ -56,6 +58,10 @@ type InternalServiceClient interface {
 	AddVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
 	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
 	RemoveVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
+	// JoinSwarm answers an agent's authorized FindPeers; leader only.
+	JoinSwarm(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error)
+	// RecordBlobs records an agent's AnnounceBlobs; leader only.
+	RecordBlobs(ctx context.Context, in *AnnounceBlobsRequest, opts ...grpc.CallOption) (*AnnounceBlobsResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -152,6 +158,26 @@ func (c *internalServiceClient) RemoveVolumeWriter(ctx context.Context, in *Open
 	return out, nil
 }
 
+func (c *internalServiceClient) JoinSwarm(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindPeersResponse)
+	err := c.cc.Invoke(ctx, InternalService_JoinSwarm_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) RecordBlobs(ctx context.Context, in *AnnounceBlobsRequest, opts ...grpc.CallOption) (*AnnounceBlobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceBlobsResponse)
+	err := c.cc.Invoke(ctx, InternalService_RecordBlobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *internalServiceClient) LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(LocateNodeResponse)
@@ -216,6 +242,10 @@ type InternalServiceServer interface {
 	AddVolumeWriter(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
 	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
 	RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
+	// JoinSwarm answers an agent's authorized FindPeers; leader only.
+	JoinSwarm(context.Context, *FindPeersRequest) (*FindPeersResponse, error)
+	// RecordBlobs records an agent's AnnounceBlobs; leader only.
+	RecordBlobs(context.Context, *AnnounceBlobsRequest) (*AnnounceBlobsResponse, error)
 	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
@@ -255,6 +285,12 @@ func (UnimplementedInternalServiceServer) AddVolumeWriter(context.Context, *Open
 }
 func (UnimplementedInternalServiceServer) RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveVolumeWriter not implemented")
+}
+func (UnimplementedInternalServiceServer) JoinSwarm(context.Context, *FindPeersRequest) (*FindPeersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method JoinSwarm not implemented")
+}
+func (UnimplementedInternalServiceServer) RecordBlobs(context.Context, *AnnounceBlobsRequest) (*AnnounceBlobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordBlobs not implemented")
 }
 func (UnimplementedInternalServiceServer) LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LocateNode not implemented")
@@ -430,6 +466,42 @@ func _InternalService_RemoveVolumeWriter_Handler(srv interface{}, ctx context.Co
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InternalService_JoinSwarm_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindPeersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).JoinSwarm(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_JoinSwarm_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).JoinSwarm(ctx, req.(*FindPeersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InternalService_RecordBlobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceBlobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).RecordBlobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_RecordBlobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).RecordBlobs(ctx, req.(*AnnounceBlobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InternalService_LocateNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(LocateNodeRequest)
 	if err := dec(in); err != nil {
@@ -504,6 +576,14 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveVolumeWriter",
 			Handler:    _InternalService_RemoveVolumeWriter_Handler,
+		},
+		{
+			MethodName: "JoinSwarm",
+			Handler:    _InternalService_JoinSwarm_Handler,
+		},
+		{
+			MethodName: "RecordBlobs",
+			Handler:    _InternalService_RecordBlobs_Handler,
 		},
 		{
 			MethodName: "LocateNode",

@@ -2017,6 +2017,7 @@ type StreamOrder struct {
 	//	*StreamOrder_Machine
 	//	*StreamOrder_HostAction
 	//	*StreamOrder_Diagnostics
+	//	*StreamOrder_Prefetch
 	//	*StreamOrder_CapturePackets
 	//	*StreamOrder_Volume
 	//	*StreamOrder_Drain
@@ -2374,6 +2375,15 @@ func (x *StreamOrder) GetDiagnostics() *GetDiagnosticsRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetPrefetch() *PrefetchOrder {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Prefetch); ok {
+			return x.Prefetch
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetCapturePackets() *CapturePacketsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_CapturePackets); ok {
@@ -2548,6 +2558,10 @@ type StreamOrder_Diagnostics struct {
 	Diagnostics *GetDiagnosticsRequest `protobuf:"bytes,120,opt,name=diagnostics,proto3,oneof"`
 }
 
+type StreamOrder_Prefetch struct {
+	Prefetch *PrefetchOrder `protobuf:"bytes,160,opt,name=prefetch,proto3,oneof"`
+}
+
 type StreamOrder_CapturePackets struct {
 	CapturePackets *CapturePacketsRequest `protobuf:"bytes,80,opt,name=capture_packets,json=capturePackets,proto3,oneof"`
 }
@@ -2630,6 +2644,8 @@ func (*StreamOrder_Machine) isStreamOrder_Order() {}
 func (*StreamOrder_HostAction) isStreamOrder_Order() {}
 
 func (*StreamOrder_Diagnostics) isStreamOrder_Order() {}
+
+func (*StreamOrder_Prefetch) isStreamOrder_Order() {}
 
 func (*StreamOrder_CapturePackets) isStreamOrder_Order() {}
 
@@ -3054,6 +3070,7 @@ type StreamFrame struct {
 	//	*StreamFrame_MachinePower
 	//	*StreamFrame_MachineSensors
 	//	*StreamFrame_MachineCheck
+	//	*StreamFrame_Prefetch
 	//	*StreamFrame_Volume
 	//	*StreamFrame_Diagnostics
 	//	*StreamFrame_ClearedConditions
@@ -3315,6 +3332,15 @@ func (x *StreamFrame) GetMachineCheck() *BmcReport {
 	return nil
 }
 
+func (x *StreamFrame) GetPrefetch() *PrefetchProgress {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_Prefetch); ok {
+			return x.Prefetch
+		}
+	}
+	return nil
+}
+
 func (x *StreamFrame) GetVolume() *VolumeResult {
 	if x != nil {
 		if x, ok := x.Body.(*StreamFrame_Volume); ok {
@@ -3446,6 +3472,10 @@ type StreamFrame_MachineCheck struct {
 	MachineCheck *BmcReport `protobuf:"bytes,72,opt,name=machine_check,json=machineCheck,proto3,oneof"`
 }
 
+type StreamFrame_Prefetch struct {
+	Prefetch *PrefetchProgress `protobuf:"bytes,160,opt,name=prefetch,proto3,oneof"`
+}
+
 type StreamFrame_Volume struct {
 	Volume *VolumeResult `protobuf:"bytes,81,opt,name=volume,proto3,oneof"`
 }
@@ -3505,6 +3535,8 @@ func (*StreamFrame_MachinePower) isStreamFrame_Body() {}
 func (*StreamFrame_MachineSensors) isStreamFrame_Body() {}
 
 func (*StreamFrame_MachineCheck) isStreamFrame_Body() {}
+
+func (*StreamFrame_Prefetch) isStreamFrame_Body() {}
 
 func (*StreamFrame_Volume) isStreamFrame_Body() {}
 
@@ -3568,7 +3600,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
@@ -3699,7 +3731,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbb\x12\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf3\x12\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
 	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
@@ -3742,7 +3774,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachine\x127\n" +
 	"\vhost_action\x18n \x01(\v2\x14.berth.v1.HostActionH\x00R\n" +
 	"hostAction\x12C\n" +
-	"\vdiagnostics\x18x \x01(\v2\x1f.berth.v1.GetDiagnosticsRequestH\x00R\vdiagnostics\x12J\n" +
+	"\vdiagnostics\x18x \x01(\v2\x1f.berth.v1.GetDiagnosticsRequestH\x00R\vdiagnostics\x126\n" +
+	"\bprefetch\x18\xa0\x01 \x01(\v2\x17.berth.v1.PrefetchOrderH\x00R\bprefetch\x12J\n" +
 	"\x0fcapture_packets\x18P \x01(\v2\x1f.berth.v1.CapturePacketsRequestH\x00R\x0ecapturePackets\x12/\n" +
 	"\x06volume\x18Q \x01(\v2\x15.berth.v1.VolumeOrderH\x00R\x06volume\x123\n" +
 	"\x05drain\x18R \x01(\v2\x1b.berth.v1.DrainAllocRequestH\x00R\x05drain\x12Q\n" +
@@ -3770,7 +3803,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xe2\v\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\x9d\f\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -3800,7 +3833,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDevice\x12E\n" +
 	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
 	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensors\x12:\n" +
-	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x120\n" +
+	"\rmachine_check\x18H \x01(\v2\x13.berth.v1.BmcReportH\x00R\fmachineCheck\x129\n" +
+	"\bprefetch\x18\xa0\x01 \x01(\v2\x1a.berth.v1.PrefetchProgressH\x00R\bprefetch\x120\n" +
 	"\x06volume\x18Q \x01(\v2\x16.berth.v1.VolumeResultH\x00R\x06volume\x129\n" +
 	"\vdiagnostics\x18x \x01(\v2\x15.berth.v1.DiagnosticsH\x00R\vdiagnostics\x12V\n" +
 	"\x12cleared_conditions\x18d \x01(\v2%.berth.v1.ClearNodeConditionsResponseH\x00R\x11clearedConditionsB\x06\n" +
@@ -3808,7 +3842,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12+\n" +
-	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xc5\x06\n" +
+	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xdd\a\n" +
 	"\fAgentService\x12>\n" +
 	"\aSession\x12\x16.berth.v1.AgentMessage\x1a\x17.berth.v1.ServerMessage(\x010\x01\x12:\n" +
 	"\x06Stream\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
@@ -3817,7 +3851,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\fResolveImage\x12\x1d.berth.v1.ResolveImageRequest\x1a\x0f.berth.v1.Image\x12A\n" +
 	"\n" +
 	"FetchImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01\x12V\n" +
-	"\x0fAnnounceRestart\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12J\n" +
+	"\x0fAnnounceRestart\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12D\n" +
+	"\tFindPeers\x12\x1a.berth.v1.FindPeersRequest\x1a\x1b.berth.v1.FindPeersResponse\x12P\n" +
+	"\rAnnounceBlobs\x12\x1e.berth.v1.AnnounceBlobsRequest\x1a\x1f.berth.v1.AnnounceBlobsResponse\x12J\n" +
 	"\vSignChassis\x12\x1c.berth.v1.SignChassisRequest\x1a\x1d.berth.v1.SignChassisResponse\x12;\n" +
 	"\bOpenPool\x12\x19.berth.v1.OpenPoolRequest\x1a\x14.berth.v1.PoolAccess\x12A\n" +
 	"\n" +
@@ -3917,40 +3953,46 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*MachineCommand)(nil),              // 74: berth.v1.MachineCommand
 	(*HostAction)(nil),                  // 75: berth.v1.HostAction
 	(*GetDiagnosticsRequest)(nil),       // 76: berth.v1.GetDiagnosticsRequest
-	(*CapturePacketsRequest)(nil),       // 77: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 78: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 79: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 80: berth.v1.Migration
-	(*LogFrame)(nil),                    // 81: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 82: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 83: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 84: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 85: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 86: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 87: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 88: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 89: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 90: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 91: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 92: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 93: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 94: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 95: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 96: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 97: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 98: berth.v1.BmcReport
-	(*VolumeResult)(nil),                // 99: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 100: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 101: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 102: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 103: berth.v1.FetchImageRequest
-	(*OpenPoolRequest)(nil),             // 104: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 105: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 106: berth.v1.Image
-	(*ImageChunk)(nil),                  // 107: berth.v1.ImageChunk
-	(*PoolAccess)(nil),                  // 108: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 109: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 110: berth.v1.CloseVolumeResponse
+	(*PrefetchOrder)(nil),               // 77: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 78: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 79: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 80: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 81: berth.v1.Migration
+	(*LogFrame)(nil),                    // 82: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 83: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 84: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 85: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 86: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 87: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 88: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 89: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 90: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 91: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 92: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 93: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 94: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 95: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 96: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 97: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 98: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 99: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 100: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 101: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 102: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 103: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 104: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 105: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 106: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 107: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 108: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 109: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 110: berth.v1.Image
+	(*ImageChunk)(nil),                  // 111: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 112: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 113: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 114: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 115: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 116: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -4024,68 +4066,74 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	74,  // 68: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
 	75,  // 69: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
 	76,  // 70: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	77,  // 71: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	78,  // 72: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 73: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	79,  // 74: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	80,  // 75: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 76: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 77: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	81,  // 78: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	82,  // 79: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	83,  // 80: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	84,  // 81: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	85,  // 82: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	44,  // 83: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 84: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	86,  // 85: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	87,  // 86: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	88,  // 87: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	89,  // 88: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 89: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 90: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	90,  // 91: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	91,  // 92: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	92,  // 93: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	93,  // 94: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	94,  // 95: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	95,  // 96: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	96,  // 97: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	97,  // 98: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	98,  // 99: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	99,  // 100: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	100, // 101: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	101, // 102: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 103: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 104: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 105: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 106: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 107: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	102, // 108: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	103, // 109: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 110: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	4,   // 111: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	104, // 112: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	105, // 113: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	105, // 114: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 115: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 116: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 117: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	85,  // 118: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 119: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	106, // 120: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	107, // 121: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 122: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	5,   // 123: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	108, // 124: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	109, // 125: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	110, // 126: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 127: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	116, // [116:128] is the sub-list for method output_type
-	104, // [104:116] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	77,  // 71: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	78,  // 72: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	79,  // 73: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 74: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	80,  // 75: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	81,  // 76: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 77: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 78: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	82,  // 79: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	83,  // 80: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	84,  // 81: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	85,  // 82: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	86,  // 83: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	44,  // 84: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 85: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	87,  // 86: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	88,  // 87: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	89,  // 88: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	90,  // 89: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 90: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 91: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	91,  // 92: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	92,  // 93: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	93,  // 94: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	94,  // 95: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	95,  // 96: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	96,  // 97: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	97,  // 98: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	98,  // 99: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	99,  // 100: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	100, // 101: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	101, // 102: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	102, // 103: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	103, // 104: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 105: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 106: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 107: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 108: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 109: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	104, // 110: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	105, // 111: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 112: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	106, // 113: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	107, // 114: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 115: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	108, // 116: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	109, // 117: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	109, // 118: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 119: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 120: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 121: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	86,  // 122: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 123: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	110, // 124: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	111, // 125: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 126: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	112, // 127: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	113, // 128: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 129: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	114, // 130: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	115, // 131: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	116, // 132: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 133: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	120, // [120:134] is the sub-list for method output_type
+	106, // [106:120] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4101,6 +4149,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_device_proto_init()
 	file_berth_v1_diagnostics_proto_init()
 	file_berth_v1_image_proto_init()
+	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_machine_api_proto_init()
 	file_berth_v1_network_api_proto_init()
@@ -4177,6 +4226,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_Machine)(nil),
 		(*StreamOrder_HostAction)(nil),
 		(*StreamOrder_Diagnostics)(nil),
+		(*StreamOrder_Prefetch)(nil),
 		(*StreamOrder_CapturePackets)(nil),
 		(*StreamOrder_Volume)(nil),
 		(*StreamOrder_Drain)(nil),
@@ -4213,6 +4263,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_MachinePower)(nil),
 		(*StreamFrame_MachineSensors)(nil),
 		(*StreamFrame_MachineCheck)(nil),
+		(*StreamFrame_Prefetch)(nil),
 		(*StreamFrame_Volume)(nil),
 		(*StreamFrame_Diagnostics)(nil),
 		(*StreamFrame_ClearedConditions)(nil),

@@ -28,6 +28,8 @@ const (
 	AgentService_ResolveImage_FullMethodName    = "/berth.v1.AgentService/ResolveImage"
 	AgentService_FetchImage_FullMethodName      = "/berth.v1.AgentService/FetchImage"
 	AgentService_AnnounceRestart_FullMethodName = "/berth.v1.AgentService/AnnounceRestart"
+	AgentService_FindPeers_FullMethodName       = "/berth.v1.AgentService/FindPeers"
+	AgentService_AnnounceBlobs_FullMethodName   = "/berth.v1.AgentService/AnnounceBlobs"
 	AgentService_SignChassis_FullMethodName     = "/berth.v1.AgentService/SignChassis"
 	AgentService_OpenPool_FullMethodName        = "/berth.v1.AgentService/OpenPool"
 	AgentService_OpenVolume_FullMethodName      = "/berth.v1.AgentService/OpenVolume"
@@ -60,6 +62,10 @@ type AgentServiceClient interface {
 	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
 	// initializing until it registers again or the servers' agent_restart_timeout expires.
 	AnnounceRestart(ctx context.Context, in *AnnounceRestartRequest, opts ...grpc.CallOption) (*AnnounceRestartResponse, error)
+	// FindPeers returns the agents from which the node can download a blob that its work needs.
+	FindPeers(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error)
+	// AnnounceBlobs lists the blobs that the node serves. The list expires unless it is repeated.
+	AnnounceBlobs(ctx context.Context, in *AnnounceBlobsRequest, opts ...grpc.CallOption) (*AnnounceBlobsResponse, error)
 	// SignChassis issues the certificate with which the node connects to OVN's southbound database.
 	SignChassis(ctx context.Context, in *SignChassisRequest, opts ...grpc.CallOption) (*SignChassisResponse, error)
 	// OpenPool returns the settings and credentials of a storage pool.
@@ -180,6 +186,26 @@ func (c *agentServiceClient) AnnounceRestart(ctx context.Context, in *AnnounceRe
 	return out, nil
 }
 
+func (c *agentServiceClient) FindPeers(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindPeersResponse)
+	err := c.cc.Invoke(ctx, AgentService_FindPeers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *agentServiceClient) AnnounceBlobs(ctx context.Context, in *AnnounceBlobsRequest, opts ...grpc.CallOption) (*AnnounceBlobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceBlobsResponse)
+	err := c.cc.Invoke(ctx, AgentService_AnnounceBlobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *agentServiceClient) SignChassis(ctx context.Context, in *SignChassisRequest, opts ...grpc.CallOption) (*SignChassisResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SignChassisResponse)
@@ -264,6 +290,10 @@ type AgentServiceServer interface {
 	// AnnounceRestart is called by an agent that exits while its tasks keep running. The node is
 	// initializing until it registers again or the servers' agent_restart_timeout expires.
 	AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error)
+	// FindPeers returns the agents from which the node can download a blob that its work needs.
+	FindPeers(context.Context, *FindPeersRequest) (*FindPeersResponse, error)
+	// AnnounceBlobs lists the blobs that the node serves. The list expires unless it is repeated.
+	AnnounceBlobs(context.Context, *AnnounceBlobsRequest) (*AnnounceBlobsResponse, error)
 	// SignChassis issues the certificate with which the node connects to OVN's southbound database.
 	SignChassis(context.Context, *SignChassisRequest) (*SignChassisResponse, error)
 	// OpenPool returns the settings and credentials of a storage pool.
@@ -307,6 +337,12 @@ func (UnimplementedAgentServiceServer) FetchImage(*FetchImageRequest, grpc.Serve
 }
 func (UnimplementedAgentServiceServer) AnnounceRestart(context.Context, *AnnounceRestartRequest) (*AnnounceRestartResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AnnounceRestart not implemented")
+}
+func (UnimplementedAgentServiceServer) FindPeers(context.Context, *FindPeersRequest) (*FindPeersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindPeers not implemented")
+}
+func (UnimplementedAgentServiceServer) AnnounceBlobs(context.Context, *AnnounceBlobsRequest) (*AnnounceBlobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AnnounceBlobs not implemented")
 }
 func (UnimplementedAgentServiceServer) SignChassis(context.Context, *SignChassisRequest) (*SignChassisResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SignChassis not implemented")
@@ -423,6 +459,42 @@ func _AgentService_AnnounceRestart_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentService_FindPeers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindPeersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).FindPeers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_FindPeers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).FindPeers(ctx, req.(*FindPeersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AgentService_AnnounceBlobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceBlobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).AnnounceBlobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_AnnounceBlobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).AnnounceBlobs(ctx, req.(*AnnounceBlobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AgentService_SignChassis_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SignChassisRequest)
 	if err := dec(in); err != nil {
@@ -520,6 +592,14 @@ var AgentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AnnounceRestart",
 			Handler:    _AgentService_AnnounceRestart_Handler,
+		},
+		{
+			MethodName: "FindPeers",
+			Handler:    _AgentService_FindPeers_Handler,
+		},
+		{
+			MethodName: "AnnounceBlobs",
+			Handler:    _AgentService_AnnounceBlobs_Handler,
 		},
 		{
 			MethodName: "SignChassis",
