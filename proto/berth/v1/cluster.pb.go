@@ -45,8 +45,10 @@ type Authority struct {
 	RevokedServers []*ServerRef `protobuf:"bytes,7,rep,name=revoked_servers,json=revokedServers,proto3" json:"revoked_servers,omitempty"`
 	// How often the cluster secret was rotated.
 	SecretRotations uint64 `protobuf:"varint,8,opt,name=secret_rotations,json=secretRotations,proto3" json:"secret_rotations,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Every server wraps the secrets in its key file with this service.
+	KeyService    *KeyService `protobuf:"bytes,190,opt,name=key_service,json=keyService,proto3" json:"key_service,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Authority) Reset() {
@@ -135,6 +137,13 @@ func (x *Authority) GetSecretRotations() uint64 {
 	return 0
 }
 
+func (x *Authority) GetKeyService() *KeyService {
+	if x != nil {
+		return x.KeyService
+	}
+	return nil
+}
+
 // ServerRef names a server.
 type ServerRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -202,7 +211,9 @@ type ServerKeys struct {
 	// Secrets that the leader has sent for a rotation that this server has not applied.
 	StagedSecrets [][]byte `protobuf:"bytes,5,rep,name=staged_secrets,json=stagedSecrets,proto3" json:"staged_secrets,omitempty"`
 	// A cluster with these keys has run, so their holder must not bootstrap another.
-	Established   bool `protobuf:"varint,6,opt,name=established,proto3" json:"established,omitempty"`
+	Established bool `protobuf:"varint,6,opt,name=established,proto3" json:"established,omitempty"`
+	// Replaces secret, retired_secrets and staged_secrets in a wrapped file.
+	Wrapped       *WrappedSecrets `protobuf:"bytes,190,opt,name=wrapped,proto3" json:"wrapped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -277,6 +288,13 @@ func (x *ServerKeys) GetEstablished() bool {
 		return x.Established
 	}
 	return false
+}
+
+func (x *ServerKeys) GetWrapped() *WrappedSecrets {
+	if x != nil {
+		return x.Wrapped
+	}
+	return nil
 }
 
 // JoinToken is the stored part of a join token.
@@ -1978,7 +1996,7 @@ var File_berth_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/cluster.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x02\n" +
+	"\x16berth/v1/cluster.proto\x12\bberth.v1\x1a\x1aberth/v1/key_service.proto\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf9\x02\n" +
 	"\tAuthority\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\x12\x14\n" +
@@ -1988,10 +2006,12 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\x0epolicy_version\x18\x05 \x01(\x04B\x04\xf0\xe0\x18\x03R\rpolicyVersion\x12'\n" +
 	"\fenforce_auth\x18\x06 \x01(\bB\x04\xf0\xe0\x18\x03R\venforceAuth\x12B\n" +
 	"\x0frevoked_servers\x18\a \x03(\v2\x13.berth.v1.ServerRefB\x04\xf0\xe0\x18\x03R\x0erevokedServers\x12/\n" +
-	"\x10secret_rotations\x18\b \x01(\x04B\x04\xf0\xe0\x18\x03R\x0fsecretRotations\"/\n" +
+	"\x10secret_rotations\x18\b \x01(\x04B\x04\xf0\xe0\x18\x03R\x0fsecretRotations\x12<\n" +
+	"\vkey_service\x18\xbe\x01 \x01(\v2\x14.berth.v1.KeyServiceB\x04\xf0\xe0\x18\x03R\n" +
+	"keyService\"/\n" +
 	"\tServerRef\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xff\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xb4\x02\n" +
 	"\n" +
 	"ServerKeys\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\fR\x06secret\x121\n" +
@@ -2000,7 +2020,8 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"firstToken\x12'\n" +
 	"\x0fretired_secrets\x18\x04 \x03(\fR\x0eretiredSecrets\x12%\n" +
 	"\x0estaged_secrets\x18\x05 \x03(\fR\rstagedSecrets\x12 \n" +
-	"\vestablished\x18\x06 \x01(\bR\vestablished\"\x99\x01\n" +
+	"\vestablished\x18\x06 \x01(\bR\vestablished\x123\n" +
+	"\awrapped\x18\xbe\x01 \x01(\v2\x18.berth.v1.WrappedSecretsR\awrapped\"\x99\x01\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -2171,73 +2192,77 @@ var file_berth_v1_cluster_proto_goTypes = []any{
 	(*ListConductorsResponse)(nil),   // 31: berth.v1.ListConductorsResponse
 	(*ApproveConductorRequest)(nil),  // 32: berth.v1.ApproveConductorRequest
 	(*RevokeConductorRequest)(nil),   // 33: berth.v1.RevokeConductorRequest
-	(*timestamppb.Timestamp)(nil),    // 34: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 35: google.protobuf.Duration
-	(*Problem)(nil),                  // 36: berth.v1.Problem
+	(*KeyService)(nil),               // 34: berth.v1.KeyService
+	(*WrappedSecrets)(nil),           // 35: berth.v1.WrappedSecrets
+	(*timestamppb.Timestamp)(nil),    // 36: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 37: google.protobuf.Duration
+	(*Problem)(nil),                  // 38: berth.v1.Problem
 }
 var file_berth_v1_cluster_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.Authority.revoked_servers:type_name -> berth.v1.ServerRef
-	0,  // 1: berth.v1.ServerKeys.authority:type_name -> berth.v1.Authority
-	3,  // 2: berth.v1.ServerKeys.first_token:type_name -> berth.v1.JoinToken
-	34, // 3: berth.v1.JoinToken.expire_time:type_name -> google.protobuf.Timestamp
-	34, // 4: berth.v1.NodeCertificate.join_time:type_name -> google.protobuf.Timestamp
-	34, // 5: berth.v1.NodeCertificate.expire_time:type_name -> google.protobuf.Timestamp
-	0,  // 6: berth.v1.TrustChanged.authority:type_name -> berth.v1.Authority
-	3,  // 7: berth.v1.TrustChanged.put_token:type_name -> berth.v1.JoinToken
-	4,  // 8: berth.v1.TrustChanged.put_certificate:type_name -> berth.v1.NodeCertificate
-	4,  // 9: berth.v1.TrustChanged.previous_certificate:type_name -> berth.v1.NodeCertificate
-	6,  // 10: berth.v1.TrustChanged.put_conductor:type_name -> berth.v1.ConductorApproval
-	34, // 11: berth.v1.ConductorApproval.approve_time:type_name -> google.protobuf.Timestamp
-	6,  // 12: berth.v1.Conductors.approved:type_name -> berth.v1.ConductorApproval
-	34, // 13: berth.v1.Conductors.upgrade_time:type_name -> google.protobuf.Timestamp
-	35, // 14: berth.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	3,  // 15: berth.v1.CreateJoinTokenResponse.token:type_name -> berth.v1.JoinToken
-	3,  // 16: berth.v1.ListJoinTokensResponse.tokens:type_name -> berth.v1.JoinToken
-	8,  // 17: berth.v1.JoinClusterResponse.certificate:type_name -> berth.v1.IssuedCertificate
-	2,  // 18: berth.v1.JoinClusterResponse.keys:type_name -> berth.v1.ServerKeys
-	4,  // 19: berth.v1.ListCertificatesResponse.certificates:type_name -> berth.v1.NodeCertificate
-	34, // 20: berth.v1.CAStatus.expire_time:type_name -> google.protobuf.Timestamp
-	1,  // 21: berth.v1.CAStatus.revoked_servers:type_name -> berth.v1.ServerRef
-	1,  // 22: berth.v1.RevokeServerResponse.server:type_name -> berth.v1.ServerRef
-	36, // 23: berth.v1.RevokeServerResponse.rotation_problem:type_name -> berth.v1.Problem
-	6,  // 24: berth.v1.ListConductorsResponse.conductors:type_name -> berth.v1.ConductorApproval
-	9,  // 25: berth.v1.ClusterService.CreateJoinToken:input_type -> berth.v1.CreateJoinTokenRequest
-	11, // 26: berth.v1.ClusterService.ListJoinTokens:input_type -> berth.v1.ListJoinTokensRequest
-	13, // 27: berth.v1.ClusterService.DeleteJoinToken:input_type -> berth.v1.DeleteJoinTokenRequest
-	15, // 28: berth.v1.ClusterService.JoinCluster:input_type -> berth.v1.JoinClusterRequest
-	17, // 29: berth.v1.ClusterService.RenewCertificate:input_type -> berth.v1.RenewCertificateRequest
-	18, // 30: berth.v1.ClusterService.ListCertificates:input_type -> berth.v1.ListCertificatesRequest
-	20, // 31: berth.v1.ClusterService.RevokeCertificate:input_type -> berth.v1.RevokeCertificateRequest
-	21, // 32: berth.v1.ClusterService.GetCA:input_type -> berth.v1.GetCARequest
-	22, // 33: berth.v1.ClusterService.RotateCA:input_type -> berth.v1.RotateCARequest
-	24, // 34: berth.v1.ClusterService.RotateSecret:input_type -> berth.v1.RotateSecretRequest
-	25, // 35: berth.v1.ClusterService.RevokeServer:input_type -> berth.v1.RevokeServerRequest
-	27, // 36: berth.v1.ClusterService.ForgetServer:input_type -> berth.v1.ForgetServerRequest
-	28, // 37: berth.v1.ClusterService.SetAuthMode:input_type -> berth.v1.SetAuthModeRequest
-	30, // 38: berth.v1.ClusterService.ListConductors:input_type -> berth.v1.ListConductorsRequest
-	32, // 39: berth.v1.ClusterService.ApproveConductor:input_type -> berth.v1.ApproveConductorRequest
-	33, // 40: berth.v1.ClusterService.RevokeConductor:input_type -> berth.v1.RevokeConductorRequest
-	10, // 41: berth.v1.ClusterService.CreateJoinToken:output_type -> berth.v1.CreateJoinTokenResponse
-	12, // 42: berth.v1.ClusterService.ListJoinTokens:output_type -> berth.v1.ListJoinTokensResponse
-	14, // 43: berth.v1.ClusterService.DeleteJoinToken:output_type -> berth.v1.DeleteJoinTokenResponse
-	16, // 44: berth.v1.ClusterService.JoinCluster:output_type -> berth.v1.JoinClusterResponse
-	8,  // 45: berth.v1.ClusterService.RenewCertificate:output_type -> berth.v1.IssuedCertificate
-	19, // 46: berth.v1.ClusterService.ListCertificates:output_type -> berth.v1.ListCertificatesResponse
-	4,  // 47: berth.v1.ClusterService.RevokeCertificate:output_type -> berth.v1.NodeCertificate
-	23, // 48: berth.v1.ClusterService.GetCA:output_type -> berth.v1.CAStatus
-	23, // 49: berth.v1.ClusterService.RotateCA:output_type -> berth.v1.CAStatus
-	23, // 50: berth.v1.ClusterService.RotateSecret:output_type -> berth.v1.CAStatus
-	26, // 51: berth.v1.ClusterService.RevokeServer:output_type -> berth.v1.RevokeServerResponse
-	1,  // 52: berth.v1.ClusterService.ForgetServer:output_type -> berth.v1.ServerRef
-	29, // 53: berth.v1.ClusterService.SetAuthMode:output_type -> berth.v1.SetAuthModeResponse
-	31, // 54: berth.v1.ClusterService.ListConductors:output_type -> berth.v1.ListConductorsResponse
-	6,  // 55: berth.v1.ClusterService.ApproveConductor:output_type -> berth.v1.ConductorApproval
-	6,  // 56: berth.v1.ClusterService.RevokeConductor:output_type -> berth.v1.ConductorApproval
-	41, // [41:57] is the sub-list for method output_type
-	25, // [25:41] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	34, // 1: berth.v1.Authority.key_service:type_name -> berth.v1.KeyService
+	0,  // 2: berth.v1.ServerKeys.authority:type_name -> berth.v1.Authority
+	3,  // 3: berth.v1.ServerKeys.first_token:type_name -> berth.v1.JoinToken
+	35, // 4: berth.v1.ServerKeys.wrapped:type_name -> berth.v1.WrappedSecrets
+	36, // 5: berth.v1.JoinToken.expire_time:type_name -> google.protobuf.Timestamp
+	36, // 6: berth.v1.NodeCertificate.join_time:type_name -> google.protobuf.Timestamp
+	36, // 7: berth.v1.NodeCertificate.expire_time:type_name -> google.protobuf.Timestamp
+	0,  // 8: berth.v1.TrustChanged.authority:type_name -> berth.v1.Authority
+	3,  // 9: berth.v1.TrustChanged.put_token:type_name -> berth.v1.JoinToken
+	4,  // 10: berth.v1.TrustChanged.put_certificate:type_name -> berth.v1.NodeCertificate
+	4,  // 11: berth.v1.TrustChanged.previous_certificate:type_name -> berth.v1.NodeCertificate
+	6,  // 12: berth.v1.TrustChanged.put_conductor:type_name -> berth.v1.ConductorApproval
+	36, // 13: berth.v1.ConductorApproval.approve_time:type_name -> google.protobuf.Timestamp
+	6,  // 14: berth.v1.Conductors.approved:type_name -> berth.v1.ConductorApproval
+	36, // 15: berth.v1.Conductors.upgrade_time:type_name -> google.protobuf.Timestamp
+	37, // 16: berth.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	3,  // 17: berth.v1.CreateJoinTokenResponse.token:type_name -> berth.v1.JoinToken
+	3,  // 18: berth.v1.ListJoinTokensResponse.tokens:type_name -> berth.v1.JoinToken
+	8,  // 19: berth.v1.JoinClusterResponse.certificate:type_name -> berth.v1.IssuedCertificate
+	2,  // 20: berth.v1.JoinClusterResponse.keys:type_name -> berth.v1.ServerKeys
+	4,  // 21: berth.v1.ListCertificatesResponse.certificates:type_name -> berth.v1.NodeCertificate
+	36, // 22: berth.v1.CAStatus.expire_time:type_name -> google.protobuf.Timestamp
+	1,  // 23: berth.v1.CAStatus.revoked_servers:type_name -> berth.v1.ServerRef
+	1,  // 24: berth.v1.RevokeServerResponse.server:type_name -> berth.v1.ServerRef
+	38, // 25: berth.v1.RevokeServerResponse.rotation_problem:type_name -> berth.v1.Problem
+	6,  // 26: berth.v1.ListConductorsResponse.conductors:type_name -> berth.v1.ConductorApproval
+	9,  // 27: berth.v1.ClusterService.CreateJoinToken:input_type -> berth.v1.CreateJoinTokenRequest
+	11, // 28: berth.v1.ClusterService.ListJoinTokens:input_type -> berth.v1.ListJoinTokensRequest
+	13, // 29: berth.v1.ClusterService.DeleteJoinToken:input_type -> berth.v1.DeleteJoinTokenRequest
+	15, // 30: berth.v1.ClusterService.JoinCluster:input_type -> berth.v1.JoinClusterRequest
+	17, // 31: berth.v1.ClusterService.RenewCertificate:input_type -> berth.v1.RenewCertificateRequest
+	18, // 32: berth.v1.ClusterService.ListCertificates:input_type -> berth.v1.ListCertificatesRequest
+	20, // 33: berth.v1.ClusterService.RevokeCertificate:input_type -> berth.v1.RevokeCertificateRequest
+	21, // 34: berth.v1.ClusterService.GetCA:input_type -> berth.v1.GetCARequest
+	22, // 35: berth.v1.ClusterService.RotateCA:input_type -> berth.v1.RotateCARequest
+	24, // 36: berth.v1.ClusterService.RotateSecret:input_type -> berth.v1.RotateSecretRequest
+	25, // 37: berth.v1.ClusterService.RevokeServer:input_type -> berth.v1.RevokeServerRequest
+	27, // 38: berth.v1.ClusterService.ForgetServer:input_type -> berth.v1.ForgetServerRequest
+	28, // 39: berth.v1.ClusterService.SetAuthMode:input_type -> berth.v1.SetAuthModeRequest
+	30, // 40: berth.v1.ClusterService.ListConductors:input_type -> berth.v1.ListConductorsRequest
+	32, // 41: berth.v1.ClusterService.ApproveConductor:input_type -> berth.v1.ApproveConductorRequest
+	33, // 42: berth.v1.ClusterService.RevokeConductor:input_type -> berth.v1.RevokeConductorRequest
+	10, // 43: berth.v1.ClusterService.CreateJoinToken:output_type -> berth.v1.CreateJoinTokenResponse
+	12, // 44: berth.v1.ClusterService.ListJoinTokens:output_type -> berth.v1.ListJoinTokensResponse
+	14, // 45: berth.v1.ClusterService.DeleteJoinToken:output_type -> berth.v1.DeleteJoinTokenResponse
+	16, // 46: berth.v1.ClusterService.JoinCluster:output_type -> berth.v1.JoinClusterResponse
+	8,  // 47: berth.v1.ClusterService.RenewCertificate:output_type -> berth.v1.IssuedCertificate
+	19, // 48: berth.v1.ClusterService.ListCertificates:output_type -> berth.v1.ListCertificatesResponse
+	4,  // 49: berth.v1.ClusterService.RevokeCertificate:output_type -> berth.v1.NodeCertificate
+	23, // 50: berth.v1.ClusterService.GetCA:output_type -> berth.v1.CAStatus
+	23, // 51: berth.v1.ClusterService.RotateCA:output_type -> berth.v1.CAStatus
+	23, // 52: berth.v1.ClusterService.RotateSecret:output_type -> berth.v1.CAStatus
+	26, // 53: berth.v1.ClusterService.RevokeServer:output_type -> berth.v1.RevokeServerResponse
+	1,  // 54: berth.v1.ClusterService.ForgetServer:output_type -> berth.v1.ServerRef
+	29, // 55: berth.v1.ClusterService.SetAuthMode:output_type -> berth.v1.SetAuthModeResponse
+	31, // 56: berth.v1.ClusterService.ListConductors:output_type -> berth.v1.ListConductorsResponse
+	6,  // 57: berth.v1.ClusterService.ApproveConductor:output_type -> berth.v1.ConductorApproval
+	6,  // 58: berth.v1.ClusterService.RevokeConductor:output_type -> berth.v1.ConductorApproval
+	43, // [43:59] is the sub-list for method output_type
+	27, // [27:43] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_cluster_proto_init() }
@@ -2245,6 +2270,7 @@ func file_berth_v1_cluster_proto_init() {
 	if File_berth_v1_cluster_proto != nil {
 		return
 	}
+	file_berth_v1_key_service_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_spec_proto_init()
 	type x struct{}

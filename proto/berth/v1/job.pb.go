@@ -234,7 +234,9 @@ type Job struct {
 	// Disks that one instance of this version starts with. Set by berth alloc backup restore.
 	Restore *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Resource of the job's namespace or of the cluster that manages the job, as "KIND/NAME".
-	Owner         string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Resource, as "KIND/NAME", that created this version to update the tasks that it injects.
+	UpdatedBy     string `protobuf:"bytes,190,opt,name=updated_by,json=updatedBy,proto3" json:"updated_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,6 +603,13 @@ func (x *Job) GetRestore() *DiskRestore {
 func (x *Job) GetOwner() string {
 	if x != nil {
 		return x.Owner
+	}
+	return ""
+}
+
+func (x *Job) GetUpdatedBy() string {
+	if x != nil {
+		return x.UpdatedBy
 	}
 	return ""
 }
@@ -2238,7 +2247,9 @@ type Task struct {
 	// Where the group's volumes appear in the task.
 	VolumeMounts []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
 	// Provides a short-lived JWT that identifies the task, in the file $BERTH_IDENTITY_FILE.
-	Identity      *WorkloadIdentity `protobuf:"bytes,50,opt,name=identity,proto3" json:"identity,omitempty"`
+	Identity *WorkloadIdentity `protobuf:"bytes,50,opt,name=identity,proto3" json:"identity,omitempty"`
+	// Set if admission added the task. Such a task is ignored in a submitted job.
+	Injected      *Injection `protobuf:"bytes,190,opt,name=injected,proto3" json:"injected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2413,6 +2424,77 @@ func (x *Task) GetIdentity() *WorkloadIdentity {
 	return nil
 }
 
+func (x *Task) GetInjected() *Injection {
+	if x != nil {
+		return x.Injected
+	}
+	return nil
+}
+
+// Injection identifies the origin of a task that the job's author did not write.
+type Injection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Resource that injects the task, as "KIND/NAME".
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// Identifies the version of all tasks that the source injects into the group.
+	Digest string `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
+	// After a restart in place, the task counts as updated once it has run for this long.
+	MinHealthyTime *durationpb.Duration `protobuf:"bytes,3,opt,name=min_healthy_time,json=minHealthyTime,proto3" json:"min_healthy_time,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Injection) Reset() {
+	*x = Injection{}
+	mi := &file_berth_v1_job_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Injection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Injection) ProtoMessage() {}
+
+func (x *Injection) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Injection.ProtoReflect.Descriptor instead.
+func (*Injection) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Injection) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Injection) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *Injection) GetMinHealthyTime() *durationpb.Duration {
+	if x != nil {
+		return x.MinHealthyTime
+	}
+	return nil
+}
+
 // WorkloadIdentity requests a JWT for a task.
 type WorkloadIdentity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2426,7 +2508,7 @@ type WorkloadIdentity struct {
 
 func (x *WorkloadIdentity) Reset() {
 	*x = WorkloadIdentity{}
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2438,7 +2520,7 @@ func (x *WorkloadIdentity) String() string {
 func (*WorkloadIdentity) ProtoMessage() {}
 
 func (x *WorkloadIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2451,7 +2533,7 @@ func (x *WorkloadIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadIdentity.ProtoReflect.Descriptor instead.
 func (*WorkloadIdentity) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WorkloadIdentity) GetAudience() []string {
@@ -2482,7 +2564,7 @@ type Lifecycle struct {
 
 func (x *Lifecycle) Reset() {
 	*x = Lifecycle{}
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2494,7 +2576,7 @@ func (x *Lifecycle) String() string {
 func (*Lifecycle) ProtoMessage() {}
 
 func (x *Lifecycle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2507,7 +2589,7 @@ func (x *Lifecycle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lifecycle.ProtoReflect.Descriptor instead.
 func (*Lifecycle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Lifecycle) GetHook() string {
@@ -2549,7 +2631,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +2643,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +2656,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Artifact) GetSource() string {
@@ -2670,7 +2752,7 @@ type Template struct {
 
 func (x *Template) Reset() {
 	*x = Template{}
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +2764,7 @@ func (x *Template) String() string {
 func (*Template) ProtoMessage() {}
 
 func (x *Template) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +2777,7 @@ func (x *Template) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Template.ProtoReflect.Descriptor instead.
 func (*Template) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Template) GetData() string {
@@ -2812,7 +2894,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[23]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2906,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[23]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2919,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RestartPolicy) GetAttempts() uint32 {
@@ -2908,7 +2990,7 @@ type ReschedulePolicy struct {
 
 func (x *ReschedulePolicy) Reset() {
 	*x = ReschedulePolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[24]
+	mi := &file_berth_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3002,7 @@ func (x *ReschedulePolicy) String() string {
 func (*ReschedulePolicy) ProtoMessage() {}
 
 func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[24]
+	mi := &file_berth_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2933,7 +3015,7 @@ func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReschedulePolicy.ProtoReflect.Descriptor instead.
 func (*ReschedulePolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReschedulePolicy) GetAttempts() uint32 {
@@ -3012,7 +3094,7 @@ type DisconnectPolicy struct {
 
 func (x *DisconnectPolicy) Reset() {
 	*x = DisconnectPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[25]
+	mi := &file_berth_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3024,7 +3106,7 @@ func (x *DisconnectPolicy) String() string {
 func (*DisconnectPolicy) ProtoMessage() {}
 
 func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[25]
+	mi := &file_berth_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3037,7 +3119,7 @@ func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DisconnectPolicy.ProtoReflect.Descriptor instead.
 func (*DisconnectPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DisconnectPolicy) GetLostAfter() *durationpb.Duration {
@@ -3095,7 +3177,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_berth_v1_job_proto_msgTypes[26]
+	mi := &file_berth_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3107,7 +3189,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[26]
+	mi := &file_berth_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3120,7 +3202,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Network) GetMode() string {
@@ -3206,7 +3288,7 @@ type NetworkAttach struct {
 
 func (x *NetworkAttach) Reset() {
 	*x = NetworkAttach{}
-	mi := &file_berth_v1_job_proto_msgTypes[27]
+	mi := &file_berth_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3300,7 @@ func (x *NetworkAttach) String() string {
 func (*NetworkAttach) ProtoMessage() {}
 
 func (x *NetworkAttach) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[27]
+	mi := &file_berth_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3313,7 @@ func (x *NetworkAttach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkAttach.ProtoReflect.Descriptor instead.
 func (*NetworkAttach) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NetworkAttach) GetNetwork() string {
@@ -3312,7 +3394,7 @@ type NetworkDNS struct {
 
 func (x *NetworkDNS) Reset() {
 	*x = NetworkDNS{}
-	mi := &file_berth_v1_job_proto_msgTypes[28]
+	mi := &file_berth_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3324,7 +3406,7 @@ func (x *NetworkDNS) String() string {
 func (*NetworkDNS) ProtoMessage() {}
 
 func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[28]
+	mi := &file_berth_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3337,7 +3419,7 @@ func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkDNS.ProtoReflect.Descriptor instead.
 func (*NetworkDNS) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NetworkDNS) GetServers() []string {
@@ -3390,7 +3472,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_berth_v1_job_proto_msgTypes[29]
+	mi := &file_berth_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3402,7 +3484,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[29]
+	mi := &file_berth_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3415,7 +3497,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Port) GetName() string {
@@ -3473,7 +3555,7 @@ type LogPolicy struct {
 
 func (x *LogPolicy) Reset() {
 	*x = LogPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[30]
+	mi := &file_berth_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3485,7 +3567,7 @@ func (x *LogPolicy) String() string {
 func (*LogPolicy) ProtoMessage() {}
 
 func (x *LogPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[30]
+	mi := &file_berth_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3498,7 +3580,7 @@ func (x *LogPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPolicy.ProtoReflect.Descriptor instead.
 func (*LogPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LogPolicy) GetMaxFiles() uint32 {
@@ -3519,7 +3601,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa9\x13\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x13\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3590,7 +3672,10 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\arestore\x18P \x01(\v2\x15.berth.v1.DiskRestoreB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\arestore\x12 \n" +
 	"\x05owner\x18Q \x01(\tB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\x05owner\x1a7\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\x05owner\x12*\n" +
+	"\n" +
+	"updated_by\x18\xbe\x01 \x01(\tB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\tupdatedBy\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"8\n" +
@@ -3789,7 +3874,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\bpopulate\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x03R\bpopulate\"C\n" +
 	"\n" +
 	"Disruption\x125\n" +
-	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xee\b\n" +
+	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xac\t\n" +
 	"\x04Task\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1e\n" +
 	"\x06driver\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06driver\x12/\n" +
@@ -3820,13 +3905,19 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\fpayload_file\x18\x12 \x01(\tR\vpayloadFile\x12R\n" +
 	"\rvolume_mounts\x18( \x03(\v2\x15.berth.v1.VolumeMountB\x16\xea\xe0\x18\x0e\n" +
 	"\fvolume_mount\xf0\xe0\x18\x02R\fvolumeMounts\x12<\n" +
-	"\bidentity\x182 \x01(\v2\x1a.berth.v1.WorkloadIdentityB\x04\xf0\xe0\x18\x02R\bidentity\x1a6\n" +
+	"\bidentity\x182 \x01(\v2\x1a.berth.v1.WorkloadIdentityB\x04\xf0\xe0\x18\x02R\bidentity\x12<\n" +
+	"\binjected\x18\xbe\x01 \x01(\v2\x13.berth.v1.InjectionB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\binjected\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"o\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\x01\n" +
+	"\tInjection\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\tR\x06digest\x12C\n" +
+	"\x10min_healthy_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eminHealthyTime\"o\n" +
 	"\x10WorkloadIdentity\x12\"\n" +
 	"\baudience\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\baudience\x127\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
@@ -3966,7 +4057,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -3989,140 +4080,143 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*VolumeMount)(nil),           // 18: berth.v1.VolumeMount
 	(*Disruption)(nil),            // 19: berth.v1.Disruption
 	(*Task)(nil),                  // 20: berth.v1.Task
-	(*WorkloadIdentity)(nil),      // 21: berth.v1.WorkloadIdentity
-	(*Lifecycle)(nil),             // 22: berth.v1.Lifecycle
-	(*Artifact)(nil),              // 23: berth.v1.Artifact
-	(*Template)(nil),              // 24: berth.v1.Template
-	(*RestartPolicy)(nil),         // 25: berth.v1.RestartPolicy
-	(*ReschedulePolicy)(nil),      // 26: berth.v1.ReschedulePolicy
-	(*DisconnectPolicy)(nil),      // 27: berth.v1.DisconnectPolicy
-	(*Network)(nil),               // 28: berth.v1.Network
-	(*NetworkAttach)(nil),         // 29: berth.v1.NetworkAttach
-	(*NetworkDNS)(nil),            // 30: berth.v1.NetworkDNS
-	(*Port)(nil),                  // 31: berth.v1.Port
-	(*LogPolicy)(nil),             // 32: berth.v1.LogPolicy
-	nil,                           // 33: berth.v1.Job.MetaEntry
-	nil,                           // 34: berth.v1.JobSource.VariablesEntry
-	nil,                           // 35: berth.v1.Group.MetaEntry
-	nil,                           // 36: berth.v1.Task.EnvEntry
-	nil,                           // 37: berth.v1.Task.MetaEntry
-	nil,                           // 38: berth.v1.Artifact.HeadersEntry
-	nil,                           // 39: berth.v1.Artifact.OptionsEntry
-	nil,                           // 40: berth.v1.Network.ExtraHostsEntry
-	(*Constraint)(nil),            // 41: berth.v1.Constraint
-	(*Affinity)(nil),              // 42: berth.v1.Affinity
-	(*Spread)(nil),                // 43: berth.v1.Spread
-	(*Toleration)(nil),            // 44: berth.v1.Toleration
-	(*durationpb.Duration)(nil),   // 45: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
-	(*CanaryTraffic)(nil),         // 47: berth.v1.CanaryTraffic
-	(*ScalingTarget)(nil),         // 48: berth.v1.ScalingTarget
-	(*ScalingSchedule)(nil),       // 49: berth.v1.ScalingSchedule
-	(*ScalingInput)(nil),          // 50: berth.v1.ScalingInput
-	(*TopologyPolicy)(nil),        // 51: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 52: berth.v1.Service
-	(*BackupPolicy)(nil),          // 53: berth.v1.BackupPolicy
-	(*VolumeSpec)(nil),            // 54: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 55: google.protobuf.Struct
-	(*Resources)(nil),             // 56: berth.v1.Resources
+	(*Injection)(nil),             // 21: berth.v1.Injection
+	(*WorkloadIdentity)(nil),      // 22: berth.v1.WorkloadIdentity
+	(*Lifecycle)(nil),             // 23: berth.v1.Lifecycle
+	(*Artifact)(nil),              // 24: berth.v1.Artifact
+	(*Template)(nil),              // 25: berth.v1.Template
+	(*RestartPolicy)(nil),         // 26: berth.v1.RestartPolicy
+	(*ReschedulePolicy)(nil),      // 27: berth.v1.ReschedulePolicy
+	(*DisconnectPolicy)(nil),      // 28: berth.v1.DisconnectPolicy
+	(*Network)(nil),               // 29: berth.v1.Network
+	(*NetworkAttach)(nil),         // 30: berth.v1.NetworkAttach
+	(*NetworkDNS)(nil),            // 31: berth.v1.NetworkDNS
+	(*Port)(nil),                  // 32: berth.v1.Port
+	(*LogPolicy)(nil),             // 33: berth.v1.LogPolicy
+	nil,                           // 34: berth.v1.Job.MetaEntry
+	nil,                           // 35: berth.v1.JobSource.VariablesEntry
+	nil,                           // 36: berth.v1.Group.MetaEntry
+	nil,                           // 37: berth.v1.Task.EnvEntry
+	nil,                           // 38: berth.v1.Task.MetaEntry
+	nil,                           // 39: berth.v1.Artifact.HeadersEntry
+	nil,                           // 40: berth.v1.Artifact.OptionsEntry
+	nil,                           // 41: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 42: berth.v1.Constraint
+	(*Affinity)(nil),              // 43: berth.v1.Affinity
+	(*Spread)(nil),                // 44: berth.v1.Spread
+	(*Toleration)(nil),            // 45: berth.v1.Toleration
+	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
+	(*CanaryTraffic)(nil),         // 48: berth.v1.CanaryTraffic
+	(*ScalingTarget)(nil),         // 49: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 50: berth.v1.ScalingSchedule
+	(*ScalingInput)(nil),          // 51: berth.v1.ScalingInput
+	(*TopologyPolicy)(nil),        // 52: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 53: berth.v1.Service
+	(*BackupPolicy)(nil),          // 54: berth.v1.BackupPolicy
+	(*VolumeSpec)(nil),            // 55: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 56: google.protobuf.Struct
+	(*Resources)(nil),             // 57: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	41, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	42, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	43, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	42, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	43, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	44, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	15, // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
-	33, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
+	34, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	13, // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	44, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	45, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	9,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	7,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	8,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
-	45, // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
+	46, // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
 	4,  // 12: berth.v1.Job.depends_on:type_name -> berth.v1.Dependency
 	1,  // 13: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	46, // 14: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	47, // 14: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	14, // 15: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	46, // 16: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	46, // 17: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	47, // 16: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	47, // 17: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	6,  // 18: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
 	3,  // 19: berth.v1.Job.restore:type_name -> berth.v1.DiskRestore
-	45, // 20: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	46, // 21: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	45, // 22: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	45, // 23: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	45, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	45, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	45, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	47, // 27: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
-	48, // 28: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
-	49, // 29: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
-	45, // 30: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
-	45, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
-	45, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	45, // 33: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	46, // 34: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	50, // 35: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	45, // 36: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	34, // 37: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	51, // 38: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	41, // 39: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	42, // 40: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	43, // 41: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	25, // 42: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	26, // 43: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	27, // 44: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	28, // 45: berth.v1.Group.network:type_name -> berth.v1.Network
+	46, // 20: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	47, // 21: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	46, // 22: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	46, // 23: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 24: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	46, // 25: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	46, // 26: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	48, // 27: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	49, // 28: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	50, // 29: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	46, // 30: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	46, // 31: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	46, // 32: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	46, // 33: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	47, // 34: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	51, // 35: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	46, // 36: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	35, // 37: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	52, // 38: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	42, // 39: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	43, // 40: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	44, // 41: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26, // 42: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27, // 43: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28, // 44: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29, // 45: berth.v1.Group.network:type_name -> berth.v1.Network
 	20, // 46: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	35, // 47: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	44, // 48: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	36, // 47: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	45, // 48: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
 	19, // 49: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
 	9,  // 50: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	52, // 51: berth.v1.Group.services:type_name -> berth.v1.Service
+	53, // 51: berth.v1.Group.services:type_name -> berth.v1.Service
 	12, // 52: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
 	10, // 53: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	45, // 54: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	46, // 54: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
 	17, // 55: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
 	16, // 56: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
 	5,  // 57: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	53, // 58: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	54, // 59: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	55, // 60: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	36, // 61: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	56, // 62: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	41, // 63: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	45, // 64: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	25, // 65: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	32, // 66: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	37, // 67: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	22, // 68: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	45, // 69: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	23, // 70: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	24, // 71: berth.v1.Task.templates:type_name -> berth.v1.Template
+	54, // 58: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	55, // 59: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	56, // 60: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	37, // 61: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	57, // 62: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	42, // 63: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	46, // 64: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26, // 65: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33, // 66: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	38, // 67: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23, // 68: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	46, // 69: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24, // 70: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25, // 71: berth.v1.Task.templates:type_name -> berth.v1.Template
 	18, // 72: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	21, // 73: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	45, // 74: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	38, // 75: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	39, // 76: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	45, // 77: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	45, // 78: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	45, // 79: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	45, // 80: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	45, // 81: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 82: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	45, // 83: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	45, // 84: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	45, // 85: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	45, // 86: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	31, // 87: berth.v1.Network.ports:type_name -> berth.v1.Port
-	30, // 88: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	40, // 89: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	29, // 90: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	91, // [91:91] is the sub-list for method output_type
-	91, // [91:91] is the sub-list for method input_type
-	91, // [91:91] is the sub-list for extension type_name
-	91, // [91:91] is the sub-list for extension extendee
-	0,  // [0:91] is the sub-list for field type_name
+	22, // 73: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21, // 74: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	46, // 75: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 76: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	39, // 77: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	40, // 78: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	46, // 79: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	46, // 80: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	46, // 81: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	46, // 82: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	46, // 83: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 84: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	46, // 85: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	46, // 86: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 87: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	46, // 88: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32, // 89: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31, // 90: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	41, // 91: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30, // 92: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	93, // [93:93] is the sub-list for method output_type
+	93, // [93:93] is the sub-list for method input_type
+	93, // [93:93] is the sub-list for extension type_name
+	93, // [93:93] is the sub-list for extension extendee
+	0,  // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4141,17 +4235,17 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_job_proto_msgTypes[6].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[9].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[13].OneofWrappers = []any{}
-	file_berth_v1_job_proto_msgTypes[23].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[24].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[25].OneofWrappers = []any{}
-	file_berth_v1_job_proto_msgTypes[27].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[26].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -199,8 +199,12 @@ type KeyringStatus struct {
 	Keys []*KeyStatus `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
 	// Number of variables that are stored in plain text.
 	UnencryptedVariables uint32 `protobuf:"varint,4,opt,name=unencrypted_variables,json=unencryptedVariables,proto3" json:"unencrypted_variables,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The external service that wraps the servers' key files, if any.
+	KeyService *KeyService `protobuf:"bytes,190,opt,name=key_service,json=keyService,proto3" json:"key_service,omitempty"`
+	// Set if there is a key service, and in the response of SetKeyService.
+	KeyFiles      []*KeyFileStatus `protobuf:"bytes,191,rep,name=key_files,json=keyFiles,proto3" json:"key_files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeyringStatus) Reset() {
@@ -259,6 +263,20 @@ func (x *KeyringStatus) GetUnencryptedVariables() uint32 {
 		return x.UnencryptedVariables
 	}
 	return 0
+}
+
+func (x *KeyringStatus) GetKeyService() *KeyService {
+	if x != nil {
+		return x.KeyService
+	}
+	return nil
+}
+
+func (x *KeyringStatus) GetKeyFiles() []*KeyFileStatus {
+	if x != nil {
+		return x.KeyFiles
+	}
+	return nil
 }
 
 // KeyStatus describes a key.
@@ -515,11 +533,65 @@ func (x *ExportServerKeysResponse) GetKeys() []byte {
 	return nil
 }
 
+// SetKeyServiceRequest has either a service or unwrap.
+type SetKeyServiceRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service *KeyService            `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// Store the key files in plain text again.
+	Unwrap        bool `protobuf:"varint,2,opt,name=unwrap,proto3" json:"unwrap,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetKeyServiceRequest) Reset() {
+	*x = SetKeyServiceRequest{}
+	mi := &file_berth_v1_keyring_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetKeyServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetKeyServiceRequest) ProtoMessage() {}
+
+func (x *SetKeyServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_keyring_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetKeyServiceRequest.ProtoReflect.Descriptor instead.
+func (*SetKeyServiceRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_keyring_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SetKeyServiceRequest) GetService() *KeyService {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *SetKeyServiceRequest) GetUnwrap() bool {
+	if x != nil {
+		return x.Unwrap
+	}
+	return false
+}
+
 var File_berth_v1_keyring_proto protoreflect.FileDescriptor
 
 const file_berth_v1_keyring_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/keyring.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x01\n" +
+	"\x16berth/v1/keyring.proto\x12\bberth.v1\x1a\x1aberth/v1/key_service.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x01\n" +
 	"\aKeyring\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12-\n" +
 	"\x12secret_fingerprint\x18\x02 \x01(\tR\x11secretFingerprint\x12(\n" +
@@ -535,12 +607,15 @@ const file_berth_v1_keyring_proto_rawDesc = "" +
 	"signingKey\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x05 \x01(\fR\tpublicKey\x12=\n" +
-	"\fverify_until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vverifyUntil\"\xa3\x01\n" +
+	"\fverify_until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vverifyUntil\"\x92\x02\n" +
 	"\rKeyringStatus\x12\x1c\n" +
 	"\tencrypted\x18\x01 \x01(\bR\tencrypted\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12'\n" +
 	"\x04keys\x18\x03 \x03(\v2\x13.berth.v1.KeyStatusR\x04keys\x123\n" +
-	"\x15unencrypted_variables\x18\x04 \x01(\rR\x14unencryptedVariables\"\xcd\x01\n" +
+	"\x15unencrypted_variables\x18\x04 \x01(\rR\x14unencryptedVariables\x126\n" +
+	"\vkey_service\x18\xbe\x01 \x01(\v2\x14.berth.v1.KeyServiceR\n" +
+	"keyService\x125\n" +
+	"\tkey_files\x18\xbf\x01 \x03(\v2\x17.berth.v1.KeyFileStatusR\bkeyFiles\"\xcd\x01\n" +
 	"\tKeyStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -554,12 +629,16 @@ const file_berth_v1_keyring_proto_rawDesc = "" +
 	"\x06revoke\x18\x01 \x01(\bR\x06revoke\"\x19\n" +
 	"\x17ExportServerKeysRequest\".\n" +
 	"\x18ExportServerKeysResponse\x12\x12\n" +
-	"\x04keys\x18\x01 \x01(\fR\x04keys2\xe8\x02\n" +
+	"\x04keys\x18\x01 \x01(\fR\x04keys\"j\n" +
+	"\x14SetKeyServiceRequest\x124\n" +
+	"\aservice\x18\x01 \x01(\v2\x14.berth.v1.KeyServiceB\x04\xf0\xe0\x18\x03R\aservice\x12\x1c\n" +
+	"\x06unwrap\x18\x02 \x01(\bB\x04\xf0\xe0\x18\x03R\x06unwrap2\xdb\x03\n" +
 	"\x0eKeyringService\x12`\n" +
 	"\n" +
 	"GetKeyring\x12\x1b.berth.v1.GetKeyringRequest\x1a\x17.berth.v1.KeyringStatus\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/operator/keyring\x12p\n" +
 	"\rRotateKeyring\x12\x1e.berth.v1.RotateKeyringRequest\x1a\x17.berth.v1.KeyringStatus\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/operator/keyring/rotate\x12\x81\x01\n" +
-	"\x10ExportServerKeys\x12!.berth.v1.ExportServerKeysRequest\x1a\".berth.v1.ExportServerKeysResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/operator/keyring/exportB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x10ExportServerKeys\x12!.berth.v1.ExportServerKeysRequest\x1a\".berth.v1.ExportServerKeysResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/operator/keyring/export\x12q\n" +
+	"\rSetKeyService\x12\x1e.berth.v1.SetKeyServiceRequest\x1a\x17.berth.v1.KeyringStatus\"'\x82\xd3\xe4\x93\x02!:\x01*\x1a\x1c/v1/operator/keyring/serviceB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_keyring_proto_rawDescOnce sync.Once
@@ -573,7 +652,7 @@ func file_berth_v1_keyring_proto_rawDescGZIP() []byte {
 	return file_berth_v1_keyring_proto_rawDescData
 }
 
-var file_berth_v1_keyring_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_keyring_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_keyring_proto_goTypes = []any{
 	(*Keyring)(nil),                  // 0: berth.v1.Keyring
 	(*KeyringKey)(nil),               // 1: berth.v1.KeyringKey
@@ -583,26 +662,34 @@ var file_berth_v1_keyring_proto_goTypes = []any{
 	(*RotateKeyringRequest)(nil),     // 5: berth.v1.RotateKeyringRequest
 	(*ExportServerKeysRequest)(nil),  // 6: berth.v1.ExportServerKeysRequest
 	(*ExportServerKeysResponse)(nil), // 7: berth.v1.ExportServerKeysResponse
-	(*timestamppb.Timestamp)(nil),    // 8: google.protobuf.Timestamp
+	(*SetKeyServiceRequest)(nil),     // 8: berth.v1.SetKeyServiceRequest
+	(*timestamppb.Timestamp)(nil),    // 9: google.protobuf.Timestamp
+	(*KeyService)(nil),               // 10: berth.v1.KeyService
+	(*KeyFileStatus)(nil),            // 11: berth.v1.KeyFileStatus
 }
 var file_berth_v1_keyring_proto_depIdxs = []int32{
-	1, // 0: berth.v1.Keyring.keys:type_name -> berth.v1.KeyringKey
-	8, // 1: berth.v1.KeyringKey.create_time:type_name -> google.protobuf.Timestamp
-	8, // 2: berth.v1.KeyringKey.verify_until:type_name -> google.protobuf.Timestamp
-	3, // 3: berth.v1.KeyringStatus.keys:type_name -> berth.v1.KeyStatus
-	8, // 4: berth.v1.KeyStatus.create_time:type_name -> google.protobuf.Timestamp
-	8, // 5: berth.v1.KeyStatus.verify_until:type_name -> google.protobuf.Timestamp
-	4, // 6: berth.v1.KeyringService.GetKeyring:input_type -> berth.v1.GetKeyringRequest
-	5, // 7: berth.v1.KeyringService.RotateKeyring:input_type -> berth.v1.RotateKeyringRequest
-	6, // 8: berth.v1.KeyringService.ExportServerKeys:input_type -> berth.v1.ExportServerKeysRequest
-	2, // 9: berth.v1.KeyringService.GetKeyring:output_type -> berth.v1.KeyringStatus
-	2, // 10: berth.v1.KeyringService.RotateKeyring:output_type -> berth.v1.KeyringStatus
-	7, // 11: berth.v1.KeyringService.ExportServerKeys:output_type -> berth.v1.ExportServerKeysResponse
-	9, // [9:12] is the sub-list for method output_type
-	6, // [6:9] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	1,  // 0: berth.v1.Keyring.keys:type_name -> berth.v1.KeyringKey
+	9,  // 1: berth.v1.KeyringKey.create_time:type_name -> google.protobuf.Timestamp
+	9,  // 2: berth.v1.KeyringKey.verify_until:type_name -> google.protobuf.Timestamp
+	3,  // 3: berth.v1.KeyringStatus.keys:type_name -> berth.v1.KeyStatus
+	10, // 4: berth.v1.KeyringStatus.key_service:type_name -> berth.v1.KeyService
+	11, // 5: berth.v1.KeyringStatus.key_files:type_name -> berth.v1.KeyFileStatus
+	9,  // 6: berth.v1.KeyStatus.create_time:type_name -> google.protobuf.Timestamp
+	9,  // 7: berth.v1.KeyStatus.verify_until:type_name -> google.protobuf.Timestamp
+	10, // 8: berth.v1.SetKeyServiceRequest.service:type_name -> berth.v1.KeyService
+	4,  // 9: berth.v1.KeyringService.GetKeyring:input_type -> berth.v1.GetKeyringRequest
+	5,  // 10: berth.v1.KeyringService.RotateKeyring:input_type -> berth.v1.RotateKeyringRequest
+	6,  // 11: berth.v1.KeyringService.ExportServerKeys:input_type -> berth.v1.ExportServerKeysRequest
+	8,  // 12: berth.v1.KeyringService.SetKeyService:input_type -> berth.v1.SetKeyServiceRequest
+	2,  // 13: berth.v1.KeyringService.GetKeyring:output_type -> berth.v1.KeyringStatus
+	2,  // 14: berth.v1.KeyringService.RotateKeyring:output_type -> berth.v1.KeyringStatus
+	7,  // 15: berth.v1.KeyringService.ExportServerKeys:output_type -> berth.v1.ExportServerKeysResponse
+	2,  // 16: berth.v1.KeyringService.SetKeyService:output_type -> berth.v1.KeyringStatus
+	13, // [13:17] is the sub-list for method output_type
+	9,  // [9:13] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_keyring_proto_init() }
@@ -610,6 +697,7 @@ func file_berth_v1_keyring_proto_init() {
 	if File_berth_v1_keyring_proto != nil {
 		return
 	}
+	file_berth_v1_key_service_proto_init()
 	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -617,7 +705,7 @@ func file_berth_v1_keyring_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_keyring_proto_rawDesc), len(file_berth_v1_keyring_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

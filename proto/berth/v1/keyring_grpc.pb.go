@@ -24,6 +24,7 @@ const (
 	KeyringService_GetKeyring_FullMethodName       = "/berth.v1.KeyringService/GetKeyring"
 	KeyringService_RotateKeyring_FullMethodName    = "/berth.v1.KeyringService/RotateKeyring"
 	KeyringService_ExportServerKeys_FullMethodName = "/berth.v1.KeyringService/ExportServerKeys"
+	KeyringService_SetKeyService_FullMethodName    = "/berth.v1.KeyringService/SetKeyService"
 )
 
 // KeyringServiceClient is the client API for KeyringService service.
@@ -38,6 +39,9 @@ type KeyringServiceClient interface {
 	RotateKeyring(ctx context.Context, in *RotateKeyringRequest, opts ...grpc.CallOption) (*KeyringStatus, error)
 	// ExportServerKeys returns the cluster secret and the CA, for a backup.
 	ExportServerKeys(ctx context.Context, in *ExportServerKeysRequest, opts ...grpc.CallOption) (*ExportServerKeysResponse, error)
+	// SetKeyService wraps the key file of every server with an external key service, or unwraps it.
+	// Repeating the current service rewraps the files with the latest version of its key.
+	SetKeyService(ctx context.Context, in *SetKeyServiceRequest, opts ...grpc.CallOption) (*KeyringStatus, error)
 }
 
 type keyringServiceClient struct {
@@ -78,6 +82,16 @@ func (c *keyringServiceClient) ExportServerKeys(ctx context.Context, in *ExportS
 	return out, nil
 }
 
+func (c *keyringServiceClient) SetKeyService(ctx context.Context, in *SetKeyServiceRequest, opts ...grpc.CallOption) (*KeyringStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(KeyringStatus)
+	err := c.cc.Invoke(ctx, KeyringService_SetKeyService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // KeyringServiceServer is the server API for KeyringService service.
 // All implementations must embed UnimplementedKeyringServiceServer
 // for forward compatibility.
@@ -90,6 +104,9 @@ type KeyringServiceServer interface {
 	RotateKeyring(context.Context, *RotateKeyringRequest) (*KeyringStatus, error)
 	// ExportServerKeys returns the cluster secret and the CA, for a backup.
 	ExportServerKeys(context.Context, *ExportServerKeysRequest) (*ExportServerKeysResponse, error)
+	// SetKeyService wraps the key file of every server with an external key service, or unwraps it.
+	// Repeating the current service rewraps the files with the latest version of its key.
+	SetKeyService(context.Context, *SetKeyServiceRequest) (*KeyringStatus, error)
 	mustEmbedUnimplementedKeyringServiceServer()
 }
 
@@ -108,6 +125,9 @@ func (UnimplementedKeyringServiceServer) RotateKeyring(context.Context, *RotateK
 }
 func (UnimplementedKeyringServiceServer) ExportServerKeys(context.Context, *ExportServerKeysRequest) (*ExportServerKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExportServerKeys not implemented")
+}
+func (UnimplementedKeyringServiceServer) SetKeyService(context.Context, *SetKeyServiceRequest) (*KeyringStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetKeyService not implemented")
 }
 func (UnimplementedKeyringServiceServer) mustEmbedUnimplementedKeyringServiceServer() {}
 func (UnimplementedKeyringServiceServer) testEmbeddedByValue()                        {}
@@ -184,6 +204,24 @@ func _KeyringService_ExportServerKeys_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KeyringService_SetKeyService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetKeyServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KeyringServiceServer).SetKeyService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KeyringService_SetKeyService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KeyringServiceServer).SetKeyService(ctx, req.(*SetKeyServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // KeyringService_ServiceDesc is the grpc.ServiceDesc for KeyringService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -202,6 +240,10 @@ var KeyringService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ExportServerKeys",
 			Handler:    _KeyringService_ExportServerKeys_Handler,
+		},
+		{
+			MethodName: "SetKeyService",
+			Handler:    _KeyringService_SetKeyService_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -542,11 +542,95 @@ func (x *SyncOVNResponse) GetObjects() uint64 {
 	return 0
 }
 
+type SyncKeyFileRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Action:
+	//
+	//	*SyncKeyFileRequest_Test
+	//	*SyncKeyFileRequest_Apply
+	Action        isSyncKeyFileRequest_Action `protobuf_oneof:"action"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncKeyFileRequest) Reset() {
+	*x = SyncKeyFileRequest{}
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncKeyFileRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncKeyFileRequest) ProtoMessage() {}
+
+func (x *SyncKeyFileRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_keyring_peer_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncKeyFileRequest.ProtoReflect.Descriptor instead.
+func (*SyncKeyFileRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_keyring_peer_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SyncKeyFileRequest) GetAction() isSyncKeyFileRequest_Action {
+	if x != nil {
+		return x.Action
+	}
+	return nil
+}
+
+func (x *SyncKeyFileRequest) GetTest() *KeyService {
+	if x != nil {
+		if x, ok := x.Action.(*SyncKeyFileRequest_Test); ok {
+			return x.Test
+		}
+	}
+	return nil
+}
+
+func (x *SyncKeyFileRequest) GetApply() *Authority {
+	if x != nil {
+		if x, ok := x.Action.(*SyncKeyFileRequest_Apply); ok {
+			return x.Apply
+		}
+	}
+	return nil
+}
+
+type isSyncKeyFileRequest_Action interface {
+	isSyncKeyFileRequest_Action()
+}
+
+type SyncKeyFileRequest_Test struct {
+	// Fail unless the server can wrap and unwrap a key with this service.
+	Test *KeyService `protobuf:"bytes,1,opt,name=test,proto3,oneof"`
+}
+
+type SyncKeyFileRequest_Apply struct {
+	// Adopt this committed authority, and wrap or unwrap the file accordingly.
+	Apply *Authority `protobuf:"bytes,2,opt,name=apply,proto3,oneof"`
+}
+
+func (*SyncKeyFileRequest_Test) isSyncKeyFileRequest_Action() {}
+
+func (*SyncKeyFileRequest_Apply) isSyncKeyFileRequest_Action() {}
+
 var File_berth_v1_keyring_peer_proto protoreflect.FileDescriptor
 
 const file_berth_v1_keyring_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/keyring_peer.proto\x12\bberth.v1\x1a\x16berth/v1/network.proto\"\x1d\n" +
+	"\x1bberth/v1/keyring_peer.proto\x12\bberth.v1\x1a\x16berth/v1/cluster.proto\x1a\x1aberth/v1/key_service.proto\x1a\x16berth/v1/network.proto\"\x1d\n" +
 	"\x1bGetSecretFingerprintRequest\"z\n" +
 	"\x1cGetSecretFingerprintResponse\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x128\n" +
@@ -577,12 +661,17 @@ const file_berth_v1_keyring_peer_proto_rawDesc = "" +
 	"\aobjects\x18\x05 \x01(\x04R\aobjects\x1a<\n" +
 	"\x0eConnectedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x012\xd6\x02\n" +
+	"\x05value\x18\x02 \x01(\bR\x05value:\x028\x01\"w\n" +
+	"\x12SyncKeyFileRequest\x12*\n" +
+	"\x04test\x18\x01 \x01(\v2\x14.berth.v1.KeyServiceH\x00R\x04test\x12+\n" +
+	"\x05apply\x18\x02 \x01(\v2\x13.berth.v1.AuthorityH\x00R\x05applyB\b\n" +
+	"\x06action2\x9c\x03\n" +
 	"\x12KeyringPeerService\x12e\n" +
 	"\x14GetSecretFingerprint\x12%.berth.v1.GetSecretFingerprintRequest\x1a&.berth.v1.GetSecretFingerprintResponse\x12J\n" +
 	"\vStageSecret\x12\x1c.berth.v1.StageSecretRequest\x1a\x1d.berth.v1.StageSecretResponse\x12M\n" +
 	"\fForgetMember\x12\x1d.berth.v1.ForgetMemberRequest\x1a\x1e.berth.v1.ForgetMemberResponse\x12>\n" +
-	"\aSyncOVN\x12\x18.berth.v1.SyncOVNRequest\x1a\x19.berth.v1.SyncOVNResponseB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\aSyncOVN\x12\x18.berth.v1.SyncOVNRequest\x1a\x19.berth.v1.SyncOVNResponse\x12D\n" +
+	"\vSyncKeyFile\x12\x1c.berth.v1.SyncKeyFileRequest\x1a\x17.berth.v1.KeyFileStatusB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_keyring_peer_proto_rawDescOnce sync.Once
@@ -596,7 +685,7 @@ func file_berth_v1_keyring_peer_proto_rawDescGZIP() []byte {
 	return file_berth_v1_keyring_peer_proto_rawDescData
 }
 
-var file_berth_v1_keyring_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_berth_v1_keyring_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_berth_v1_keyring_peer_proto_goTypes = []any{
 	(*GetSecretFingerprintRequest)(nil),  // 0: berth.v1.GetSecretFingerprintRequest
 	(*GetSecretFingerprintResponse)(nil), // 1: berth.v1.GetSecretFingerprintResponse
@@ -607,26 +696,34 @@ var file_berth_v1_keyring_peer_proto_goTypes = []any{
 	(*SyncOVNRequest)(nil),               // 6: berth.v1.SyncOVNRequest
 	(*OVNRemoval)(nil),                   // 7: berth.v1.OVNRemoval
 	(*SyncOVNResponse)(nil),              // 8: berth.v1.SyncOVNResponse
-	nil,                                  // 9: berth.v1.SyncOVNResponse.ConnectedEntry
-	(*OVNStatus)(nil),                    // 10: berth.v1.OVNStatus
+	(*SyncKeyFileRequest)(nil),           // 9: berth.v1.SyncKeyFileRequest
+	nil,                                  // 10: berth.v1.SyncOVNResponse.ConnectedEntry
+	(*OVNStatus)(nil),                    // 11: berth.v1.OVNStatus
+	(*KeyService)(nil),                   // 12: berth.v1.KeyService
+	(*Authority)(nil),                    // 13: berth.v1.Authority
+	(*KeyFileStatus)(nil),                // 14: berth.v1.KeyFileStatus
 }
 var file_berth_v1_keyring_peer_proto_depIdxs = []int32{
-	10, // 0: berth.v1.SyncOVNRequest.status:type_name -> berth.v1.OVNStatus
+	11, // 0: berth.v1.SyncOVNRequest.status:type_name -> berth.v1.OVNStatus
 	7,  // 1: berth.v1.SyncOVNRequest.remove:type_name -> berth.v1.OVNRemoval
-	9,  // 2: berth.v1.SyncOVNResponse.connected:type_name -> berth.v1.SyncOVNResponse.ConnectedEntry
-	0,  // 3: berth.v1.KeyringPeerService.GetSecretFingerprint:input_type -> berth.v1.GetSecretFingerprintRequest
-	2,  // 4: berth.v1.KeyringPeerService.StageSecret:input_type -> berth.v1.StageSecretRequest
-	4,  // 5: berth.v1.KeyringPeerService.ForgetMember:input_type -> berth.v1.ForgetMemberRequest
-	6,  // 6: berth.v1.KeyringPeerService.SyncOVN:input_type -> berth.v1.SyncOVNRequest
-	1,  // 7: berth.v1.KeyringPeerService.GetSecretFingerprint:output_type -> berth.v1.GetSecretFingerprintResponse
-	3,  // 8: berth.v1.KeyringPeerService.StageSecret:output_type -> berth.v1.StageSecretResponse
-	5,  // 9: berth.v1.KeyringPeerService.ForgetMember:output_type -> berth.v1.ForgetMemberResponse
-	8,  // 10: berth.v1.KeyringPeerService.SyncOVN:output_type -> berth.v1.SyncOVNResponse
-	7,  // [7:11] is the sub-list for method output_type
-	3,  // [3:7] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	10, // 2: berth.v1.SyncOVNResponse.connected:type_name -> berth.v1.SyncOVNResponse.ConnectedEntry
+	12, // 3: berth.v1.SyncKeyFileRequest.test:type_name -> berth.v1.KeyService
+	13, // 4: berth.v1.SyncKeyFileRequest.apply:type_name -> berth.v1.Authority
+	0,  // 5: berth.v1.KeyringPeerService.GetSecretFingerprint:input_type -> berth.v1.GetSecretFingerprintRequest
+	2,  // 6: berth.v1.KeyringPeerService.StageSecret:input_type -> berth.v1.StageSecretRequest
+	4,  // 7: berth.v1.KeyringPeerService.ForgetMember:input_type -> berth.v1.ForgetMemberRequest
+	6,  // 8: berth.v1.KeyringPeerService.SyncOVN:input_type -> berth.v1.SyncOVNRequest
+	9,  // 9: berth.v1.KeyringPeerService.SyncKeyFile:input_type -> berth.v1.SyncKeyFileRequest
+	1,  // 10: berth.v1.KeyringPeerService.GetSecretFingerprint:output_type -> berth.v1.GetSecretFingerprintResponse
+	3,  // 11: berth.v1.KeyringPeerService.StageSecret:output_type -> berth.v1.StageSecretResponse
+	5,  // 12: berth.v1.KeyringPeerService.ForgetMember:output_type -> berth.v1.ForgetMemberResponse
+	8,  // 13: berth.v1.KeyringPeerService.SyncOVN:output_type -> berth.v1.SyncOVNResponse
+	14, // 14: berth.v1.KeyringPeerService.SyncKeyFile:output_type -> berth.v1.KeyFileStatus
+	10, // [10:15] is the sub-list for method output_type
+	5,  // [5:10] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_keyring_peer_proto_init() }
@@ -634,6 +731,8 @@ func file_berth_v1_keyring_peer_proto_init() {
 	if File_berth_v1_keyring_peer_proto != nil {
 		return
 	}
+	file_berth_v1_cluster_proto_init()
+	file_berth_v1_key_service_proto_init()
 	file_berth_v1_network_proto_init()
 	file_berth_v1_keyring_peer_proto_msgTypes[6].OneofWrappers = []any{
 		(*SyncOVNRequest_Create)(nil),
@@ -641,13 +740,17 @@ func file_berth_v1_keyring_peer_proto_init() {
 		(*SyncOVNRequest_Remove)(nil),
 		(*SyncOVNRequest_Compile)(nil),
 	}
+	file_berth_v1_keyring_peer_proto_msgTypes[9].OneofWrappers = []any{
+		(*SyncKeyFileRequest_Test)(nil),
+		(*SyncKeyFileRequest_Apply)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_keyring_peer_proto_rawDesc), len(file_berth_v1_keyring_peer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

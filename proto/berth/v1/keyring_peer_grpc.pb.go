@@ -23,6 +23,7 @@ const (
 	KeyringPeerService_StageSecret_FullMethodName          = "/berth.v1.KeyringPeerService/StageSecret"
 	KeyringPeerService_ForgetMember_FullMethodName         = "/berth.v1.KeyringPeerService/ForgetMember"
 	KeyringPeerService_SyncOVN_FullMethodName              = "/berth.v1.KeyringPeerService/SyncOVN"
+	KeyringPeerService_SyncKeyFile_FullMethodName          = "/berth.v1.KeyringPeerService/SyncKeyFile"
 )
 
 // KeyringPeerServiceClient is the client API for KeyringPeerService service.
@@ -39,6 +40,8 @@ type KeyringPeerServiceClient interface {
 	ForgetMember(ctx context.Context, in *ForgetMemberRequest, opts ...grpc.CallOption) (*ForgetMemberResponse, error)
 	// SyncOVN configures the called server's OVN databases, and returns their state.
 	SyncOVN(ctx context.Context, in *SyncOVNRequest, opts ...grpc.CallOption) (*SyncOVNResponse, error)
+	// SyncKeyFile returns the state of the called server's key file, after an optional action.
+	SyncKeyFile(ctx context.Context, in *SyncKeyFileRequest, opts ...grpc.CallOption) (*KeyFileStatus, error)
 }
 
 type keyringPeerServiceClient struct {
@@ -89,6 +92,16 @@ func (c *keyringPeerServiceClient) SyncOVN(ctx context.Context, in *SyncOVNReque
 	return out, nil
 }
 
+func (c *keyringPeerServiceClient) SyncKeyFile(ctx context.Context, in *SyncKeyFileRequest, opts ...grpc.CallOption) (*KeyFileStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(KeyFileStatus)
+	err := c.cc.Invoke(ctx, KeyringPeerService_SyncKeyFile_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // KeyringPeerServiceServer is the server API for KeyringPeerService service.
 // All implementations must embed UnimplementedKeyringPeerServiceServer
 // for forward compatibility.
@@ -103,6 +116,8 @@ type KeyringPeerServiceServer interface {
 	ForgetMember(context.Context, *ForgetMemberRequest) (*ForgetMemberResponse, error)
 	// SyncOVN configures the called server's OVN databases, and returns their state.
 	SyncOVN(context.Context, *SyncOVNRequest) (*SyncOVNResponse, error)
+	// SyncKeyFile returns the state of the called server's key file, after an optional action.
+	SyncKeyFile(context.Context, *SyncKeyFileRequest) (*KeyFileStatus, error)
 	mustEmbedUnimplementedKeyringPeerServiceServer()
 }
 
@@ -124,6 +139,9 @@ func (UnimplementedKeyringPeerServiceServer) ForgetMember(context.Context, *Forg
 }
 func (UnimplementedKeyringPeerServiceServer) SyncOVN(context.Context, *SyncOVNRequest) (*SyncOVNResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SyncOVN not implemented")
+}
+func (UnimplementedKeyringPeerServiceServer) SyncKeyFile(context.Context, *SyncKeyFileRequest) (*KeyFileStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncKeyFile not implemented")
 }
 func (UnimplementedKeyringPeerServiceServer) mustEmbedUnimplementedKeyringPeerServiceServer() {}
 func (UnimplementedKeyringPeerServiceServer) testEmbeddedByValue()                            {}
@@ -218,6 +236,24 @@ func _KeyringPeerService_SyncOVN_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KeyringPeerService_SyncKeyFile_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncKeyFileRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KeyringPeerServiceServer).SyncKeyFile(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KeyringPeerService_SyncKeyFile_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KeyringPeerServiceServer).SyncKeyFile(ctx, req.(*SyncKeyFileRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // KeyringPeerService_ServiceDesc is the grpc.ServiceDesc for KeyringPeerService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -240,6 +276,10 @@ var KeyringPeerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SyncOVN",
 			Handler:    _KeyringPeerService_SyncOVN_Handler,
+		},
+		{
+			MethodName: "SyncKeyFile",
+			Handler:    _KeyringPeerService_SyncKeyFile_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
