@@ -26,8 +26,9 @@ const (
 // ContainerConfig is the config block of a task that runs an OCI image on containerd.
 type ContainerConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Image reference ("nginx:1.27", "registry.example/web@sha256:..."), or a file on the
-	// node: "oci-archive:PATH" or "docker-archive:PATH".
+	// Image reference ("nginx:1.27", "registry.example/web@sha256:..."), an image in the cluster's
+	// store ("images.berth/NAMESPACE/web:7"), or a file on the node:
+	// "oci-archive:PATH" or "docker-archive:PATH".
 	Image string `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
 	// When to contact the registry: if the image is not cached, at every start, or never.
 	PullPolicy string `protobuf:"bytes,2,opt,name=pull_policy,json=pullPolicy,proto3" json:"pull_policy,omitempty"`

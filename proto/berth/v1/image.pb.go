@@ -915,6 +915,43 @@ func (x *ResolveImageRequest) GetName() string {
 	return ""
 }
 
+// CopyImageResponse confirms that a server has stored the content.
+type CopyImageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyImageResponse) Reset() {
+	*x = CopyImageResponse{}
+	mi := &file_berth_v1_image_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyImageResponse) ProtoMessage() {}
+
+func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_image_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyImageResponse.ProtoReflect.Descriptor instead.
+func (*CopyImageResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{13}
+}
+
 var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
@@ -988,7 +1025,8 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\")\n" +
 	"\x13ResolveImageRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name2\xd3\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x13\n" +
+	"\x11CopyImageResponse2\xd3\x03\n" +
 	"\fImageService\x12>\n" +
 	"\vImportImage\x12\x1c.berth.v1.ImportImageRequest\x1a\x0f.berth.v1.Image(\x01\x12l\n" +
 	"\rPrefetchImage\x12\x1e.berth.v1.PrefetchImageRequest\x1a\x1a.berth.v1.PrefetchProgress\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/image-prefetch0\x01\x12[\n" +
@@ -1010,7 +1048,7 @@ func file_berth_v1_image_proto_rawDescGZIP() []byte {
 	return file_berth_v1_image_proto_rawDescData
 }
 
-var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_berth_v1_image_proto_goTypes = []any{
 	(*Image)(nil),                 // 0: berth.v1.Image
 	(*ImageDisk)(nil),             // 1: berth.v1.ImageDisk
@@ -1025,26 +1063,27 @@ var file_berth_v1_image_proto_goTypes = []any{
 	(*FetchImageRequest)(nil),     // 10: berth.v1.FetchImageRequest
 	(*ImageChunk)(nil),            // 11: berth.v1.ImageChunk
 	(*ResolveImageRequest)(nil),   // 12: berth.v1.ResolveImageRequest
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*PrefetchImageRequest)(nil),  // 15: berth.v1.PrefetchImageRequest
-	(*PrefetchProgress)(nil),      // 16: berth.v1.PrefetchProgress
+	(*CopyImageResponse)(nil),     // 13: berth.v1.CopyImageResponse
+	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*PrefetchImageRequest)(nil),  // 16: berth.v1.PrefetchImageRequest
+	(*PrefetchProgress)(nil),      // 17: berth.v1.PrefetchProgress
 }
 var file_berth_v1_image_proto_depIdxs = []int32{
-	13, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
+	14, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.Image.extra_disks:type_name -> berth.v1.ImageDisk
 	0,  // 2: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
-	14, // 3: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
+	15, // 3: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 4: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
-	14, // 5: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
+	15, // 5: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 6: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
 	2,  // 7: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
-	15, // 8: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
+	16, // 8: berth.v1.ImageService.PrefetchImage:input_type -> berth.v1.PrefetchImageRequest
 	3,  // 9: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
 	5,  // 10: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
 	6,  // 11: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
 	0,  // 12: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
-	16, // 13: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
+	17, // 13: berth.v1.ImageService.PrefetchImage:output_type -> berth.v1.PrefetchProgress
 	4,  // 14: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
 	0,  // 15: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
 	7,  // 16: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
@@ -1068,7 +1107,7 @@ func file_berth_v1_image_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_image_proto_rawDesc), len(file_berth_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

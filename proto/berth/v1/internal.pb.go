@@ -702,7 +702,7 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xd7\a\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\x9e\b\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
@@ -717,7 +717,8 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\vRecordBlobs\x12\x1e.berth.v1.AnnounceBlobsRequest\x1a\x1f.berth.v1.AnnounceBlobsResponse\x12G\n" +
 	"\n" +
 	"LocateNode\x12\x1b.berth.v1.LocateNodeRequest\x1a\x1c.berth.v1.LocateNodeResponse\x129\n" +
-	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12@\n" +
+	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12E\n" +
+	"\tCopyImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x1b.berth.v1.CopyImageResponse\x12@\n" +
 	"\tSendImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
@@ -760,7 +761,8 @@ var file_berth_v1_internal_proto_goTypes = []any{
 	(*CloseVolumeResponse)(nil),     // 23: berth.v1.CloseVolumeResponse
 	(*FindPeersResponse)(nil),       // 24: berth.v1.FindPeersResponse
 	(*AnnounceBlobsResponse)(nil),   // 25: berth.v1.AnnounceBlobsResponse
-	(*ImageChunk)(nil),              // 26: berth.v1.ImageChunk
+	(*CopyImageResponse)(nil),       // 26: berth.v1.CopyImageResponse
+	(*ImageChunk)(nil),              // 27: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	13, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -780,22 +782,24 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	18, // 14: berth.v1.InternalService.RecordBlobs:input_type -> berth.v1.AnnounceBlobsRequest
 	11, // 15: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
 	19, // 16: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	20, // 17: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 18: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 19: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 20: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 21: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	10, // 22: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
-	21, // 23: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	22, // 24: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
-	23, // 25: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
-	24, // 26: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
-	25, // 27: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	12, // 28: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	19, // 29: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	26, // 30: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	18, // [18:31] is the sub-list for method output_type
-	5,  // [5:18] is the sub-list for method input_type
+	20, // 17: berth.v1.InternalService.CopyImage:input_type -> berth.v1.FetchImageRequest
+	20, // 18: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 19: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 20: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 21: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 22: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 23: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
+	21, // 24: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	22, // 25: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	23, // 26: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	24, // 27: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
+	25, // 28: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	12, // 29: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	19, // 30: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	26, // 31: berth.v1.InternalService.CopyImage:output_type -> berth.v1.CopyImageResponse
+	27, // 32: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	19, // [19:33] is the sub-list for method output_type
+	5,  // [5:19] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name

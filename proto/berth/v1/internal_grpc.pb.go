@@ -33,6 +33,7 @@ const (
 	InternalService_RecordBlobs_FullMethodName        = "/berth.v1.InternalService/RecordBlobs"
 	InternalService_LocateNode_FullMethodName         = "/berth.v1.InternalService/LocateNode"
 	InternalService_Relay_FullMethodName              = "/berth.v1.InternalService/Relay"
+	InternalService_CopyImage_FullMethodName          = "/berth.v1.InternalService/CopyImage"
 	InternalService_SendImage_FullMethodName          = "/berth.v1.InternalService/SendImage"
 )
 
@@ -66,6 +67,8 @@ type InternalServiceClient interface {
 	LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
 	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamFrame, StreamFrame], error)
+	// CopyImage returns once the responding server has fetched an image's content from another server.
+	CopyImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (*CopyImageResponse, error)
 	// SendImage streams an image that the responding server stores.
 	SendImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error)
 }
@@ -201,6 +204,16 @@ func (c *internalServiceClient) Relay(ctx context.Context, opts ...grpc.CallOpti
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type InternalService_RelayClient = grpc.BidiStreamingClient[StreamFrame, StreamFrame]
 
+func (c *internalServiceClient) CopyImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (*CopyImageResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CopyImageResponse)
+	err := c.cc.Invoke(ctx, InternalService_CopyImage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *internalServiceClient) SendImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &InternalService_ServiceDesc.Streams[1], InternalService_SendImage_FullMethodName, cOpts...)
@@ -250,6 +263,8 @@ type InternalServiceServer interface {
 	LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
 	Relay(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error
+	// CopyImage returns once the responding server has fetched an image's content from another server.
+	CopyImage(context.Context, *FetchImageRequest) (*CopyImageResponse, error)
 	// SendImage streams an image that the responding server stores.
 	SendImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error
 	mustEmbedUnimplementedInternalServiceServer()
@@ -297,6 +312,9 @@ func (UnimplementedInternalServiceServer) LocateNode(context.Context, *LocateNod
 }
 func (UnimplementedInternalServiceServer) Relay(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error {
 	return status.Error(codes.Unimplemented, "method Relay not implemented")
+}
+func (UnimplementedInternalServiceServer) CopyImage(context.Context, *FetchImageRequest) (*CopyImageResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CopyImage not implemented")
 }
 func (UnimplementedInternalServiceServer) SendImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error {
 	return status.Error(codes.Unimplemented, "method SendImage not implemented")
@@ -527,6 +545,24 @@ func _InternalService_Relay_Handler(srv interface{}, stream grpc.ServerStream) e
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type InternalService_RelayServer = grpc.BidiStreamingServer[StreamFrame, StreamFrame]
 
+func _InternalService_CopyImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FetchImageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).CopyImage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_CopyImage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).CopyImage(ctx, req.(*FetchImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InternalService_SendImage_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(FetchImageRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -588,6 +624,10 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "LocateNode",
 			Handler:    _InternalService_LocateNode_Handler,
+		},
+		{
+			MethodName: "CopyImage",
+			Handler:    _InternalService_CopyImage_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -43,8 +43,8 @@ type Limits struct {
 	MaxMemoryPercent *uint32 `protobuf:"varint,7,opt,name=max_memory_percent,json=maxMemoryPercent,proto3,oneof" json:"max_memory_percent,omitempty"`
 	// Lowest oom_score_adj of a task. A negative score makes the kernel kill other tasks first.
 	MinOomScoreAdj *int32 `protobuf:"varint,8,opt,name=min_oom_score_adj,json=minOomScoreAdj,proto3,oneof" json:"min_oom_score_adj,omitempty"`
-	// Largest number of objects, by kind: "job", "variable", "volume" or a kind of resource. "*"
-	// applies to each kind that is not listed.
+	// Largest number of objects, by kind: "job", "variable", "volume", "image" or a kind of resource.
+	// "*" applies to each kind that is not listed.
 	MaxCount map[string]string `protobuf:"bytes,9,rep,name=max_count,json=maxCount,proto3" json:"max_count,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// For a namespace without a quota: the percentage of the CPU, memory, disk and devices of its node
 	// pools that it may use, and of each storage pool.
@@ -60,9 +60,11 @@ type Limits struct {
 	// Domains whose names load balancers may route, such as "shop.example.com", or "all".
 	Domains []string `protobuf:"bytes,15,rep,name=domains,proto3" json:"domains,omitempty"`
 	// Whether groups may run as best-effort work.
-	BestEffort    *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BestEffort *bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3,oneof" json:"best_effort,omitempty"`
+	// Total size of the container images in the cluster's image store. A layer counts once.
+	MaxImageStorageMib *uint64 `protobuf:"varint,170,opt,name=max_image_storage_mib,json=maxImageStorageMib,proto3,oneof" json:"max_image_storage_mib,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -207,11 +209,18 @@ func (x *Limits) GetBestEffort() bool {
 	return false
 }
 
+func (x *Limits) GetMaxImageStorageMib() uint64 {
+	if x != nil && x.MaxImageStorageMib != nil {
+		return *x.MaxImageStorageMib
+	}
+	return 0
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x9a\a\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x88\b\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12\x1d\n" +
@@ -232,7 +241,10 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\x0funsized_volumes\x18\x0e \x01(\bH\bR\x0eunsizedVolumes\x88\x01\x01\x12\x18\n" +
 	"\adomains\x18\x0f \x03(\tR\adomains\x12%\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\bH\tR\n" +
-	"bestEffort\x88\x01\x01\x1a;\n" +
+	"bestEffort\x88\x01\x01\x12R\n" +
+	"\x15max_image_storage_mib\x18\xaa\x01 \x01(\x04B\x19\xea\xe0\x18\x15\n" +
+	"\x11max_image_storage\x10\x01H\n" +
+	"R\x12maxImageStorageMib\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -247,7 +259,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
 	"_max_portsB\x12\n" +
 	"\x10_unsized_volumesB\x0e\n" +
-	"\f_best_effortB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\f_best_effortB\x18\n" +
+	"\x16_max_image_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

@@ -61,6 +61,7 @@ type LogEntry struct {
 	//	*LogEntry_ScheduleRun
 	//	*LogEntry_ImageRegistered
 	//	*LogEntry_ImageDeleted
+	//	*LogEntry_RegistryChanged
 	//	*LogEntry_VolumeChanged
 	//	*LogEntry_AccessChanged
 	//	*LogEntry_MachineChanged
@@ -367,6 +368,15 @@ func (x *LogEntry) GetImageDeleted() *ImageDeleted {
 	return nil
 }
 
+func (x *LogEntry) GetRegistryChanged() *RegistryChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_RegistryChanged); ok {
+			return x.RegistryChanged
+		}
+	}
+	return nil
+}
+
 func (x *LogEntry) GetVolumeChanged() *VolumeChanged {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_VolumeChanged); ok {
@@ -544,6 +554,10 @@ type LogEntry_ImageDeleted struct {
 	ImageDeleted *ImageDeleted `protobuf:"bytes,86,opt,name=image_deleted,json=imageDeleted,proto3,oneof"`
 }
 
+type LogEntry_RegistryChanged struct {
+	RegistryChanged *RegistryChanged `protobuf:"bytes,170,opt,name=registry_changed,json=registryChanged,proto3,oneof"`
+}
+
 type LogEntry_VolumeChanged struct {
 	VolumeChanged *VolumeChanged `protobuf:"bytes,95,opt,name=volume_changed,json=volumeChanged,proto3,oneof"`
 }
@@ -625,6 +639,8 @@ func (*LogEntry_ScheduleRun) isLogEntry_Fact() {}
 func (*LogEntry_ImageRegistered) isLogEntry_Fact() {}
 
 func (*LogEntry_ImageDeleted) isLogEntry_Fact() {}
+
+func (*LogEntry_RegistryChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
 
@@ -1976,6 +1992,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Keyring
 	//	*SnapshotRecord_ScalingEvent
 	//	*SnapshotRecord_Image
+	//	*SnapshotRecord_ContainerImage
+	//	*SnapshotRecord_ImageBlob
 	//	*SnapshotRecord_Volume
 	//	*SnapshotRecord_Token
 	//	*SnapshotRecord_Policy
@@ -2215,6 +2233,24 @@ func (x *SnapshotRecord) GetImage() *Image {
 	return nil
 }
 
+func (x *SnapshotRecord) GetContainerImage() *ContainerImage {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_ContainerImage); ok {
+			return x.ContainerImage
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetImageBlob() *ImageBlob {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_ImageBlob); ok {
+			return x.ImageBlob
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetVolume() *Volume {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_Volume); ok {
@@ -2377,6 +2413,14 @@ type SnapshotRecord_Image struct {
 	Image *Image `protobuf:"bytes,25,opt,name=image,proto3,oneof"`
 }
 
+type SnapshotRecord_ContainerImage struct {
+	ContainerImage *ContainerImage `protobuf:"bytes,170,opt,name=container_image,json=containerImage,proto3,oneof"`
+}
+
+type SnapshotRecord_ImageBlob struct {
+	ImageBlob *ImageBlob `protobuf:"bytes,171,opt,name=image_blob,json=imageBlob,proto3,oneof"`
+}
+
 type SnapshotRecord_Volume struct {
 	Volume *Volume `protobuf:"bytes,30,opt,name=volume,proto3,oneof"`
 }
@@ -2450,6 +2494,10 @@ func (*SnapshotRecord_Keyring) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_ScalingEvent) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Image) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_ContainerImage) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_ImageBlob) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Volume) isSnapshotRecord_Record() {}
 
@@ -2525,7 +2573,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa4\x13\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x13\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2558,7 +2606,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x14variable_reencrypted\x18o \x01(\v2\x12.berth.v1.VariableB\x04\xf0\xe0\x18\x02H\x00R\x13variableReencrypted\x12:\n" +
 	"\fschedule_run\x18T \x01(\v2\x15.berth.v1.ScheduleRunH\x00R\vscheduleRun\x12F\n" +
 	"\x10image_registered\x18U \x01(\v2\x19.berth.v1.ImageRegisteredH\x00R\x0fimageRegistered\x12=\n" +
-	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12F\n" +
+	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12M\n" +
+	"\x10registry_changed\x18\xaa\x01 \x01(\v2\x19.berth.v1.RegistryChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fregistryChanged\x12F\n" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
 	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12I\n" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
@@ -2675,7 +2724,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xfb\v\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xf8\f\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2707,7 +2756,10 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\bvariable\x18\x17 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12-\n" +
 	"\akeyring\x182 \x01(\v2\x11.berth.v1.KeyringH\x00R\akeyring\x12=\n" +
 	"\rscaling_event\x18\x18 \x01(\v2\x16.berth.v1.ScalingEventH\x00R\fscalingEvent\x12'\n" +
-	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
+	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12D\n" +
+	"\x0fcontainer_image\x18\xaa\x01 \x01(\v2\x18.berth.v1.ContainerImageH\x00R\x0econtainerImage\x125\n" +
+	"\n" +
+	"image_blob\x18\xab\x01 \x01(\v2\x13.berth.v1.ImageBlobH\x00R\timageBlob\x12*\n" +
 	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12'\n" +
 	"\x05token\x18( \x01(\v2\x0f.berth.v1.TokenH\x00R\x05token\x12*\n" +
 	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12-\n" +
@@ -2769,42 +2821,45 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*Variable)(nil),                // 31: berth.v1.Variable
 	(*ImageRegistered)(nil),         // 32: berth.v1.ImageRegistered
 	(*ImageDeleted)(nil),            // 33: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),           // 34: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),           // 35: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 36: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 37: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 38: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 39: berth.v1.PoolVolumeChanged
-	(*Job)(nil),                     // 40: berth.v1.Job
-	(*Evaluation)(nil),              // 41: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 42: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 43: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 44: berth.v1.Alloc.Health
-	(*Node)(nil),                    // 45: berth.v1.Node
-	(Node_Status)(0),                // 46: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 47: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 48: berth.v1.Taint
-	(*Drain)(nil),                   // 49: berth.v1.Drain
-	(*HoldChange)(nil),              // 50: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 51: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 52: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 53: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 54: berth.v1.Alloc
-	(*Authority)(nil),               // 55: berth.v1.Authority
-	(*JoinToken)(nil),               // 56: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 57: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 58: berth.v1.Conductors
-	(*StagedGang)(nil),              // 59: berth.v1.StagedGang
-	(*Deployment)(nil),              // 60: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 61: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 62: berth.v1.Image
-	(*Volume)(nil),                  // 63: berth.v1.Volume
-	(*Token)(nil),                   // 64: berth.v1.Token
-	(*Policy)(nil),                  // 65: berth.v1.Policy
-	(*Machine)(nil),                 // 66: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 67: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 68: berth.v1.Resource
-	(*NetworkPort)(nil),             // 69: berth.v1.NetworkPort
+	(*RegistryChanged)(nil),         // 34: berth.v1.RegistryChanged
+	(*VolumeChanged)(nil),           // 35: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 36: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 37: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 38: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 39: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 40: berth.v1.PoolVolumeChanged
+	(*Job)(nil),                     // 41: berth.v1.Job
+	(*Evaluation)(nil),              // 42: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 43: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 44: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 45: berth.v1.Alloc.Health
+	(*Node)(nil),                    // 46: berth.v1.Node
+	(Node_Status)(0),                // 47: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 48: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 49: berth.v1.Taint
+	(*Drain)(nil),                   // 50: berth.v1.Drain
+	(*HoldChange)(nil),              // 51: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 52: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 53: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 54: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 55: berth.v1.Alloc
+	(*Authority)(nil),               // 56: berth.v1.Authority
+	(*JoinToken)(nil),               // 57: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 58: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 59: berth.v1.Conductors
+	(*StagedGang)(nil),              // 60: berth.v1.StagedGang
+	(*Deployment)(nil),              // 61: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 62: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 63: berth.v1.Image
+	(*ContainerImage)(nil),          // 64: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 65: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 66: berth.v1.Volume
+	(*Token)(nil),                   // 67: berth.v1.Token
+	(*Policy)(nil),                  // 68: berth.v1.Policy
+	(*Machine)(nil),                 // 69: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 70: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 71: berth.v1.Resource
+	(*NetworkPort)(nil),             // 72: berth.v1.NetworkPort
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2835,72 +2890,75 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	5,  // 25: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
 	32, // 26: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
 	33, // 27: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	34, // 28: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	35, // 29: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	36, // 30: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	37, // 31: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	38, // 32: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	39, // 33: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	4,  // 34: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	37, // 35: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	40, // 36: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	41, // 37: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	42, // 38: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	24, // 39: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	42, // 40: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	41, // 41: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	22, // 42: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	40, // 43: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	41, // 44: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	41, // 45: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	43, // 46: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	44, // 47: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	31, // 48: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	41, // 49: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	45, // 50: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	46, // 51: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	47, // 52: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	48, // 53: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	49, // 54: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	50, // 55: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	51, // 56: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	52, // 57: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	53, // 58: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	41, // 59: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	18, // 60: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	19, // 61: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	25, // 62: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	26, // 63: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	40, // 64: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	40, // 65: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	45, // 66: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	41, // 67: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	54, // 68: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	27, // 69: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	55, // 70: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	56, // 71: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	57, // 72: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	58, // 73: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	59, // 74: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	60, // 75: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	61, // 76: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	31, // 77: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	30, // 78: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	42, // 79: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	62, // 80: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	63, // 81: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	64, // 82: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	65, // 83: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	66, // 84: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	67, // 85: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	68, // 86: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	69, // 87: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	21, // 88: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	34, // 28: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
+	35, // 29: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	36, // 30: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	37, // 31: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	38, // 32: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	39, // 33: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	40, // 34: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	4,  // 35: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	38, // 36: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	41, // 37: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	42, // 38: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	43, // 39: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	24, // 40: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	43, // 41: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	42, // 42: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	22, // 43: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	41, // 44: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	42, // 45: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	42, // 46: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	44, // 47: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	45, // 48: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	31, // 49: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	42, // 50: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	46, // 51: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	47, // 52: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	48, // 53: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	49, // 54: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	50, // 55: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	51, // 56: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	52, // 57: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	53, // 58: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	54, // 59: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	42, // 60: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	18, // 61: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	19, // 62: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	25, // 63: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	26, // 64: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	41, // 65: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	41, // 66: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	46, // 67: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	42, // 68: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	55, // 69: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	27, // 70: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	56, // 71: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	57, // 72: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	58, // 73: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	59, // 74: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	60, // 75: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	61, // 76: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	62, // 77: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	31, // 78: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	30, // 79: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	43, // 80: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	63, // 81: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	64, // 82: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	65, // 83: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	66, // 84: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	67, // 85: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	68, // 86: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	69, // 87: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	70, // 88: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	71, // 89: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	72, // 90: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	21, // 91: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	92, // [92:92] is the sub-list for method output_type
+	92, // [92:92] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2923,6 +2981,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_port_proto_init()
+	file_berth_v1_registry_proto_init()
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
@@ -2956,6 +3015,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ScheduleRun)(nil),
 		(*LogEntry_ImageRegistered)(nil),
 		(*LogEntry_ImageDeleted)(nil),
+		(*LogEntry_RegistryChanged)(nil),
 		(*LogEntry_VolumeChanged)(nil),
 		(*LogEntry_AccessChanged)(nil),
 		(*LogEntry_MachineChanged)(nil),
@@ -2987,6 +3047,8 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Keyring)(nil),
 		(*SnapshotRecord_ScalingEvent)(nil),
 		(*SnapshotRecord_Image)(nil),
+		(*SnapshotRecord_ContainerImage)(nil),
+		(*SnapshotRecord_ImageBlob)(nil),
 		(*SnapshotRecord_Volume)(nil),
 		(*SnapshotRecord_Token)(nil),
 		(*SnapshotRecord_Policy)(nil),
