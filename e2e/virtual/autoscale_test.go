@@ -163,8 +163,8 @@ func TestAutoscalingKeepsVersionsAndRollouts(t *testing.T) {
 		bad := autoscaled("c")
 		bad.Groups[0].Tasks[0].Config.Fields = map[string]*structpb.Value{"start_error": structpb.NewStringValue("broken")}
 		c.register(bad)
-		c.needs(9, time.Minute)
-		c.want(5, 9, 9)
+		c.needs(12, time.Minute) // above max, because the tolerance permits either of two counts near it
+		c.want(5, 10, 10)
 
 		c.needs(2, 2*time.Minute)
 		c.want(5, 2, 2)

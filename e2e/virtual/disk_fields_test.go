@@ -157,10 +157,7 @@ func (v *markedVM) change(path string, rule fieldRule) {
 		v.want(want["root"], want["data"])
 	}
 	if rule.abandons == "" && lost == "data" { // removing an image again does not bring back the earlier disk
-		a, _ := v.find(berthv1.Alloc_running)
-		v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool {
-			return d.GetDisk() == lost && d.GetCreateTime().AsTime().Equal(a.GetCreateTime().AsTime())
-		}))
+		v.restore(v.awaitReplaced(lost))
 	}
 	v.settings = nil
 	v.run()

@@ -92,7 +92,7 @@ func (v *markedVM) newImage() {
 		return
 	}
 	v.want("", v.marker)
-	id := v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetDisk() == "root" })
+	id := v.awaitReplaced("root")
 	if v.rng.IntN(2) == 0 {
 		v.restore(id)
 		return
@@ -179,6 +179,16 @@ func (v *markedVM) awaitRetained(match func(*berthv1.RetainedDisk) bool) string 
 	var bin []*berthv1.RetainedDisk
 	v.await("a disk in the recycle bin", func() bool { bin = v.bin(); return slices.ContainsFunc(bin, match) })
 	return bin[slices.IndexFunc(bin, match)].GetId()
+}
+
+// awaitReplaced waits for the disk that the running allocation replaced when it started. The bin
+// may list older disks of that name before the agent reports this one.
+func (v *markedVM) awaitReplaced(disk string) string {
+	v.t.Helper()
+	a, _ := v.find(berthv1.Alloc_running)
+	return v.awaitRetained(func(d *berthv1.RetainedDisk) bool {
+		return d.GetDisk() == disk && d.GetCreateTime().AsTime().Equal(a.GetCreateTime().AsTime())
+	})
 }
 
 func (v *markedVM) restore(id string) {

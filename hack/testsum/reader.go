@@ -169,7 +169,7 @@ func (r *reader) recordFailure(key [2]string) {
 	const maxLines = 40 // lines of one test
 	var text []string
 	for _, line := range r.output[key] {
-		if (position.MatchString(line) || crashLine.MatchString(line)) && len(text) < maxLines {
+		if (position.MatchString(line) || crashLine.MatchString(line) || scriptFailure.MatchString(line)) && len(text) < maxLines {
 			text = append(text, line)
 		}
 	}
@@ -189,6 +189,8 @@ var (
 	// scriptSkip matches a skip command in a testscript log.
 	scriptSkip = regexp.MustCompile(`> (?:\[\S+\] )*skip '(.*)'`)
 	crashLine  = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
+	// scriptFailure matches the failed command of a testscript log, and the assertion of a browser test.
+	scriptFailure = regexp.MustCompile(`^\s*(FAIL: |\w*Error: |Locator: |Expected\b.*: |Received\b.*: |- waiting for |\d+\) .*\.spec\.ts:|> +\d+ \|)`)
 )
 
 // reasonOf returns the reason for a skip: the test's last log line, or a script's last skip command.
