@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// AttributeMetricsAddress is the address on which a node's agent serves Prometheus metrics.
+const AttributeMetricsAddress = "metrics.address"
+
 // Attributes with which an agent advertises the commands in its repair block.
 const (
 	// AttributeReboot is "true" if the agent has a reboot command.
