@@ -69,6 +69,10 @@ func (l localPeer) SyncOVN(ctx context.Context, q *berthv1.SyncOVNRequest, _ ...
 	return l.peer.SyncOVN(ctx, q)
 }
 
+func (l localPeer) SyncKeyFile(ctx context.Context, q *berthv1.SyncKeyFileRequest, _ ...grpc.CallOption) (*berthv1.KeyFileStatus, error) {
+	return l.peer.SyncKeyFile(ctx, q)
+}
+
 // KeyringPeer implements trust.Cluster.
 func (c *cluster) KeyringPeer(id string) (berthv1.KeyringPeerServiceClient, error) {
 	if id == c.ID() {
