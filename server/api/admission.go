@@ -10,48 +10,101 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// admissionStep refuses a canonical job, or returns it, changed if necessary. It does not modify its
-// argument.
-type admissionStep func(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error)
+// operation is a set of the ways in which a job version is created or work is added.
+type operation uint8
 
-// admission lists the steps that follow acceptJob, in order. Run and plan share it. The
-// caller's permissions for the job's content (authorizeJob) are checked on the result.
-var admission = []admissionStep{
-	refusing(checkNamespace),
-	refusing(func(view *state.View, job *berthv1.Job) error {
-		return resourcerules.CheckUnowned(view.Job(job.GetNamespace(), job.GetName()))
-	}),
-	refusing(checkResourceRefs),
-	refusing(checkMetricsSources),
-	refusing(checkAttachments),
-	checkPhysicalAttachments,
-	refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) }),
-	func(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
-		return job, checkClaim(ctx, view, job)
-	},
-	func(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
+const (
+	opSubmit    operation = 1 << iota // run, apply, plan and restore
+	opRevert                          // a user's revert to a stored version
+	opLaunch                          // a dispatch or a forced run, which copies the parent's admitted spec
+	opScale                           // a user raises a count
+	opAutoscale                       // the autoscaler raises a count
+	opInject                          // a controller updates the injected tasks of a stored job
+
+	opAny = ^operation(0)
+)
+
+// submission is a canonical job on its way through admission.
+type submission struct {
+	op operation
+	// dryRun is set if the job is only planned.
+	dryRun bool
+	view   *state.View
+	// job is shared, so a step that changes it replaces it with a copy.
+	job *berthv1.Job
+	// sent is the job as the client wrote it. It is set for opSubmit.
+	sent     *berthv1.Job
+	warnings []string
+}
+
+// stored returns the job's current version, or nil.
+func (s *submission) stored() *berthv1.Job { return s.view.Job(s.job.GetNamespace(), s.job.GetName()) }
+
+// admissionStep refuses or changes a submission. It runs on the leader before the log entry is
+// proposed, and may use the network.
+type admissionStep func(a *API, ctx context.Context, s *submission) error
+
+// admission lists the steps that follow acceptJob, in order, with the operations that they apply to.
+// Steps that change the job precede those that apply policy to it.
+var admission = []struct {
+	on   operation
+	step admissionStep
+}{
+	{opSubmit, refusing(checkNamespace)},
+	{opSubmit | opRevert, func(_ *API, _ context.Context, s *submission) error { return resourcerules.CheckUnowned(s.stored()) }},
+	{opSubmit | opRevert, func(_ *API, ctx context.Context, s *submission) error { return authorizeJob(ctx, s.job) }},
+	{opSubmit, applyClusterDefaults},
+	{opSubmit | opRevert, refusing(checkResourceRefs)},
+	{opSubmit, refusing(checkMetricsSources)},
+	{opSubmit, refusing(checkAttachments)},
+	{opSubmit, changing(checkPhysicalAttachments)},
+	{opSubmit, refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
+	{opSubmit, func(_ *API, ctx context.Context, s *submission) error { return checkClaim(ctx, s.view, s.job) }},
+	{opSubmit, changing(func(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		return resolveImages(view, job)
-	},
-	refusing(checkDrivers),
-	refusing(checkVolumeContents),
-	applyLimits,
+	})},
+	{opSubmit | opRevert | opLaunch | opInject, refusing(checkDrivers)},
+	{opSubmit, refusing(checkVolumeContents)},
+	{opAny, changing(applyLimits)},
+}
+
+// admit leaves in s.job the job as the cluster would store it.
+func (a *API) admit(ctx context.Context, s *submission) error {
+	for _, entry := range admission {
+		if entry.on&s.op == 0 {
+			continue
+		}
+		if err := entry.step(a, ctx, s); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // refusing returns a step that never changes the job.
 func refusing(f func(*state.View, *berthv1.Job) error) admissionStep {
-	return func(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
-		return job, f(view, job)
+	return func(_ *API, _ context.Context, s *submission) error { return f(s.view, s.job) }
+}
+
+// changing returns a step that replaces the job with the result of f.
+func changing(f func(context.Context, *state.View, *berthv1.Job) (*berthv1.Job, error)) admissionStep {
+	return func(_ *API, ctx context.Context, s *submission) error {
+		job, err := f(ctx, s.view, s.job)
+		if err == nil {
+			s.job = job
+		}
+		return err
 	}
 }
 
-// admit returns a job as the cluster would store it.
-func admit(ctx context.Context, view *state.View, job *berthv1.Job) (_ *berthv1.Job, err error) {
-	for _, step := range admission {
-		if job, err = step(ctx, view, job); err != nil {
-			return nil, err
-		}
+// applyClusterDefaults applies the defaults that depend on the limits and on the stored job.
+func applyClusterDefaults(_ *API, ctx context.Context, s *submission) error {
+	s.job = resource.LimitDefaultPriority(limitsOf(ctx, s.view, s.job.GetNamespace()), s.job, s.sent)
+	if s.job.GetRestore() == nil {
+		s.job = keepCounts(s.job, s.sent, s.stored())
+		s.warnings = append(s.warnings, ignoredCounts(s.sent, s.stored())...)
 	}
-	return job, nil
+	return nil
 }
 
 // checkResourceRefs refuses a job that refers to a missing resource.

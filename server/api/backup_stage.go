@@ -78,7 +78,8 @@ func checkAgentsRestore(view *state.View) error {
 
 // withRestore returns the registration of a job whose instance starts with an entry of the recycle
 // bin.
-func withRestore(ctx context.Context, view *state.View, job, stored *berthv1.Job, diskID string) (registration, error) {
+func (s jobService) withRestore(ctx context.Context, sub *submission, diskID string) (registration, error) {
+	view, job, stored := sub.view, sub.job, sub.stored()
 	d, err := findRetained(view, diskID)
 	if err != nil {
 		return registration{}, err
@@ -103,10 +104,12 @@ func withRestore(ctx context.Context, view *state.View, job, stored *berthv1.Job
 		}
 		restore.ReplacedAllocs = append(restore.ReplacedAllocs, a.GetId())
 	}
-	job = proto.CloneOf(job)
-	job.Restore = restore
-	if job, err = admit(ctx, view, job); err != nil {
+	sub.job = proto.CloneOf(job)
+	sub.job.Restore = restore
+	r, err := s.admitted(ctx, sub)
+	if err != nil {
 		return registration{}, err
 	}
-	return registration{job: job, stored: stored, restore: restore}, checkAgentsRestore(view)
+	r.restore = restore
+	return r, checkAgentsRestore(view)
 }

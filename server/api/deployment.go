@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -110,16 +109,15 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 			return registration{}, err
 		}
 		to, err := revertTarget(view, stored, q.GetVersion())
-		if err == nil {
-			err = cmp.Or(checkResourceRefs(view, to), checkDrivers(view, to))
+		if err != nil {
+			return registration{}, err
 		}
-		if err == nil {
-			to, err = applyLimits(ctx, view, withAutoscaledCounts(to, stored))
+		r, err := s.admitted(ctx, &submission{op: opRevert, view: view, job: withAutoscaledCounts(to, stored)})
+		if err != nil {
+			return registration{}, err
 		}
-		if err == nil {
-			err = s.a.checkProtectedRevert(ctx, to, stored)
-		}
-		return registration{job: to, stored: stored, revertedTo: to.GetVersion()}, err
+		r.revertedTo = to.GetVersion()
+		return r, s.a.checkProtectedRevert(ctx, r.job, stored)
 	})
 }
 

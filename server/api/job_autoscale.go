@@ -21,7 +21,7 @@ func (a *API) initAutoscaler(store *telemetry.Store) {
 	a.autoscaler = autoscale.New(autoscale.Config{
 		Store: a.store, Telemetry: a.telemetry, Decrypt: a.keyring.Decrypt, Log: a.logger,
 		Scale: func(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error {
-			_, err := a.scaleInPlace(ctx, job, event)
+			_, err := a.scaleInPlace(ctx, opAutoscale, job, event)
 			return err
 		},
 	})
@@ -32,10 +32,14 @@ func (a *API) initAutoscaler(store *telemetry.Store) {
 func (a *API) RunAutoscaler(ctx context.Context) { a.autoscaler.Run(ctx) }
 
 // scaleInPlace commits the counts in an event without a job version, and returns the evaluation.
-func (a *API) scaleInPlace(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Evaluation, error) {
+func (a *API) scaleInPlace(ctx context.Context, op operation, job *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Evaluation, error) {
 	event.Namespace, event.Job, event.Previous = job.GetNamespace(), job.GetName(), job.GroupNamed(event.GetGroup()).GetCount()
 	if event.GetCount() > event.GetPrevious() {
-		if _, err := applyLimits(ctx, a.store.View(), job); err != nil {
+		scaled := proto.CloneOf(job)
+		if g := scaled.GroupNamed(event.GetGroup()); g != nil {
+			g.Count = new(event.GetCount())
+		}
+		if err := a.admit(ctx, &submission{op: op, view: a.store.View(), job: scaled}); err != nil {
 			return nil, err
 		}
 		if err := a.limitShare(ctx, job.GetNamespace()); err != nil {
@@ -72,7 +76,7 @@ func (s jobService) scaleAutoscaled(ctx context.Context, q *berthv1.ScaleJobRequ
 			return nil, problem.New(problem.Invalid, "count", "group %q may have %d to %d instances%s, not %d", group, b.Min, b.Max, b.During(), q.GetCount()).
 				WithRemedy("choose a count within these bounds, or submit the job with other bounds")
 		}
-		eval, err := s.a.scaleInPlace(ctx, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
+		eval, err := s.a.scaleInPlace(ctx, opScale, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
 		if problem.Is(err, problem.Conflict) && try < registerAttempts {
 			continue
 		} else if err != nil {

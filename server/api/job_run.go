@@ -32,13 +32,13 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 		if err != nil {
 			return nil, err
 		}
-		if err := checkDispatch(view, parent, q); err != nil {
+		if err := checkDispatch(parent, q); err != nil {
 			return nil, err
 		}
 		if existing := view.Dispatched(parent.GetNamespace(), parent.GetName(), q.GetToken()); q.GetToken() != "" && existing != nil {
 			return &berthv1.DispatchJobResponse{Job: existing.GetName(), EvaluationId: newestEvaluation(view, existing).GetId(), RepeatedToken: true}, nil
 		}
-		child, err := applyLimits(ctx, view, schedule.Dispatched(parent, uuid.NewString()[:8], q.GetPayload(), q.GetMeta(), q.GetToken()))
+		child, err := s.admitChild(ctx, view, schedule.Dispatched(parent, uuid.NewString()[:8], q.GetPayload(), q.GetMeta(), q.GetToken()))
 		if err != nil {
 			return nil, err
 		}
@@ -63,8 +63,15 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 	}
 }
 
+// admitChild returns a child job as the cluster would store it.
+func (s jobService) admitChild(ctx context.Context, view *state.View, child *berthv1.Job) (*berthv1.Job, error) {
+	sub := &submission{op: opLaunch, view: view, job: child}
+	err := s.a.admit(ctx, sub)
+	return sub.job, err
+}
+
 // checkDispatch validates a dispatch request.
-func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobRequest) error {
+func checkDispatch(job *berthv1.Job, q *berthv1.DispatchJobRequest) error {
 	p := job.GetParameters()
 	switch {
 	case p == nil:
@@ -93,7 +100,7 @@ func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobReq
 				WithRemedy("allowed meta keys: %s", listOrNone(slices.Concat(p.GetRequired(), p.GetOptional())))
 		}
 	}
-	return checkDrivers(view, job)
+	return nil
 }
 
 func listOrNone(list []string) string {
@@ -124,10 +131,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 		return nil, problem.New(problem.Conflict, "job", "%q is still running, and overlapping runs are not allowed", running[0].GetName()).
 			WithRemedy("wait for it to finish, or run %s %s", problem.Command("berth job stop"), running[0].GetName())
 	}
-	if err := checkDrivers(view, job); err != nil {
-		return nil, err
-	}
-	child, err := applyLimits(ctx, view, schedule.Forced(job, uuid.NewString()[:8]))
+	child, err := s.admitChild(ctx, view, schedule.Forced(job, uuid.NewString()[:8]))
 	if err != nil {
 		return nil, err
 	}

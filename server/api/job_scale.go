@@ -33,7 +33,9 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 		}
 		r := registration{stored: stored, scaling: &berthv1.ScalingEvent{Group: q.GetGroup(), Count: q.GetCount(), Reason: q.GetReason()}}
 		if r.job, err = scale(stored, r.scaling); err == nil && r.scaling.GetCount() > r.scaling.GetPrevious() {
-			r.job, err = applyLimits(ctx, view, r.job)
+			sub := &submission{op: opScale, view: view, job: r.job}
+			err = s.a.admit(ctx, sub)
+			r.job, r.warnings = sub.job, sub.warnings
 		}
 		return r, err
 	})

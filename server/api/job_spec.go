@@ -19,15 +19,12 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	if err != nil {
 		return nil, err
 	}
-	if err := authorizeJob(ctx, job); err != nil {
-		return nil, err
-	}
 	view := s.a.store.View()
-	if job, err = admit(ctx, view, limitDefaultPriority(ctx, view, job, q.GetJob())); err != nil {
+	sub := &submission{op: opSubmit, dryRun: true, view: view, job: job, sent: q.GetJob()}
+	if err := s.a.admit(ctx, sub); err != nil {
 		return nil, err
 	}
-	stored := view.Job(job.GetNamespace(), job.GetName())
-	job = keepCounts(job, q.GetJob(), stored)
+	job, stored := sub.job, sub.stored()
 	if err := s.a.checkProtectedVersion(ctx, job, stored); err != nil {
 		return nil, err
 	}
@@ -40,7 +37,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	resp := &berthv1.PlanJobResponse{
 		SpecRevision:  stored.GetSpecRevision(),
 		Changes:       job.GetVersion() != stored.GetVersion(),
-		Warnings:      append(jobspec.Warnings(job), ignoredCounts(q.GetJob(), stored)...),
+		Warnings:      append(jobspec.Warnings(job), sub.warnings...),
 		NextScheduled: nextRuns(job),
 	}
 	if resp.GetChanges() {

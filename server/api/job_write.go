@@ -28,25 +28,25 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	if err != nil {
 		return nil, err
 	}
-	job = limitDefaultPriority(ctx, s.a.store.View(), job, q.GetJob())
-	var warnings []string
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
-		stored := view.Job(job.GetNamespace(), job.GetName())
+		sub := &submission{op: opSubmit, view: view, job: job, sent: q.GetJob()}
 		if id := q.GetRestoreDiskId(); id != "" {
-			return withRestore(ctx, view, job, stored, id)
+			return s.withRestore(ctx, sub, id)
 		}
-		warnings = append(inheritedDiskWarnings(view, stored), ignoredCounts(q.GetJob(), stored)...)
-		admitted, err := admit(ctx, view, job)
-		if err != nil {
-			return registration{}, err
-		}
-		return registration{job: keepCounts(admitted, q.GetJob(), stored), stored: stored}, nil
+		sub.warnings = inheritedDiskWarnings(view, sub.stored())
+		return s.admitted(ctx, sub)
 	})
 	if err != nil {
 		return nil, err
 	}
-	resp.Warnings = slices.Concat(jobspec.Warnings(job), warnings, resp.GetWarnings())
+	resp.Warnings = append(jobspec.Warnings(job), resp.GetWarnings()...)
 	return resp, nil
+}
+
+// admitted runs admission and returns the resulting registration.
+func (s jobService) admitted(ctx context.Context, sub *submission) (registration, error) {
+	err := s.a.admit(ctx, sub)
+	return registration{job: sub.job, stored: sub.stored(), warnings: sub.warnings}, err
 }
 
 // registration is a job to be written.
@@ -60,6 +60,8 @@ type registration struct {
 	revertedTo uint64
 	// restore is set if an instance starts with disks from the recycle bin.
 	restore *berthv1.DiskRestore
+	// warnings are those of admission.
+	warnings []string
 }
 
 // register writes a new job version, or only an evaluation if the spec is unchanged. choose is
@@ -95,10 +97,11 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
 			return &berthv1.RegisterJobResponse{
 				EvaluationId: eval.GetId(), Version: stored.GetVersion(), SpecRevision: stored.GetSpecRevision(), Unchanged: true,
+				Warnings: r.warnings,
 			}, err
 		}
 		view := s.a.store.View()
-		warnings := slices.Concat(lineage.Warnings(view, job), metal.Warnings(view, job), trafficWarnings(view, job))
+		warnings := slices.Concat(r.warnings, lineage.Warnings(view, job), metal.Warnings(view, job), trafficWarnings(view, job))
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
 		if err == nil {
 			resp.Warnings = append(resp.Warnings, warnings...)

@@ -46,11 +46,6 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 	return resource.LimitPreemption(l, job), err
 }
 
-// limitDefaultPriority lowers a default priority that the namespace's limits would refuse.
-func limitDefaultPriority(ctx context.Context, view *state.View, job, sent *berthv1.Job) *berthv1.Job {
-	return resource.LimitDefaultPriority(limitsOf(ctx, view, job.GetNamespace()), job, sent)
-}
-
 // shareWarnings announces the default quota that limitShare would set. A dry run does not know it.
 func shareWarnings(ctx context.Context, view *state.View, namespace string) []string {
 	first := share.First(view, namespace, limitsOf(ctx, view, namespace))
