@@ -26,6 +26,7 @@ import (
 	"github.com/berthd/berth/agent/internal/condition"
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
+	"github.com/berthd/berth/agent/internal/imagepeer"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/agent/internal/storage/manager"
@@ -58,6 +59,7 @@ type Agent struct {
 	pools     *manager.Manager
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
+	peers     *imagepeer.Node      // nil unless Config.ImagePeers is set
 	rebooted  bool
 
 	node       atomic.Pointer[berthv1.Node]
@@ -196,6 +198,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 
 	stopNames := a.serveNames(ctx)
 	var wg sync.WaitGroup
+	a.runPeers(runCtx, &wg)
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	wg.Go(func() { a.watchNetwork(runCtx) })
 	wg.Go(func() { a.chassis.Run(runCtx) })
@@ -238,7 +241,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs, Disk: a.cfg.Disk,
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
-		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(), Egress: a.cfg.Egress,
+		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(), Egress: a.cfg.Egress, Peers: a.blobFetcher,
 		FetchDisk: a.fetchDisk, FetchRetainedDisk: a.fetchRetainedDisk, ReportDisks: a.reportDisks, Drainer: a.drainer,
 		TakeOver: func(ctx context.Context, alloc string) (runner.Talk, error) {
 			a.mu.Lock()
@@ -260,7 +263,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		return err
 	}
 	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithBalancers(a.balancers)
-	streams.WithHostActions(a.hostActions())
+	streams.WithPrefetcher(m).WithHostActions(a.hostActions())
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}

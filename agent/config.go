@@ -100,6 +100,8 @@ type Config struct {
 	Metal *Metal
 	// Repair lists the commands that restart components and reboot the host.
 	Repair Repair
+	// ImagePeers configures the exchange of images with other agents.
+	ImagePeers ImagePeers
 	// Dialer replaces the network in tests.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }

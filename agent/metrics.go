@@ -46,6 +46,9 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry.MustRegister(controller.Collectors()...)
 	registry.MustRegister(ovn.Restarts)
 	registry.MustRegister(a.pools, a.balancers)
+	if a.peers != nil {
+		registry.MustRegister(a.peers.Collectors()...)
+	}
 	if a.cfg.Devices != nil {
 		registry.MustRegister(a.devices.Manager)
 	}

@@ -19,7 +19,7 @@ import (
 func (a *app) imageCommands() *cobra.Command {
 	return a.Group("image", "Manage VM images stored in the cluster",
 		"A job references an image by name (image = \"debian-12\"), and nodes download it from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
-		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete())
+		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch())
 }
 
 func (a *app) imageImport() *cobra.Command {

@@ -138,6 +138,8 @@ type Task struct {
 	ImageDigest string
 	// Variables is nil for a driver that runs as a plugin.
 	Variables VariableReader `json:"-"`
+	// Peers is nil unless the node shares images, and for a driver that runs as a plugin.
+	Peers BlobFetcher `json:"-"`
 }
 
 // Dirs are absolute paths on the host.

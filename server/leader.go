@@ -70,6 +70,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
+		"prefetch":            untilCancelled(s.api.RunPrefetches),
 		"vm-backups":          untilCancelled(s.api.RunBackups),
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {

@@ -45,6 +45,8 @@ type Server struct {
 
 	clearConditions func(types []string) (cleared []string, err error)
 
+	prefetcher Prefetcher
+
 	networks   Networks
 	capturesMu sync.Mutex
 	captures   map[string]int // running captures by allocation ID
@@ -143,6 +145,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.capturePackets(ctx, o.CapturePackets, out)
 	case *berthv1.StreamOrder_HostAction:
 		return s.actOnHost(ctx, o.HostAction, out)
+	case *berthv1.StreamOrder_Prefetch:
+		return s.prefetch(ctx, o.Prefetch, out)
 	case *berthv1.StreamOrder_Drain:
 		return s.drain(ctx, o.Drain)
 	case *berthv1.StreamOrder_Attach:

@@ -40,6 +40,7 @@ type spec struct {
 	setup     hook.Result
 	attached  attachment
 	variables drivers.VariableReader
+	peers     drivers.BlobFetcher
 }
 
 // grant returns the task's full grant, which defines its limits even on standby.
@@ -104,6 +105,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		OwnedFiles:  s.setup.OwnedFiles,
 		Volumes:     s.setup.Volumes,
 		Variables:   s.variables,
+		Peers:       s.peers,
 	}
 	s.unpinSimulated(t)
 	t.Dirs.Place = storage.Place(t.Namespace, t.Job, t.Group, s.alloc.GetIndex(), t.Name)

@@ -60,6 +60,8 @@ type Config struct {
 	Hooks []hook.Hook
 	// Egress is the access policy for artifact URLs.
 	Egress *egress.Policy
+	// Peers returns a task's access to the images of other nodes, or nil. It may be nil.
+	Peers func(namespace string, task *berthv1.Task) drivers.BlobFetcher
 	// Rebooted is set if the host has rebooted since the agent last ran.
 	Rebooted bool
 	// MaxDead is how many terminated allocations keep their directories, by default 50.

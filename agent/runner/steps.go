@@ -43,6 +43,7 @@ func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s := t.alloc.spec(t.name)
 	s.dirs = t.m.cfg.Layout.dirs(t.key)
 	s.variables = variables{t.m.cfg.Catalog, s.alloc.GetNamespace()}
+	s.peers = t.m.peersOf(s.alloc.GetNamespace(), s.task)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.setCPUs(t.sharedCPUs, t.rec.Phase != store.Running || t.standby.warming)

@@ -77,6 +77,7 @@ type Agent struct {
 	Repair    Repair            `cfg:"repair" doc:"Commands that restart components and reboot the host; see [remediation.md](../operate/remediation.md)."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 
+	ImagePeers ImagePeers `cfg:"image_peers" doc:"Exchange of images with other agents; see [image-distribution.md](../operate/image-distribution.md)."`
 	Conditions Conditions `cfg:"conditions" doc:"Detection of faults of the host; see [conditions.md](../operate/conditions.md)."`
 
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`

@@ -7,6 +7,7 @@ type Container struct {
 	Socket            string            `cfg:"socket" check:"path" doc:"Socket of containerd. Default /run/containerd/containerd.sock."`
 	Private           bool              `cfg:"private" doc:"Run a private containerd below data_dir instead of connecting to socket. Default: false, except with -dev when no containerd is running."`
 	Snapshotter       string            `cfg:"snapshotter" check:"name" doc:"containerd snapshotter. Default overlayfs."`
+	LazySnapshotter   string            `cfg:"lazy_snapshotter" check:"name" doc:"Remote snapshotter of containerd, such as stargz, that loads layers on demand. Images that it cannot mount are pulled normally. Default: none."`
 	Runtimes          map[string]string `cfg:"runtimes" doc:"Runtimes in addition to runc, runsc and kata, each a containerd runtime type or the path of a runc-compatible binary: { crun = \"/usr/bin/crun\" }."`
 	AllowPrivileged   bool              `cfg:"allow_privileged" doc:"Allow privileged containers, any capability, any seccomp setting and the host's PID and IPC namespaces."`
 	AllowCapabilities []string          `cfg:"allow_capabilities" doc:"Linux capabilities that jobs may request with cap_add, in addition to the default set."`

@@ -78,6 +78,8 @@ var _ interface {
 	drivers.StatsReader
 	drivers.Updater
 	drivers.Prefetcher
+	drivers.ImagePuller
+	drivers.BlobStore
 } = (*Driver)(nil)
 
 // New validates the configuration and returns a driver. It starts nothing.
@@ -152,7 +154,7 @@ func (d *Driver) Prefetch(ctx context.Context, t *drivers.Task, progress func(st
 		return err
 	}
 	c := b.Config
-	img, err := d.images.EnsurePinned(ctx, c.GetImage(), pin(t, c), c.GetPullPolicy(), login(t, c.GetAuthVariable()), progress)
+	img, err := d.ensureImage(ctx, t, c, c.GetPullPolicy(), progress)
 	if err != nil {
 		return err
 	}

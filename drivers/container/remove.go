@@ -72,6 +72,9 @@ func (d *Driver) deleteContainer(ctx context.Context, id string) error {
 	if err := snapshotter.Remove(ctx, id); err != nil && !isNotFound(err) && !errdefs.IsInvalidArgument(err) { // unknown snapshotter
 		return err
 	}
+	if lazy := d.cfg.Images.LazySnapshotter; lazy != "" && container.Snapshotter == "" {
+		_ = client.SnapshotService(lazy).Remove(ctx, id) // left by a failed start, if it exists
+	}
 	if err := client.ContainerService().Delete(ctx, id); isNotFound(err) {
 		return nil
 	} else if err != nil {

@@ -97,7 +97,7 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 	if policy == image.Always {
 		policy = image.Missing // Prepare has just pulled
 	}
-	if l.image, err = d.images.EnsurePinned(ctx, b.Config.GetImage(), pin(t, b.Config), policy, login(t, b.Config.GetAuthVariable()), nil); err != nil {
+	if l.image, err = d.ensureImage(ctx, t, b.Config, policy, nil); err != nil {
 		return nil, err
 	}
 	if err := b.SetProcess(l.image.Config); err != nil {
@@ -115,7 +115,7 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 		return nil, problem.New(problem.Invalid, "config.image", "STOPSIGNAL of image %s: %w", b.Config.GetImage(), err)
 	}
 	l.container = containers.Container{
-		ID: l.task.id, Image: l.image.Name, Snapshotter: d.images.Snapshotter(), SnapshotKey: l.task.id,
+		ID: l.task.id, Image: l.image.Name, Snapshotter: l.image.Snapshotter, SnapshotKey: l.task.id,
 		Labels: map[string]string{
 			"berth/namespace": t.Namespace, "berth/job": t.Job, "berth/alloc": t.AllocID, "berth/task": t.Name, image.DigestLabel: l.image.Digest,
 		},

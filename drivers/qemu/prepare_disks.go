@@ -102,9 +102,9 @@ func (p *preparer) createDisk(ctx context.Context, d *berthv1.QemuDisk, i int, d
 
 // ensureImageOf fetches the image of the i-th disk.
 func (p *preparer) ensureImageOf(ctx context.Context, d *berthv1.QemuDisk, i int) (*image.Base, func(), error) {
-	field, format := fmt.Sprintf("disk[%d].image", i), cmp.Or(d.GetImageFormat(), "auto")
+	field := fmt.Sprintf("disk[%d].image", i)
 	if d.GetName() == "root" {
-		field, format = "image", cmp.Or(d.GetImageFormat(), p.c.GetImageFormat(), "auto")
+		field = "image"
 	}
-	return p.ensure(ctx, field, image.Source{Ref: d.GetImage(), Checksum: d.GetChecksum(), Signature: d.GetSignature(), Format: format})
+	return p.ensure(ctx, field, diskSource(p.c, d))
 }

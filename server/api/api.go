@@ -139,6 +139,7 @@ type API struct {
 	usage       usage.Cache
 	health      healthCache
 	volumeLocks volumeLocks
+	prefetches  *prometheus.CounterVec
 	peers       *peers.Pool
 	pipe        *bufconn.Listener // connects the HTTP gateway to the gRPC services
 	inner       *grpc.Server      // serves pipe
@@ -186,6 +187,7 @@ func New(c Config) (*API, error) {
 	if a.metrics, err = newMetrics(c.Metrics, a); err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
+	a.prefetches = newPrefetchCounter(c.Metrics)
 	a.inner = grpc.NewServer(a.ServerOptions()...)
 	a.Register(a.inner)
 	a.gatewayConn, err = grpc.NewClient("passthrough:///self",

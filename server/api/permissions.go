@@ -107,6 +107,12 @@ var permissions = map[string]rule{
 	"ImageService/ImportImage": inCluster(acl.ImageWrite),
 	"ImageService/DeleteImage": inCluster(acl.ImageWrite),
 
+	"ImageService/PrefetchImage":  prefetching(),
+	"AgentService/FindPeers":      peerOnly(identity.Node),
+	"AgentService/AnnounceBlobs":  peerOnly(identity.Node),
+	"InternalService/JoinSwarm":   peerOnly(identity.Server),
+	"InternalService/RecordBlobs": peerOnly(identity.Server),
+
 	"NamespaceService/ListNamespaces":    authenticated(),
 	"NamespaceService/GetNamespace":      onNamespace(acl.Read),
 	"NamespaceService/GetNamespaceUsage": onNamespace(acl.Read),

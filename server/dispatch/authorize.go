@@ -70,9 +70,19 @@ func (s *session) ownUpdates(encoded []byte) ([]byte, error) {
 	return proto.Marshal(report)
 }
 
-// tasksOn iterates over the namespaces and distinct tasks of a node's allocations that have not exited.
-func tasksOn(view *state.View, nodeID string) iter.Seq2[string, *berthv1.Task] {
+// tasksOn iterates over the namespaces and distinct tasks of a node's allocations that have not exited,
+// and over the tasks whose images it is prefetching.
+func (d *Dispatcher) tasksOn(view *state.View, nodeID string) iter.Seq2[string, *berthv1.Task] {
 	return func(yield func(string, *berthv1.Task) bool) {
+		for _, order := range d.prefetches.on(nodeID) {
+			for _, group := range order.GetJob().GetGroups() {
+				for _, task := range group.GetTasks() {
+					if !yield(order.GetNamespace(), task) {
+						return
+					}
+				}
+			}
+		}
 		seen := map[*berthv1.Group]bool{}
 		for row := range view.AllocRowsByNode(nodeID) {
 			group := view.JobVersion(row.Namespace(), row.Job(), row.JobVersion()).GroupNamed(row.Group())
@@ -104,7 +114,7 @@ func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool
 			return nil
 		}
 	}
-	for _, task := range tasksOn(view, id) {
+	for _, task := range d.tasksOn(view, id) {
 		if byDigest && task.HasPersistentDisks() {
 			return nil
 		}

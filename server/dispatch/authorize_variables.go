@@ -29,7 +29,7 @@ func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*
 		return topics
 	}
 	needed := map[variableKey]bool{}
-	for namespace, task := range tasksOn(view, s.nodeID) {
+	for namespace, task := range s.server.tasksOn(view, s.nodeID) {
 		for _, name := range varuse.Of(task) {
 			needed[variableKey{namespace, name}] = true
 		}

@@ -25,6 +25,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/swarm"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
@@ -143,6 +144,8 @@ type Dispatcher struct {
 	balancing atomic.Bool
 	// drainSlots maps the ID of a replica's node to a semaphore of size maxDrainOrders.
 	drainSlots sync.Map
+	prefetches prefetches
+	swarms     swarm.Tracker // used on the leader
 
 	mu       sync.Mutex
 	sessions map[string]*session // by node id

@@ -38,11 +38,17 @@ type agentStream struct {
 	grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]
 	closed chan struct{}
 	once   sync.Once
+	// onClose, if set, is called once by Close.
+	onClose func()
 }
 
 // Close closes the stream to the agent.
 func (s *agentStream) Close() error {
-	s.once.Do(func() { close(s.closed) })
+	s.once.Do(func() {
+		if close(s.closed); s.onClose != nil {
+			s.onClose()
+		}
+	})
 	return nil
 }
 
@@ -55,7 +61,13 @@ func (d *Dispatcher) Open(ctx context.Context, nodeID string, order *berthv1.Str
 	return d.openRemote(ctx, nodeID, order)
 }
 
-func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.StreamOrder) (Stream, error) {
+func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.StreamOrder) (_ Stream, err error) {
+	endPrefetch := d.prefetches.add(s.nodeID, order.GetPrefetch())
+	defer func() {
+		if err != nil {
+			endPrefetch()
+		}
+	}()
 	id, opened := uuid.NewString(), make(chan *agentStream, 1)
 	d.streams.mu.Lock()
 	d.streams.waiting[id] = opened
@@ -75,6 +87,7 @@ func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.S
 	defer timeout.Stop()
 	select {
 	case stream := <-opened:
+		stream.onClose = endPrefetch
 		return stream, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()

@@ -60,7 +60,7 @@ func (d *daemon) newAgent() error {
 		Reserved: d.reserved(), ServerPorts: []uint32{uint32(cfg.Ports.HTTP), uint32(cfg.Ports.GRPC), uint32(cfg.Ports.Raft), uint32(cfg.Ports.Gossip)},
 		Address: cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
-		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent),
+		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent), ImagePeers: imagePeers(cfg.Agent.ImagePeers),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
 		OVN: agent.OVN{

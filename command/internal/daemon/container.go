@@ -19,7 +19,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 		Socket: c.Socket, Runtimes: c.Runtimes, LogProgram: exec.ShimProgram, Log: d.log,
 		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths, Devices: c.AllowDevices},
 		Images: container.Images{
-			Snapshotter: c.Snapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
+			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
 			Mirrors: c.Mirrors, PlainHTTP: c.PlainHTTP, StallTimeout: c.PullStallTimeout,
 			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold, Egress: egressPolicy(d.cfg),
 		},

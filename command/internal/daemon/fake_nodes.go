@@ -58,6 +58,7 @@ func fakeNodeConfig(shared *config.Config, i, n int) (*config.Config, error) {
 	cfg.Name = fmt.Sprintf("%s-%d", shared.Name, i+1)
 	cfg.DataDir = filepath.Join(shared.DataDir, fmt.Sprint("n", i+1))
 	cfg.Agent.Address = cmp.Or(shared.Agent.Address, fmt.Sprint("127.0.0.", i+1))
+	cfg.Agent.ImagePeers.Address = cmp.Or(shared.Agent.ImagePeers.Address, cfg.Agent.Address)
 	cfg.Agent.Meta = withRack(shared.Agent.Meta, i)
 	low, high := cmp.Or(shared.Agent.MinPort, defaultMinPort), cmp.Or(shared.Agent.MaxPort, defaultMaxPort)
 	ports := (high - low + 1) / n

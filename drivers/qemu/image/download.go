@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"hash"
+	"io"
 	"os"
 	"regexp"
 	"strings"
@@ -23,12 +24,16 @@ type download struct {
 	report      Progress
 	reportedAt  int64
 	total       int64 // expected size; 0 if unknown
+	// via, if set, receives the origin's data, and passes it on to store.
+	via io.Writer
+	// release tells the peers that the image is stored or discarded.
+	release func()
 
 	sha256, sha512 hash.Hash
 }
 
 func newDownload(f *os.File, limit int64, ensureSpace func(int64) error, report Progress) *download {
-	return &download{file: f, limit: limit, ensureSpace: ensureSpace, report: report, sha256: sha256.New(), sha512: sha512.New()}
+	return &download{file: f, limit: limit, ensureSpace: ensureSpace, report: report, release: func() {}, sha256: sha256.New(), sha512: sha512.New()}
 }
 
 // expect records the expected total size, and checks it against the limit and the free space.
@@ -43,6 +48,24 @@ func (d *download) expect(total int64) error {
 var hole [64 << 10]byte
 
 func (d *download) Write(p []byte) (int, error) {
+	if d.via != nil {
+		return d.via.Write(p)
+	}
+	return d.store(p)
+}
+
+// reset discards the data.
+func (d *download) reset() error {
+	d.size, d.reportedAt = 0, 0
+	d.sha256.Reset()
+	d.sha512.Reset()
+	return d.file.Truncate(0)
+}
+
+// progressBytes is the interval of progress reports, and of space checks if the size is unknown.
+const progressBytes = 64 << 20
+
+func (d *download) store(p []byte) (int, error) {
 	if d.size+int64(len(p)) > d.limit {
 		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", formatSize(d.limit))
 	}
@@ -59,11 +82,13 @@ func (d *download) Write(p []byte) (int, error) {
 		n += len(part)
 		d.size += int64(len(part))
 	}
-	if d.size-d.reportedAt >= 64<<20 {
+	if d.size-d.reportedAt >= progressBytes {
 		d.reportedAt = d.size
 		message := "fetched " + formatSize(d.size)
 		if d.total > 0 {
 			message += " of " + formatSize(d.total)
+		} else if err := d.ensureSpace(progressBytes); err != nil {
+			return len(p), err
 		}
 		d.report(message)
 	}

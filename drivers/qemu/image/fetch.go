@@ -29,6 +29,7 @@ func (s *Store) fetch(ctx context.Context, rs *resolvedSource, report Progress) 
 	if err != nil {
 		return nil, nil, err
 	}
+	defer d.release()
 	defer d.file.Close()
 	report("checking the image")
 	if err := s.checkSignature(ctx, rs, d, dir); err != nil {
@@ -65,7 +66,7 @@ func (s *Store) download(ctx context.Context, rs *resolvedSource, path string, r
 		return nil, fmt.Errorf("creating the download file: %w", err)
 	}
 	d := newDownload(f, s.cfg.MaxImageBytes, s.ensureSpace, report)
-	err = rs.origin.fetch(ctx, d)
+	err = rs.transfer(ctx, d)
 	if err == nil {
 		err = d.finish(rs.Checksum)
 	}
@@ -73,6 +74,7 @@ func (s *Store) download(ctx context.Context, rs *resolvedSource, path string, r
 		err = problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", d.digest(), rs.version)
 	}
 	if err != nil {
+		d.release()
 		return nil, errors.Join(noSpace(err), f.Close())
 	}
 	return d, nil

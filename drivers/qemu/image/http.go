@@ -53,6 +53,8 @@ type httpOrigin struct {
 	url    *url.URL
 	// validator is the ETag or Last-Modified value of the partial download, for If-Range.
 	validator string
+	// joined is set if peers have provided the first bytes. The digest then detects a changed file.
+	joined bool
 }
 
 func (o *httpOrigin) String() string { return o.url.Redacted() }
@@ -115,6 +117,7 @@ func (o *httpOrigin) version(ctx context.Context) (string, error) {
 }
 
 func (o *httpOrigin) fetch(ctx context.Context, d *download) error {
+	o.joined = d.size > 0
 	return retry(ctx, d, func() error { return o.attempt(ctx, d) })
 }
 
@@ -125,7 +128,9 @@ func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	header := http.Header{}
 	if d.size > 0 {
 		header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
-		header.Set("If-Range", o.validator)
+		if !o.joined || o.validator != "" {
+			header.Set("If-Range", o.validator)
+		}
 	}
 	resp, err := o.do(ctx, http.MethodGet, header)
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 
 	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
 )
 
@@ -66,6 +67,8 @@ type Source struct {
 	// Format is "auto", "qcow2", "raw", "vmdk", "vdi", "vhdx", "iso", "ova", or "file" for
 	// anything that is not a disk, such as a kernel.
 	Format string
+	// Peers shares the download with other nodes if its digest is known. It may be nil.
+	Peers drivers.BlobFetcher
 }
 
 // Base is a read-only image in the store.

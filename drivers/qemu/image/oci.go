@@ -77,6 +77,9 @@ func (o *ociOrigin) fetch(ctx context.Context, d *download) error {
 		return registryProblem(ctx, err)
 	}
 	defer body.Close()
+	if _, err := io.CopyN(io.Discard, body, d.size); err != nil { // peers have provided these bytes
+		return fmt.Errorf("fetching a layer: %w", err)
+	}
 	if _, err := io.Copy(d, body); err != nil {
 		return fmt.Errorf("fetching a layer: %w", err)
 	}

@@ -27,9 +27,9 @@ var errUnusable = errors.New("cannot run on this node")
 type Image struct {
 	// Name is the image's name in containerd.
 	Name string
-	// Snapshot is the key of the committed snapshot that holds the root filesystem.
-	Snapshot string
-	Config   ocispec.ImageConfig
+	// Snapshot is the key of the committed snapshot in Snapshotter that holds the root filesystem.
+	Snapshotter, Snapshot string
+	Config                ocispec.ImageConfig
 	// Digest identifies the image's manifest or index.
 	Digest string
 	// Check is the image's HEALTHCHECK, or nil.
@@ -67,7 +67,7 @@ func (s *Store) describe(ctx context.Context, store content.Provider, record ima
 			return nil, err
 		}
 	}
-	img := Image{Name: record.Name, Snapshot: identity.ChainID(config.RootFS.DiffIDs).String(), Config: config.Config}
+	img := Image{Name: record.Name, Snapshotter: s.cfg.Snapshotter, Snapshot: identity.ChainID(config.RootFS.DiffIDs).String(), Config: config.Config}
 	img.Digest, img.Check = record.Target.Digest.String(), readHealthCheck(ctx, store, manifest.Config)
 	s.imageCache.Store(record.Target.Digest, img)
 	return &img, nil

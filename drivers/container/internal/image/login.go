@@ -20,10 +20,13 @@ func (src source) hasLoginFor(host string) bool {
 	return src.login != Login{} && host == registryHost
 }
 
-// flightKey keeps tasks with different credentials from sharing a pull and its failure.
-func (src source) flightKey() string {
-	if src.login == (Login{}) {
+// isPrivate reports whether the image is pulled with a namespace's own access.
+func (src source) isPrivate() bool { return src.login != Login{} }
+
+// flightKey keeps tasks with different access from sharing a pull and its failure.
+func (src source) flightKey(r Requester) string {
+	if !src.isPrivate() {
 		return src.name
 	}
-	return src.name + "\x00" + src.login.Username + "\x00" + src.login.Password
+	return strings.Join([]string{src.name, r.Namespace, src.login.Username, src.login.Password}, "\x00")
 }

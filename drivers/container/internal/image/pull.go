@@ -59,7 +59,6 @@ func (s *Store) download(ctx context.Context, store content.Store, src source, r
 	if err != nil {
 		return target, err
 	}
-	fetch := remotes.FetchHandler(store, fetcher)
 	var layers []ocispec.Descriptor
 	deferLayers := images.HandlerFunc(func(_ context.Context, desc ocispec.Descriptor) ([]ocispec.Descriptor, error) {
 		if images.IsIndexType(desc.MediaType) || images.IsManifestType(desc.MediaType) || images.IsConfigType(desc.MediaType) {
@@ -68,13 +67,20 @@ func (s *Store) download(ctx context.Context, store content.Store, src source, r
 		layers = append(layers, desc)
 		return nil, images.ErrSkipDesc
 	})
-	if err := images.Walk(ctx, images.Handlers(deferLayers, fetch, children(store)), target); err != nil {
+	if err := images.Walk(ctx, images.Handlers(deferLayers, fetchMetadata(store, fetcher, src.isPrivate()), children(store)), target); err != nil {
 		return target, err
 	}
 	if _, err := s.describe(ctx, store, images.Image{Target: target}); err != nil {
 		return target, err
 	}
-	done := make(chan error)
+	if s.wantsLazy(ctx, src) {
+		if err = s.mountLazily(ctx, src, target); err == nil {
+			report("the layers of " + name + " are loaded on demand")
+			return target, nil
+		}
+		report(fmt.Sprintf("cannot load %s lazily; downloading it: %v", name, err))
+	}
+	fetch, done := fetchLayers(store, fetcher), make(chan error)
 	go func() { done <- images.Dispatch(ctx, fetch, semaphore.NewWeighted(parallelLayers), layers...) }()
 	for {
 		select {

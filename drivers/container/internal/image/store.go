@@ -34,6 +34,8 @@ const (
 type Config struct {
 	// Snapshotter is the containerd snapshotter. Default: overlayfs.
 	Snapshotter string
+	// LazySnapshotter is a remote snapshotter that is tried before layers are downloaded. It may be empty.
+	LazySnapshotter string
 	// ArchiveDirs are the directories from which archives may be imported.
 	ArchiveDirs []string
 	// DockerConfig is the directory of Docker's config.json. Default: $DOCKER_CONFIG or ~/.docker.
@@ -125,7 +127,7 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 			return nil, err
 		}
 	}
-	return s.flights.do(ctx, src.flightKey(), progress, func(ctx context.Context, report func(string)) (*Image, error) {
+	return s.flights.do(ctx, src.flightKey(requester(ctx)), progress, func(ctx context.Context, report func(string)) (*Image, error) {
 		img, err := s.install(ctx, client, src, report)
 		if err = toProblem(ctx, src, err); problem.Is(err, problem.Exhausted) {
 			_, _ = s.collect(ctx, time.Now(), true) // frees space for the next attempt
@@ -140,13 +142,19 @@ func (s *Store) loadCached(ctx context.Context, client *containerd.Client, name 
 	if err != nil {
 		return nil, err
 	}
+	if err := checkVisible(ctx, client.ContentStore(), record); err != nil {
+		return nil, err
+	}
 	touch(ctx, client, record, time.Now())
 	img, err := s.describe(ctx, client.ContentStore(), record)
 	if err != nil {
 		return nil, err
 	}
 	if _, err = client.SnapshotService(s.cfg.Snapshotter).Stat(ctx, img.Snapshot); errdefs.IsNotFound(err) {
-		err = s.unpack(ctx, client, record)
+		if s.useLazySnapshot(ctx, client, img) {
+			return img, nil
+		}
+		err = s.unpack(ctx, client, record) // NotFound if the layers were never downloaded
 	}
 	return img, err
 }
@@ -187,9 +195,11 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 	if err != nil {
 		return nil, err
 	}
-	report(fmt.Sprintf("unpacking %s", src))
-	if err := s.unpack(ctx, client, record); err != nil {
-		return nil, err
+	if !s.useLazySnapshot(ctx, client, img) {
+		report(fmt.Sprintf("unpacking %s", src))
+		if err := s.unpack(ctx, client, record); err != nil {
+			return nil, err
+		}
 	}
 	if err := register(ctx, client, record); err != nil {
 		return nil, err

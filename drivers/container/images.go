@@ -1,0 +1,31 @@
+package container
+
+import (
+	"context"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/config"
+	"github.com/berthd/berth/drivers/container/internal/image"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// ensureImage returns a task's image.
+func (d *Driver) ensureImage(ctx context.Context, t *drivers.Task, c *berthv1.ContainerConfig, policy string, progress func(string)) (*image.Image, error) {
+	ctx = image.WithRequester(ctx, image.Requester{Namespace: t.Namespace, Image: c.GetImage(), Peers: t.Peers, Eager: t.ID == ""})
+	return d.images.EnsurePinned(ctx, c.GetImage(), pin(t, c), policy, login(t, c.GetAuthVariable()), progress)
+}
+
+// PullImages implements drivers.ImagePuller. It downloads all layers, even if tasks load them lazily.
+func (d *Driver) PullImages(ctx context.Context, t *drivers.Task, progress func(string)) error {
+	c := &berthv1.ContainerConfig{}
+	if err := config.Decode(t.Config, c); err != nil {
+		return err
+	}
+	_, err := d.ensureImage(ctx, t, c, c.GetPullPolicy(), progress)
+	return err
+}
+
+// OpenBlob implements drivers.BlobStore.
+func (d *Driver) OpenBlob(ctx context.Context, digest string) (drivers.BlobReader, error) {
+	return d.images.OpenBlob(ctx, digest)
+}
