@@ -98,6 +98,7 @@ linters:
         server:
           list-mode: lax
           files: ["**/server/**", "!$test"]
+          allow: [github.com/berthd/berth/drivers/egress] # the addresses that a job can make Berth dial
           deny:
             - {pkg: github.com/berthd/berth/agent, desc: "servers and agents share only the protos"}
             - {pkg: github.com/berthd/berth/drivers, desc: "servers run nothing; what a driver can do is in Node.drivers"}

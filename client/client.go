@@ -77,6 +77,7 @@ type Client struct {
 	Incidents    berthv1.IncidentServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
+	Registry     berthv1.RegistryServiceClient
 	Backups      berthv1.BackupServiceClient
 	Reservations berthv1.ReservationServiceClient
 	Resources    berthv1.ResourceServiceClient
@@ -138,6 +139,7 @@ func New(cfg Config) (*Client, error) {
 		Incidents:    berthv1.NewIncidentServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
+		Registry:     berthv1.NewRegistryServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),
 		Reservations: berthv1.NewReservationServiceClient(conn),
 		Usage:        berthv1.NewUsageServiceClient(conn),

@@ -45,7 +45,7 @@ var examples = map[string][]string{
 	"volume move":    {"berth volume move -pool fast pgdata", "berth volume move -node n2 scratch"},
 	"volume update":  {"berth volume update -backup-schedule '0 2 * * *' -backup-keep 14 pgdata"},
 	"image prefetch": {"berth image prefetch nginx:1.27 -pool web", "berth image prefetch -job shop -filter 'meta.rack == \"r1\"'"},
-	"image import":   {"berth image import debian-12 debian-12-generic-amd64.qcow2"},
+	"image import":   {"berth image import debian-12 debian-12-generic-amd64.qcow2", "berth image import shop:7 shop.tar", "berth image import nginx:1.27 docker://nginx:1.27"},
 
 	"network enable":  {"berth network enable", "berth network enable -underlay-mtu 9000"},
 	"network status":  {"berth network status shop"},

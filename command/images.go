@@ -17,23 +17,29 @@ import (
 )
 
 func (a *app) imageCommands() *cobra.Command {
-	return a.Group("image", "Manage VM images stored in the cluster",
-		"A job references an image by name (image = \"debian-12\"), and nodes download it from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
+	return a.Group("image", "Manage VM and container images stored in the cluster",
+		"A job references a VM image by name (image = \"debian-12\"), and a container image as \"images.berth/NAMESPACE/NAME:TAG\". Nodes download both from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
 		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch())
 }
 
 func (a *app) imageImport() *cobra.Command {
 	var o cli.Output
 	var checksum string
+	var plainHTTP bool
 	image := &berthv1.Image{}
 	cmd := a.Leaf("import NAME FILE", "Import an image",
-		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. If FILE is -, it is read from standard input. "+
+		"For a container image, NAME is REPOSITORY:TAG in the current namespace. FILE is an OCI or Docker archive, or docker://REGISTRY/NAME:TAG, which this command downloads with your Docker credentials. "+
+			"Signatures and attestations are copied too.\n\n"+
+			"For a VM, FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. If FILE is -, it is read from standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
 			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted.", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
+		}
+		if i := (containerImport{name: args[0], source: args[1], arch: image.GetArch(), checksum: checksum, plainHTTP: plainHTTP}); i.applies(image.GetFormat()) {
+			return a.importContainerImage(cmd, c, &o, i)
 		}
 		src, size, err := a.openImage(args[1])
 		if err != nil {
@@ -54,8 +60,9 @@ func (a *app) imageImport() *cobra.Command {
 			return nil
 		})
 	}
-	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX")
-	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default: detected from the partitions, else amd64)")
+	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX, or of a container image's manifest")
+	cmd.Flags().BoolVar(&plainHTTP, "plain-http", false, "allow a registry without TLS")
+	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default: detected from the partitions, else amd64; all of a container image)")
 	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default: detected from the image)")
 	cmd.Flags().StringVar(&image.Format, "format", "auto", "expected `format`; use file for a kernel or initrd")
 	cmd.Flags().StringVar(&image.Description, "description", "", "`text` that describes the image")
@@ -119,10 +126,14 @@ func describeImage(i *berthv1.Image) []string {
 func (a *app) imageList() *cobra.Command {
 	var o cli.Output
 	var prefix string
-	cmd := a.Leaf("list", "List images", "", func(ctx context.Context, _ []string) error {
+	var containers, all bool
+	cmd := a.Leaf("list", "List images", "Lists the VM images and the container images of the namespace. -json and -t show the VM images, or with -containers the container images.", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
+		}
+		if containers || all {
+			return a.showContainerImages(ctx, c, &o, prefix, all)
 		}
 		list, err := cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
 			r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{PageToken: token, Prefix: prefix})
@@ -141,9 +152,11 @@ func (a *app) imageList() *cobra.Command {
 				}
 				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()))
 			}
-			return a.Table(t)
+			return a.appendContainerImages(ctx, c, t, len(list) > 0, prefix)
 		})
 	})
+	cmd.Flags().BoolVar(&containers, "containers", false, "list only container images")
+	cmd.Flags().BoolVar(&all, "manifests", false, "like -containers, and include signatures, attestations and the manifests of each platform")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.Register(cmd)
 	return cmd
@@ -156,15 +169,18 @@ func shortDigest(digest string) string {
 
 func (a *app) imageInspect() *cobra.Command {
 	var o cli.Output
-	cmd := a.Leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...".`,
+	cmd := a.Leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...". A container image is "shop:7" or "images.berth/NAMESPACE/shop@sha256:...".`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
+			if isContainerName(args[0]) {
+				return a.inspectContainerImage(ctx, c, &o, args[0])
+			}
 			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0]})
 			if err != nil {
-				return err
+				return suggestContainer(ctx, c, args[0], err)
 			}
 			return a.Show(&o, i, func() error {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
@@ -184,15 +200,20 @@ func (a *app) imageInspect() *cobra.Command {
 
 func (a *app) imageDelete() *cobra.Command {
 	var force bool
-	cmd := a.Leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.`,
+	cmd := a.Leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.
+
+For a container image, "shop:7" deletes the tag, and the image if it has no other tag. "images.berth/NAMESPACE/shop@sha256:..." deletes one image with its tags, and "images.berth/NAMESPACE/shop" all of them. An image that a version in a job's history needs cannot be deleted.`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
+			if isContainerName(args[0]) {
+				return a.deleteContainerImage(ctx, c, args[0], force)
+			}
 			r, err := c.Images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: args[0], Force: force})
 			if err != nil {
-				return err
+				return suggestContainer(ctx, c, args[0], err)
 			}
 			name, _, _ := strings.Cut(args[0], "@")
 			for _, digest := range r.GetDigests() {
@@ -200,6 +221,6 @@ func (a *app) imageDelete() *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Flags().BoolVar(&force, "force", false, "delete the image even if jobs reference it; their new instances will fail to start")
+	cmd.Flags().BoolVar(&force, "force", false, "delete a VM image even if jobs reference it; their new instances will fail to start")
 	return cmd
 }

@@ -63,6 +63,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"ovn":                 untilCancelled(s.ovn.Lead),
 		"northbound":          untilCancelled(l.runNorthbound),
 		"load-balancers":      untilCancelled(l.runBalancers),
+		"image-retention":     untilCancelled(s.api.RunImageRetention),
 		"machines":            untilCancelled(s.api.RunMachines),
 		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,

@@ -111,7 +111,9 @@ func (s *Server) openImages() error {
 		return err
 	}
 	s.images = images.NewKeeper(images.Config{Files: files, State: s.store, Others: s.cluster.otherConns, Log: s.log.With("part", "images")})
-	return nil
+	return s.metrics.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "berth_image_files_missing", Help: "Files of the image store that this server lacks and could not fetch from another.",
+	}, func() float64 { return float64(s.images.Missing()) }))
 }
 
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
@@ -120,7 +122,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
 	}
 	if s.images != nil {
-		c.Images, c.LocalImages = s.images, s.images.Files()
+		c.Images, c.LocalImages, c.CopyImage = s.images, s.images.Files(), s.images.Copy
 	}
 	return dispatch.New(c)
 }
@@ -136,7 +138,7 @@ func (s *Server) newAPI() (err error) {
 		Keyring: s.keyring, ExportKeys: s.exportKeys, Telemetry: s.telemetry,
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
-		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
+		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 		OnDemandOVN: s.onDemandOVN(),
 	})
 	if err != nil {

@@ -40,6 +40,9 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 	if err != nil {
 		return nil, runtime{}, err
 	}
+	if err := image.CheckNamespace(b.Config.GetImage(), t.Namespace); err != nil {
+		return nil, runtime{}, err
+	}
 	r, err := d.runtime(b.Config.GetRuntime())
 	if err == nil && r.sandboxed() && t.Network.Namespace == "" {
 		// Such a runtime takes over the interfaces of the namespace that it starts in.

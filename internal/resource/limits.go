@@ -37,6 +37,7 @@ var DefaultLimits = &Kind[*berthv1.Limits]{
 		MaxPriority: new(uint32(50)), Preempt: new(false), StaticPorts: []string{"1024-65535"}, MaxMemoryPercent: new(uint32(200)),
 		MaxSharePercent: new(uint32(50)), WholeNode: new(false), MaxPorts: new(uint32(16)), UnsizedVolumes: new(false),
 		MinOomScoreAdj: new(int32(0)), MaxCount: map[string]string{"job": "10000", "volume": "16", "*": "1000"},
+		MaxImageStorageMib: new(uint64(20 << 10)),
 	},
 	Validate: validateLimits, Columns: limitsColumns,
 }
@@ -101,9 +102,9 @@ func validateLimits(l *berthv1.Limits) error {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(l.GetMaxCount())) {
-		if d := Lookup(kind); (d == nil || d.About().Scope != Namespaced) && !slices.Contains([]string{"job", "variable", "volume", "*"}, kind) {
+		if d := Lookup(kind); (d == nil || d.About().Scope != Namespaced) && !slices.Contains([]string{"job", "variable", "volume", "image", "*"}, kind) {
 			return problem.New(problem.Invalid, "max_count", "%.80q is not a kind of object in a namespace", kind).
-				WithRemedy(`use "job", "variable", "volume", "*" or a kind of resource`)
+				WithRemedy(`use "job", "variable", "volume", "image", "*" or a kind of resource`)
 		}
 		if _, err := strconv.ParseUint(l.GetMaxCount()[kind], 10, 31); err != nil {
 			return problem.New(problem.Invalid, "max_count", "the limit %.80q for %q is not a whole number", l.GetMaxCount()[kind], kind)

@@ -34,6 +34,7 @@ import (
 	"github.com/berthd/berth/server/internal/autoscale"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/internal/repair"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
@@ -92,6 +93,8 @@ type Config struct {
 
 	// Images stores image contents. If it is nil, images are not supported.
 	Images *images.Store
+	// ImageKeeper copies the files of Images between servers. If it is nil, container images are not supported.
+	ImageKeeper *images.Keeper
 
 	// Metrics is served at /v1/metrics. The API registers its own metrics in it.
 	Metrics *prometheus.Registry
@@ -118,6 +121,7 @@ type API struct {
 	version    *berthv1.Version
 	broker     func() *external.Desk
 	images     *images.Store
+	containers *registry.Registry
 	keyring    *keyring.Keyring
 	metal      *metal.Controller
 	volumes    *volumes.Manager
@@ -177,6 +181,7 @@ func New(c Config) (*API, error) {
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	a.initAutoscaler(c.Telemetry)
 	a.initRepairs()
+	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Propose: a.propose}
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -241,6 +246,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})
 	berthv1.RegisterImageServiceServer(r, imageService{a: a})
+	berthv1.RegisterRegistryServiceServer(r, registryService{a: a})
 	berthv1.RegisterBackupServiceServer(r, backupService{a: a})
 	berthv1.RegisterOperatorServiceServer(r, operatorService{a: a})
 	berthv1.RegisterSchedulerServiceServer(r, schedulerService{a: a})
@@ -273,6 +279,7 @@ func (a *API) Close() {
 	_ = a.gatewayConn.Close() // closing an in-memory connection cannot lose data
 	a.peers.Close()
 	a.inner.Stop()
+	a.containers.Close()
 }
 
 // start runs a goroutine that belongs to a call. It returns false if the API is closed.

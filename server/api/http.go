@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/berthd/berth/server/api/internal/distribution"
 	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
@@ -41,6 +42,7 @@ func (a *API) newGateway() (*gateway.Gateway, error) {
 		Logger:  a.logger,
 		Start:   a.start,
 		Guard:   a.guardRoute,
+		OCI:     distribution.Handler(a.gatewayConn),
 		Headers: []string{HeaderIndex, HeaderKnownLeader, HeaderLastContact},
 		Routes: []gateway.Handwritten{
 			{Verb: http.MethodGet, Path: "/v1/metrics", Handler: metrics.ServeHTTP},

@@ -26,6 +26,7 @@ func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	if a.leadership.IsLeader() {
 		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()})
 		jobs.MustRegister(unchecked{certificates.Collector(a.store.View(), func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
+		jobs.MustRegister(unchecked{a.containers.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(addressCollector{a.store.View(), permissionsOf(r.Context())})
 		jobs.MustRegister(unchecked{a.vmBackups.collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{a.volumes.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})

@@ -114,6 +114,9 @@ var idempotent = map[string]bool{
 	"MachineService/SetFencingPolicy":    true,
 	"NamespaceService/SetNamespace":      true,
 	"ResourceService/SetResource":        true,
+	"RegistryService/GetBlob":            true,
+	"RegistryService/GetManifest":        true,
+	"RegistryService/PutManifest":        true,
 	"VariableService/SetVariable":        true,
 	"OperatorService/SetSchedulerConfig": true,
 }

@@ -113,6 +113,16 @@ var permissions = map[string]rule{
 	"InternalService/JoinSwarm":   peerOnly(identity.Server),
 	"InternalService/RecordBlobs": peerOnly(identity.Server),
 
+	"RegistryService/ListContainerImages":  listing(acl.Read),
+	"RegistryService/GetContainerImage":    inNamespace(acl.Read),
+	"RegistryService/GetManifest":          inNamespace(acl.ImagePull),
+	"RegistryService/GetBlob":              inNamespace(acl.ImagePull).unaudited(),
+	"RegistryService/ReadBlob":             inNamespace(acl.ImagePull).unaudited(),
+	"RegistryService/UploadBlob":           inNamespace(acl.ImagePush).unaudited(),
+	"RegistryService/PutManifest":          inNamespace(acl.ImagePush),
+	"RegistryService/DeleteBlob":           inNamespace(acl.ImagePush),
+	"RegistryService/DeleteContainerImage": inNamespace(acl.ImagePush),
+
 	"NamespaceService/ListNamespaces":    authenticated(),
 	"NamespaceService/GetNamespace":      onNamespace(acl.Read),
 	"NamespaceService/GetNamespaceUsage": onNamespace(acl.Read),
@@ -252,6 +262,7 @@ var permissions = map[string]rule{
 	"InternalService/MarkRestarting":     peerOnly(identity.Server),
 	"InternalService/LocateNode":         peerOnly(identity.Server),
 	"InternalService/Relay":              peerOnly(identity.Server),
+	"InternalService/CopyImage":          peerOnly(identity.Server),
 	"InternalService/SendImage":          peerOnly(identity.Server),
 
 	"GET /v1/metrics":      inCluster(acl.ClusterRead),

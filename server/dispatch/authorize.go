@@ -109,6 +109,17 @@ func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool
 		return nil
 	}
 	view := d.cfg.Store.View()
+	denied := problem.New(problem.Denied, "image", "no allocation on node %s uses image %q", id, image)
+	if byDigest && view.HasContainerContent(image) {
+		for namespace, task := range d.tasksOn(view, id) {
+			if containsDigest(view, namespace, task, image) {
+				return nil
+			}
+		}
+		if !view.HasImageContent(image) { // the exceptions below are for VM images, which no namespace owns
+			return denied
+		}
+	}
 	for m := range view.Machines("") {
 		if byDigest && m.GetConductor().GetNodeId() == id && m.GetOperation().GetKind() == berthv1.MachineOperation_deploy {
 			return nil
@@ -128,5 +139,5 @@ func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool
 	if volumes.UsesImage(view, id, image) {
 		return nil
 	}
-	return problem.New(problem.Denied, "image", "no allocation on node %s uses image %q", id, image)
+	return denied
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
 )
 
 // imageChunk is the number of image bytes per message.
@@ -55,6 +56,26 @@ func (d *Dispatcher) SendImage(req *berthv1.FetchImageRequest, to grpc.ServerStr
 	}
 	from, err := d.cfg.LocalImages.Open(req.GetDigest(), req.GetOffset())
 	return sendImage(from, err, req.GetOffset(), to)
+}
+
+// CopyImage implements berthv1.InternalServiceServer.
+func (d *Dispatcher) CopyImage(ctx context.Context, req *berthv1.FetchImageRequest) (*berthv1.CopyImageResponse, error) {
+	if d.cfg.CopyImage == nil {
+		return nil, problem.Wire(errNoImageStore())
+	}
+	return &berthv1.CopyImageResponse{}, problem.Wire(d.cfg.CopyImage(ctx, req.GetDigest()))
+}
+
+// containsDigest reports whether a task's image from the cluster's store has a manifest or blob.
+func containsDigest(view *state.View, namespace string, task *berthv1.Task, digest string) bool {
+	if ref, ok := task.StoreImage(); ok && ref.Namespace == namespace && ref.Digest != "" {
+		for part := range view.ImageContents(ref) {
+			if part == digest {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func errNoImageStore() error {

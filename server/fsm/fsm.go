@@ -254,6 +254,8 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_ImageDeleted:
 		a.deleteImage(f.ImageDeleted)
 		return nil
+	case *berthv1.LogEntry_RegistryChanged:
+		return a.changeRegistry(f.RegistryChanged)
 	case *berthv1.LogEntry_KeyringSet:
 		return a.setKeyring(f.KeyringSet)
 	case *berthv1.LogEntry_VariableSet:

@@ -61,6 +61,9 @@ func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
 			return err
 		}
 	}
+	if err := a.checkStoreImages(job); err != nil {
+		return err
+	}
 	if err := depends.Check(a, job); err != nil {
 		return err
 	}
@@ -226,9 +229,13 @@ func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
 		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
 			WithRemedy("run berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
 	}
+	if err := a.checkNoImages(cmd.GetName()); err != nil {
+		return err
+	}
 	if err := a.deleteNamespaceResources(cmd.GetName()); err != nil {
 		return err
 	}
+	a.deleteLeftoverBlobs(cmd.GetName())
 	a.DeleteNamespace(cmd.GetName())
 	a.grants.quotas.Open(cmd.GetName(), nil, nil)
 	return nil

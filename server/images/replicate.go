@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -24,6 +25,9 @@ const (
 	pruneInterval = 10 * time.Minute
 )
 
+// ErrNoCopy means that no reachable server has a file.
+var ErrNoCopy = errors.New("no server has the contents")
+
 // Config configures a Keeper.
 type Config struct {
 	Files *Store
@@ -38,6 +42,7 @@ type Config struct {
 type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
+	missing atomic.Int64
 
 	// Downloads use ctx and hold a read lock on copying, so that no download writes after Run has
 	// returned.
@@ -64,11 +69,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}()
 	lastPrune := time.Now()
 	for {
-		watch := k.cfg.State.Watch(state.Topic{Table: state.TableImages})
+		watch := k.cfg.State.Watch(state.Topic{Table: state.TableImages}, state.Topic{Table: state.TableContainerImages}, state.Topic{Table: state.TableImageBlobs})
 		missing := k.copyMissing(ctx)
 		if time.Since(lastPrune) >= pruneInterval {
 			lastPrune = time.Now()
-			if err := k.cfg.Files.Keep(lastPrune, k.referenced()); err != nil {
+			if err := k.cfg.Files.Keep(lastPrune, k.referenced); err != nil {
 				k.cfg.Log.Warn("cannot remove unreferenced image files", "error", err)
 			}
 		}
@@ -88,35 +93,48 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// referenced returns a function that reports whether any image in the state has the given digest.
-func (k *Keeper) referenced() func(string) bool {
-	digests := map[string]bool{}
-	for i := range k.cfg.State.View().Images("") {
-		digests[i.GetDigest()] = true
-	}
-	return func(digest string) bool { return digests[digest] }
+// referenced reports whether the state names the digest.
+func (k *Keeper) referenced(digest string) bool {
+	view := k.cfg.State.View()
+	return view.HasContainerContent(digest) || view.HasImageContent(digest)
 }
 
 // copyMissing fetches missing images and reports whether any are still missing.
-func (k *Keeper) copyMissing(ctx context.Context) (missing bool) {
-	for i := range k.cfg.State.View().Images("") {
-		if ctx.Err() != nil || k.cfg.Files.Has(i.GetDigest()) {
+func (k *Keeper) copyMissing(ctx context.Context) bool {
+	view := k.cfg.State.View()
+	var digests []string
+	for i := range view.Images("") {
+		digests = append(digests, i.GetDigest())
+	}
+	for digest := range view.ContainerContents("") {
+		digests = append(digests, digest)
+	}
+	var missing int
+	var lastErr error
+	for _, digest := range digests {
+		if ctx.Err() != nil || k.cfg.Files.Has(digest) {
 			continue
 		}
-		if err := k.fetch(ctx, i.GetDigest()); err != nil {
-			missing = true
-			k.cfg.Log.Info("cannot fetch an image yet", "image", i.GetName(), "digest", i.GetDigest(), "error", err)
+		if err := k.fetch(ctx, digest); err != nil {
+			missing, lastErr = missing+1, err
 		}
 	}
-	return missing
+	if k.missing.Store(int64(missing)); missing > 0 {
+		k.cfg.Log.Info("cannot fetch some image files yet", "files", missing, "error", lastErr)
+	}
+	return missing > 0
 }
 
-// Open returns an image's contents from offset, fetching it first if necessary.
+// Missing returns the number of files that this server could not fetch in its latest attempt.
+func (k *Keeper) Missing() int64 { return k.missing.Load() }
+
+// Open returns an image's contents from offset, fetching it first if necessary. It does not open the
+// file of a deleted image, which no namespace protects any longer.
 func (k *Keeper) Open(ctx context.Context, digest string, offset int64) (io.ReadCloser, error) {
+	if !k.referenced(digest) {
+		return nil, problem.New(problem.NotFound, "digest", "image %s not found", digest)
+	}
 	if !k.cfg.Files.Has(digest) {
-		if !k.referenced()(digest) {
-			return nil, problem.New(problem.NotFound, "digest", "image %s not found", digest)
-		}
 		if err := k.fetch(ctx, digest); err != nil {
 			return nil, err
 		}
@@ -147,17 +165,16 @@ func (k *Keeper) fetchFromAny(ctx context.Context, digest string) error {
 	if k.cfg.Files.Has(digest) {
 		return nil
 	}
-	var lastErr error
+	detail := ""
 	for _, conn := range k.cfg.Others() {
-		if lastErr = k.fetchFrom(ctx, conn, digest); lastErr == nil {
-			return nil
+		err := k.fetchFrom(ctx, conn, digest)
+		if err == nil || problem.Is(err, problem.Exhausted) { // this server's disk is full
+			return err
 		}
+		detail = ": " + err.Error()
 	}
-	p := problem.New(problem.Unavailable, "digest", "no server has the contents of image %s", digest)
-	if lastErr != nil {
-		p = problem.New(problem.Unavailable, "digest", "no server has the contents of image %s: %w", digest, lastErr)
-	}
-	return p.WithRemedy("run berth image import NAME FILE to import the image again")
+	return problem.New(problem.Unavailable, "digest", "%w of image %s%s", ErrNoCopy, digest, detail).
+		WithRemedy("run berth image import NAME FILE to import the image again")
 }
 
 func (k *Keeper) fetchFrom(ctx context.Context, conn grpc.ClientConnInterface, digest string) error {

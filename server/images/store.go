@@ -1,5 +1,5 @@
-// Package images stores the contents of the cluster's VM images by digest in the server's data
-// directory, and fetches missing ones from other servers. Names and metadata are in the replicated
+// Package images stores the contents of the cluster's VM and container images by digest in the
+// server's data directory, and fetches missing ones from other servers. Names and metadata are in the replicated
 // state.
 //
 //	<dir>/sha256/<hex>  complete and read-only
@@ -114,7 +114,7 @@ type Incoming struct {
 func (s *Store) Begin() (*Incoming, error) {
 	f, err := os.CreateTemp(filepath.Join(s.dir, "temp"), "")
 	if err != nil {
-		return nil, fmt.Errorf("creating an image file: %w", err)
+		return nil, fmt.Errorf("creating an image file: %w", diskError(err))
 	}
 	in := &Incoming{store: s, file: f, sha256: sha256.New(), sha512: sha512.New()}
 	if err := in.checkFreeSpace(); err != nil {
@@ -149,10 +149,15 @@ func (in *Incoming) Write(p []byte) (int, error) {
 	_, _ = in.sha256.Write(p[:n]) // hashes never fail
 	_, _ = in.sha512.Write(p[:n])
 	in.size += int64(n)
-	if errors.Is(err, unix.ENOSPC) {
-		err = problem.New(problem.Exhausted, "", "no space for images: %w", err)
+	return n, diskError(err)
+}
+
+// diskError explains a full disk, and returns any other error unchanged.
+func diskError(err error) error {
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		return problem.New(problem.Exhausted, "", "no space for images: the server's disk is full").WithRemedy("delete images, or give the server a larger disk")
 	}
-	return n, err
+	return err
 }
 
 // ReadAt implements io.ReaderAt over the bytes written so far.
@@ -199,7 +204,7 @@ func (in *Incoming) Commit() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("storing an image: %w", err)
+		return fmt.Errorf("storing an image: %w", diskError(err))
 	}
 	return nil
 }

@@ -49,6 +49,16 @@ func (t *tables) Image(ref string) *berthv1.Image {
 	return nil
 }
 
+// HasImageContent reports whether a VM image has the digest.
+func (t *tables) HasImageContent(digest string) bool {
+	for i := range t.Images("") {
+		if i.GetDigest() == digest {
+			return true
+		}
+	}
+	return false
+}
+
 // PutImage stores an image, replacing one with the same name and digest.
 func (tx *Tx) PutImage(i *berthv1.Image) {
 	before := tx.Image(i.GetName() + "@" + i.GetDigest())

@@ -30,6 +30,8 @@ const (
 	TableFencing
 	TableResources
 	TablePorts
+	TableContainerImages
+	TableImageBlobs
 	tableCount
 )
 
@@ -46,4 +48,5 @@ var registry = []*schema{
 	resourceSchema,
 	conductorsSchema,
 	portSchema,
+	containerImageSchema, imageBlobSchema,
 }

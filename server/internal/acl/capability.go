@@ -26,6 +26,8 @@ const (
 	SecretRead
 	SecretWrite
 	Network
+	ImagePull
+	ImagePush
 
 	ClusterRead
 	ClusterWrite
@@ -43,7 +45,7 @@ const (
 
 var capabilityNames = []string{
 	"read", "logs", "files", "submit", "lifecycle", "storage", "exec", "console", "host-mount", "privileged", "secret-read", "secret-write",
-	"network",
+	"network", "image-pull", "image-push",
 	"cluster-read", "cluster-write", "node-write", "image-write", "schedule", "admin", "backup",
 }
 

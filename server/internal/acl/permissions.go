@@ -52,6 +52,9 @@ func Compile(bindings []string, custom Lookup) Permissions {
 
 // grant adds c in the namespaces that match both patterns.
 func (p Permissions) grant(pattern, scope string, c Capability) {
+	if c&ImagePush != 0 {
+		c |= ImagePull // a push asks which layers exist
+	}
 	if c&^(SecretRead|SecretWrite) != 0 {
 		c |= Read
 	}

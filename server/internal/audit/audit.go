@@ -87,6 +87,7 @@ var identifiers = map[protoreflect.Name]bool{
 	"kind": true, "name": true, "id": true, "job": true, "group": true, "task": true, "node": true, "path": true, "machine": true,
 	"action": true, "signal": true, "channel": true, "alloc_id": true, "node_id": true, "server_id": true,
 	"deployment_id": true, "evaluation_id": true, "disk_id": true, "device_id": true, "server": true, "role": true, "mode": true,
+	"repository": true, "digest": true,
 }
 
 // switches are the options that change what a privileged call does.

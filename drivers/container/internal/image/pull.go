@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 const (
@@ -51,6 +52,9 @@ func (s *Store) download(ctx context.Context, store content.Store, src source, r
 	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: func(registry string) ([]docker.RegistryHost, error) {
 		return s.hosts(ctx, src, registry)
 	}})
+	if _, ok := berthv1.ParseStoreImage(name); ok {
+		resolver = clusterResolver{s.cfg.Cluster}
+	}
 	_, target, err := resolver.Resolve(ctx, name)
 	if err != nil {
 		return target, err

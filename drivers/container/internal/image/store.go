@@ -46,6 +46,8 @@ type Config struct {
 	Mirrors map[string]string
 	// PlainHTTP lists the registries that do not use TLS.
 	PlainHTTP []string
+	// Cluster reads the cluster's image store. It may be nil.
+	Cluster Cluster
 	// Egress restricts the addresses that images are downloaded from.
 	Egress *egress.Policy
 	// StallTimeout fails a request that receives no data for this long. Default: 30 seconds.

@@ -32,6 +32,8 @@ type Config struct {
 	Headers []string
 	// Routes are additional hand-written routes.
 	Routes []Handwritten
+	// OCI serves the OCI distribution API at /v2/.
+	OCI http.Handler
 }
 
 // Gateway translates HTTP requests into gRPC calls.
@@ -86,6 +88,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler,
+		berthv1.RegisterRegistryServiceHandler,
 		berthv1.RegisterNetworkServiceHandler, berthv1.RegisterCertificateServiceHandler, berthv1.RegisterIncidentServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,

@@ -54,7 +54,14 @@ func (g *Gateway) Handler() http.Handler {
 	guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		WriteProblem(w, problem.New(problem.Denied, "Origin", "cross-origin browser requests are not allowed"))
 	}))
-	return g.recoverPanics(guard.Handler(requireCleanPath(requirePrintableToken(routes))))
+	v1 := requireCleanPath(requirePrintableToken(routes))
+	return g.recoverPanics(guard.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v2" || strings.HasPrefix(r.URL.Path, "/v2/") { // some of its paths end with a slash
+			g.cfg.OCI.ServeHTTP(w, r)
+			return
+		}
+		v1.ServeHTTP(w, r)
+	})))
 }
 
 // requireCleanPath refuses paths that http.ServeMux would answer with a redirect.

@@ -1,0 +1,143 @@
+package command
+
+import (
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// containerImport is berth image import for a container image.
+type containerImport struct {
+	name, source   string
+	arch, checksum string
+	plainHTTP      bool
+}
+
+// archivePath returns the source without its prefix, and whether it had that of an archive.
+func (i containerImport) archivePath() (string, bool) {
+	if transport, path, _ := strings.Cut(i.source, ":"); transport == "oci-archive" || transport == "docker-archive" {
+		return path, true
+	}
+	return i.source, false
+}
+
+// applies reports whether the name, the source or the file's content is that of a container image.
+func (i containerImport) applies(format string) bool {
+	path, explicit := i.archivePath()
+	if explicit || isContainerName(i.name) || strings.HasPrefix(i.source, "docker://") {
+		return true
+	}
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() || format != "auto" {
+		return false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false // the import of a VM image reports the error
+	}
+	defer f.Close()
+	return ocirepo.IsArchive(f, info.Size())
+}
+
+func (a *app) importContainerImage(cmd *cobra.Command, c *client.Client, o *cli.Output, i containerImport) error {
+	for _, flag := range []string{"os", "format", "description"} {
+		if cmd.Flags().Changed(flag) {
+			return problem.New(problem.Invalid, "-"+flag, "the flag applies only to VM images")
+		}
+	}
+	to := berthv1.StoreImageIn(containerName(c, i.name))
+	if to.Digest != "" {
+		return problem.New(problem.Invalid, "name", "the name of an import cannot have a digest").WithRemedy("to verify the image's digest, use -checksum")
+	}
+	to.Tag, to.Digest = cmp.Or(to.Tag, "latest"), i.checksum
+	push := ocirepo.Push{Registry: c.Registry, To: to, Arch: i.arch}
+	if !o.Structured() {
+		progress := a.NewProgress()
+		push.Progress = func(sent, total int64) {
+			progress.Update([]ui.Stage{{Label: "sent", Done: int(sent >> 20), Total: int(max(total, sent) >> 20), Detail: "MiB"}})
+		}
+	}
+	image, err := a.pushFrom(cmd.Context(), &push, i)
+	if err != nil {
+		return err
+	}
+	return a.Show(o, image, func() error {
+		a.Printf("%s\n%s\n", storeName(image, to.Tag), describeContainerImage(image))
+		if push.Attached > 0 {
+			a.Printf("signatures and attestations: %d\n", push.Attached)
+		}
+		return nil
+	})
+}
+
+// pushFrom opens the source and runs the push.
+func (a *app) pushFrom(ctx context.Context, push *ocirepo.Push, i containerImport) (_ *berthv1.ContainerImage, err error) {
+	var reference string
+	if image, ok := strings.CutPrefix(i.source, "docker://"); ok {
+		options := ocirepo.Options{DockerLogin: true}
+		if host, _, _ := strings.Cut(image, "/"); i.plainHTTP {
+			options.PlainHTTP = []string{host}
+		}
+		if push.From, reference, err = ocirepo.Remote(image, options); err != nil {
+			return nil, err
+		}
+		return push.Run(ctx, reference)
+	}
+	path, _ := i.archivePath()
+	src, size, err := a.openImage(path)
+	if err != nil {
+		return nil, problem.From(err).WithRemedy("name an archive, or an image in a registry as docker://REGISTRY/NAME:TAG")
+	}
+	defer src.Close()
+	file, size, err := seekableArchive(src, size)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, path, "cannot read the archive: %w", ui.PathCause(err))
+	}
+	defer file.Close()
+	if push.From, reference, err = ocirepo.OpenArchive(file, size, push.To.Tag); err != nil {
+		return nil, err
+	}
+	return push.Run(ctx, reference)
+}
+
+// seekableArchive returns src if it is an uncompressed regular file, and otherwise an uncompressed
+// temporary copy, which disappears when it is closed.
+func seekableArchive(src io.Reader, size int64) (*os.File, int64, error) {
+	buffered := bufio.NewReader(src)
+	magic, _ := buffered.Peek(2) // the copy reports any error
+	compressed := string(magic) == "\x1f\x8b"
+	if f, ok := src.(*os.File); ok && size > 0 && !compressed {
+		return f, size, nil
+	}
+	src = buffered
+	if compressed {
+		unzipped, err := gzip.NewReader(buffered)
+		if err != nil {
+			return nil, 0, err
+		}
+		src = unzipped
+	}
+	f, err := os.CreateTemp("", "berth-image-")
+	if err != nil {
+		return nil, 0, err
+	}
+	_ = os.Remove(f.Name())
+	if size, err = io.Copy(f, src); err != nil {
+		_ = f.Close()
+		return nil, 0, err
+	}
+	return f, size, nil
+}

@@ -1,0 +1,104 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/ocirepo"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/registry"
+	"github.com/berthd/berth/server/state"
+)
+
+// registryService manages container images. registry_blobs.go has the calls for blobs.
+type registryService struct {
+	berthv1.UnimplementedRegistryServiceServer
+	a *API
+}
+
+// RunImageRetention deletes expired container images while this server is the leader.
+func (a *API) RunImageRetention(ctx context.Context) { a.containers.Retention(a.logger).Run(ctx) }
+
+// checkRegistryLevel refuses a push before it transfers anything if a server is too old for the registry.
+func (a *API) checkRegistryLevel() error {
+	return a.checkFeatures(&berthv1.LogEntry{Fact: &berthv1.LogEntry_RegistryChanged{RegistryChanged: &berthv1.RegistryChanged{}}})
+}
+
+var containerImageTopics = []state.Topic{{Table: state.TableContainerImages}}
+
+func containerImageKey(i *berthv1.ContainerImage) string {
+	return strings.Join([]string{i.GetNamespace(), i.GetRepository(), i.GetDigest()}, "\x00")
+}
+
+func (s registryService) ListContainerImages(ctx context.Context, q *berthv1.ListContainerImagesRequest) (*berthv1.ListContainerImagesResponse, error) {
+	p, err := newPager(q, &berthv1.ContainerImage{})
+	if err != nil {
+		return nil, err
+	}
+	return read(ctx, s.a, q, containerImageTopics, func(view *state.View) (resp *berthv1.ListContainerImagesResponse, err error) {
+		resp = &berthv1.ListContainerImagesResponse{}
+		images := view.ContainerImages("", "")
+		if namespace := namespaceOf(q); namespace != anyNamespace {
+			if images = view.ContainerImages(namespace, q.GetRepository()); q.GetRepository() == "" {
+				resp.UsedBytes, _ = registry.Usage(view, namespace)
+			}
+		}
+		isMain := registry.Main(images)
+		resp.Images, resp.NextPageToken, err = p.page(ctx, filterSeq(images, func(i *berthv1.ContainerImage) bool {
+			return strings.HasPrefix(i.GetRepository(), p.prefix) && (q.GetRepository() == "" || i.GetRepository() == q.GetRepository()) &&
+				(q.GetSubject() == "" && (q.GetAll() || isMain(i)) || q.GetSubject() != "" && i.GetSubject() == q.GetSubject()) &&
+				containerImageKey(i) >= p.from
+		}), containerImageKey)
+		return resp, err
+	})
+}
+
+func (s registryService) GetContainerImage(ctx context.Context, q *berthv1.GetContainerImageRequest) (*berthv1.ContainerImage, error) {
+	return read(ctx, s.a, q, containerImageTopics, func(view *state.View) (*berthv1.ContainerImage, error) {
+		image, err := registry.Find(view, berthv1.StoreImageIn(namespaceOf(q), q.GetName()))
+		if err != nil {
+			return nil, err
+		}
+		image = proto.CloneOf(image)
+		image.NeededBy = view.ImageUsers(image.GetNamespace(), image.GetRepository())[image.GetDigest()]
+		return image, nil
+	})
+}
+
+func (s registryService) DeleteContainerImage(ctx context.Context, q *berthv1.DeleteContainerImageRequest) (*berthv1.DeleteContainerImageResponse, error) {
+	ref, err := parseImageName(q, q.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return s.a.containers.Delete(ctx, ref, q.GetOnly())
+}
+
+// parseImageName refuses an empty tag or digest, as an unset shell variable leaves it, because the
+// rest of the name would select the whole repository.
+func parseImageName(q namespaced, name string) (berthv1.StoreImage, error) {
+	ref := berthv1.StoreImageIn(namespaceOf(q), name)
+	if ref.Name() != name {
+		return ref, problem.New(problem.Invalid, "name", "image name %.300q has an empty tag or digest", name)
+	}
+	return ref, nil
+}
+
+func (s registryService) GetManifest(ctx context.Context, q *berthv1.GetManifestRequest) (*berthv1.ImageManifest, error) {
+	m, err := s.a.containers.Manifest(ctx, berthv1.StoreImageIn(namespaceOf(q), q.GetName()))
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.ImageManifest{Digest: m.Digest, MediaType: m.MediaType, Data: m.Data}, nil
+}
+
+func (s registryService) PutManifest(ctx context.Context, q *berthv1.PutManifestRequest) (*berthv1.ContainerImage, error) {
+	ref, err := parseImageName(q, q.GetName())
+	if err = cmp.Or(err, s.a.checkRegistryLevel()); err != nil {
+		return nil, err
+	}
+	return s.a.containers.PutManifest(ctx, ref, ocirepo.NewManifest(q.GetMediaType(), q.GetData()), limitsOf(ctx, s.a.store.View(), ref.Namespace))
+}
