@@ -74,6 +74,7 @@ type Client struct {
 	Volumes      berthv1.VolumeServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
+	ImageUses    berthv1.ImageUseServiceClient
 	Incidents    berthv1.IncidentServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
@@ -136,6 +137,7 @@ func New(cfg Config) (*Client, error) {
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
+		ImageUses:    berthv1.NewImageUseServiceClient(conn),
 		Incidents:    berthv1.NewIncidentServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
