@@ -63,6 +63,7 @@ var admission = []struct {
 	{opSubmit, changing(func(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		return resolveImages(view, job)
 	})},
+	{opSubmit | opRevert | opInject, changing(pinStoreImages)},
 	{opSubmit | opRevert | opLaunch | opInject, refusing(checkDrivers)},
 	{opSubmit, refusing(checkVolumeContents)},
 	{opAny, changing(applyLimits)},

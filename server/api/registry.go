@@ -28,6 +28,11 @@ func (a *API) checkRegistryLevel() error {
 	return a.checkFeatures(&berthv1.LogEntry{Fact: &berthv1.LogEntry_RegistryChanged{RegistryChanged: &berthv1.RegistryChanged{}}})
 }
 
+// pinStoreImages is the admission step for container images from the cluster's store.
+func pinStoreImages(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
+	return registry.Pin(view, job)
+}
+
 var containerImageTopics = []state.Topic{{Table: state.TableContainerImages}}
 
 func containerImageKey(i *berthv1.ContainerImage) string {
