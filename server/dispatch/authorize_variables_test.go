@@ -43,7 +43,7 @@ func TestOnlyReplicasGetCertificates(t *testing.T) {
 	}
 	for _, certified := range []bool{true, false} {
 		for node, want := range map[string][]*berthv1.Topic{"n1": topics[:1], "n2": nil} {
-			if got := (&session{nodeID: node, certified: certified}).permittedTopics(store.View(), topics); !slices.Equal(got, want) {
+			if got := (&session{server: &Dispatcher{}, nodeID: node, certified: certified}).permittedTopics(store.View(), topics); !slices.Equal(got, want) {
 				t.Errorf("%s, certified %t: got %v, want %v", node, certified, got, want)
 			}
 		}

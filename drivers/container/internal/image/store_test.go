@@ -1,6 +1,8 @@
 package image
 
 import (
+	"context"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -18,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/testkit/testimage"
 	"github.com/berthd/berth/problem"
 )
@@ -75,6 +78,11 @@ func TestGarbageCollectionAndFullDisk(t *testing.T) {
 	large := must(mutate.AppendLayers(build("", ""), static.NewLayer(make([]byte, 21<<20), types.OCIUncompressedLayer)))
 	check(t, testimage.Push(f.registry+"/large:1", large))
 	f.mustFail(f.registry+"/large:1", problem.Exhausted, "not enough disk space") // already while downloading
+	viaPeers := fetchFunc(func(ctx context.Context, b drivers.Blob, w io.Writer) error { return b.Origin(ctx, 0, w) })
+	before := f.objects()
+	if _, err := f.Ensure(WithRequester(ctx, Requester{Peers: viaPeers}), f.registry+"/large:1", Missing, nil, nil); !problem.Is(err, problem.Exhausted) || f.objects() > before {
+		t.Errorf("a full disk with peers: %v; %d objects, %d before", err, f.objects(), before)
+	}
 
 	used, older, newer := push("used", 4), push("older", 4), push("newer", 4)
 	for _, ref := range []string{used, older, newer} {
