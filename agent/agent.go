@@ -207,6 +207,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if a.cfg.MetricsAddress != "" {
 		wg.Go(func() { a.serveMetrics(runCtx) })
 	}
+	if a.cfg.LogCollector != nil {
+		wg.Go(func() { a.exportLogs(runCtx) })
+	}
 	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })

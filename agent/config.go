@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/otlp"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -92,6 +93,8 @@ type Config struct {
 	DNS DNS
 	// MetricsAddress serves Prometheus metrics over HTTP. Empty disables them.
 	MetricsAddress string
+	// LogCollector, if set, receives the output of all tasks.
+	LogCollector *otlp.Collector
 	// Network configures the bridge and CNI.
 	Network Network
 	// OVN configures the node for tenant networks.

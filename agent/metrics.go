@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/agent/internal/telemetry"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/otlp"
 	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
 )
@@ -44,7 +45,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry, mux := prometheus.NewRegistry(), http.NewServeMux()
 	registry.MustRegister(usageCollector{a.runner}, panics.Collector(panics.Runner, panics.Session, panics.Controller))
 	registry.MustRegister(controller.Collectors()...)
-	registry.MustRegister(ovn.Restarts)
+	registry.MustRegister(ovn.Restarts, otlp.Items)
 	registry.MustRegister(a.pools, a.balancers)
 	if a.peers != nil {
 		registry.MustRegister(a.peers.Collectors()...)

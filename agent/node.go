@@ -210,6 +210,9 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	if address := a.dnsAddress.Load(); address != nil && *address != "" {
 		n.Attributes[inventory.AttrDNSAddress] = *address
 	}
+	if a.cfg.MetricsAddress != "" {
+		n.Attributes[berthv1.AttributeMetricsAddress] = a.cfg.MetricsAddress
+	}
 	if a.cfg.Region != "" {
 		n.Attributes[inventory.AttrRegion] = a.cfg.Region
 	}

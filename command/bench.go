@@ -23,7 +23,7 @@ func (a *app) benchCommands() *cobra.Command {
 
 func (a *app) benchPlane() *cobra.Command {
 	p := bench.Plane{Apart: true}
-	var asJSON, verbose, compare bool
+	var asJSON, verbose, compare, compareUsage bool
 	cmd := a.Leaf("plane", "Benchmark the control plane: placement, Raft and dispatch",
 		"Starts servers in this process and simulated agents in a subprocess, submits jobs through the API, and waits until every allocation is durable and acknowledged. Put -dir on the same kind of disk as the servers will use.\n"+
 			"Rates are measured from the first submission until the last allocation is durable. The idle latencies (one_submit_* in JSON) are measured afterwards, with one job at a time.",
@@ -37,6 +37,13 @@ func (a *app) benchPlane() *cobra.Command {
 			}
 			if compare {
 				cost, err := p.CompareSecured(ctx)
+				if err != nil {
+					return err
+				}
+				return a.printBench(cost, asJSON)
+			}
+			if compareUsage {
+				cost, err := p.CompareUsage(ctx)
 				if err != nil {
 					return err
 				}
@@ -58,6 +65,8 @@ func (a *app) benchPlane() *cobra.Command {
 	f.StringVar(&p.CPUProfile, "cpuprofile", "", "write a CPU profile of the servers to `file`; also writes FILE.opening (session setup), FILE.restart (a server restart) and FILE.agents (the simulated agents)")
 	f.BoolVar(&p.Secured, "secured", false, "use mTLS with one connection per node, tokens and the audit log")
 	f.BoolVar(&compare, "compare-secured", false, "run the benchmark with and without -secured, and compare the results")
+	f.BoolVar(&compareUsage, "compare-usage", false, "run the benchmark with and without usage reports from the agents, three times, and compare the results")
+	cmd.MarkFlagsMutuallyExclusive("compare-secured", "compare-usage")
 	f.BoolVar(&verbose, "verbose", false, "print server logs to standard error")
 	f.BoolVar(&asJSON, "json", false, "print the results as JSON")
 	return cmd
@@ -75,6 +84,7 @@ func (a *app) benchFleet() *cobra.Command {
 	cmd.Flags().IntVar(&f.Nodes, "nodes", 1000, "`number` of nodes")
 	cmd.Flags().StringVar(&f.Dir, "dir", "", "`directory` of the run")
 	cmd.Flags().BoolVar(&f.OwnConns, "own-conns", false, "open one connection per node")
+	cmd.Flags().BoolVar(&f.Usage, "usage", false, "report usage")
 	cmd.Flags().StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile")
 	return cmd
 }

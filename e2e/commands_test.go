@@ -22,7 +22,8 @@ import (
 // commands extend testscript's built-in commands. Those that run a program or send a request make
 // its output available to `stdout` and `cp stdout`.
 var commands = map[string]func(*testscript.TestScript, bool, []string){
-	"oidc-provider": cmdOIDCProvider,
+	"oidc-provider":  cmdOIDCProvider,
+	"otlp-collector": cmdOTLPCollector,
 
 	"ports":    cmdPorts,
 	"dev":      cmdDev,

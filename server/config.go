@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/otlp"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -37,6 +38,8 @@ type Config struct {
 	Auth api.AuthConfig
 	// IdentityIssuer is the iss claim of workload identities. Default: spiffe://CLUSTER_ID.
 	IdentityIssuer string
+	// TraceCollector, if set, receives a trace for each allocation while this server is the leader.
+	TraceCollector *otlp.Collector
 	// Dispatch sets the timing of agent heartbeats.
 	Dispatch dispatch.Timing
 	// Development enables tenant networks on first use, and stops OVN's daemons when Run returns. By

@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/server/internal/dnszone"
 	"github.com/berthd/berth/server/internal/northbound"
 	"github.com/berthd/berth/server/internal/share"
+	"github.com/berthd/berth/server/internal/tracing"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
 )
@@ -76,6 +77,11 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {
 		wg.Go(func() { controller.Supervise(ctx, log, name, run) })
+	}
+	if c := s.cfg.TraceCollector; c != nil {
+		wg.Go(func() {
+			controller.Supervise(ctx, log, "traces", func(ctx context.Context) error { return tracing.Run(ctx, s.store, c, log) })
+		})
 	}
 	s.cluster.setLeader(true)
 	defer s.cluster.setLeader(false)

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/otlp"
 	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -41,7 +42,7 @@ func registerMetrics(s *Server) {
 	s.metrics.MustRegister(panics.Collector(panics.API, panics.Session, panics.Scheduler, panics.Machines, panics.Controller))
 	s.metrics.MustRegister(controller.Collectors()...)
 	s.metrics.MustRegister(northbound.Collectors()...)
-	s.metrics.MustRegister(ovn.Restarts)
+	s.metrics.MustRegister(ovn.Restarts, otlp.Items)
 	s.metrics.MustRegister(conditions.Collector(func() iter.Seq[*berthv1.Node] {
 		if s.leader.broker() == nil { // a follower
 			return nil

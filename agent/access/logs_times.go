@@ -46,12 +46,8 @@ func (r *logReader) drainTimed() error {
 	if info.Size() == r.offset {
 		return nil
 	}
-	var times logs.Times
-	name := path.Join(path.Dir(r.prefix), logs.TimesDir, path.Base(r.prefix)+strconv.Itoa(r.index))
-	if marks, markInfo, err := openRegular(r.root, name); err == nil {
-		defer marks.Close()
-		times.Marks, times.Size = marks, markInfo.Size()
-	}
+	times, closeTimes := r.openTimes()
+	defer closeTimes()
 	for r.offset < info.Size() {
 		written, end := times.At(r.offset)
 		latest := written
@@ -72,6 +68,15 @@ func (r *logReader) drainTimed() error {
 		r.offset = end
 	}
 	return nil
+}
+
+// openTimes opens the marks of the current file. If it has none, all times are zero.
+func (r *logReader) openTimes() (_ logs.Times, closeTimes func()) {
+	marks, info, err := openRegular(r.root, path.Join(path.Dir(r.prefix), logs.TimesDir, path.Base(r.prefix)+strconv.Itoa(r.index)))
+	if err != nil {
+		return logs.Times{}, func() {}
+	}
+	return logs.Times{Marks: marks, Size: info.Size()}, func() { marks.Close() }
 }
 
 // sendRange sends the output from the current offset to end, which was written at one time.

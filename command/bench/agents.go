@@ -35,6 +35,7 @@ type agents struct {
 
 	dir      string // see Fleet
 	ownConns bool
+	usage    bool
 	keys     *pki.ServerKeys // nil if unsecured
 }
 

@@ -28,6 +28,8 @@ type Fleet struct {
 	Dir string
 	// OwnConns gives each agent its own connection even if the run is not secured.
 	OwnConns bool
+	// Usage makes each agent report the usage of its node and allocations.
+	Usage bool
 }
 
 // Run keeps the sessions open until in is closed. It writes "ready" to out once all are open, and
@@ -59,7 +61,7 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 		key := arrivalKey{job, server}
 		pending[key] = arrivalCount{pending[key].n + n, at}
 	})
-	a.dir, a.ownConns = f.Dir, f.OwnConns
+	a.dir, a.ownConns, a.usage = f.Dir, f.OwnConns, f.Usage
 	go func() {
 		for tick := time.NewTicker(reportInterval); ctx.Err() == nil; <-tick.C {
 			mu.Lock()
@@ -146,7 +148,7 @@ func benchCommand(ctx context.Context, args ...string) (*exec.Cmd, error) {
 // startFleet starts a Fleet subprocess and reads its reports.
 func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
 	cmd, err := benchCommand(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+withSuffix(r.plane.CPUProfile, ".agents"),
-		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), strings.Join(r.addresses, ","))
+		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), fmt.Sprint("-usage=", r.plane.usage), strings.Join(r.addresses, ","))
 	if err != nil {
 		return err
 	}

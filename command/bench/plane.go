@@ -45,6 +45,8 @@ type Plane struct {
 	// Secured turns on mTLS, tokens and the audit log.
 	Secured bool
 
+	usage    bool // agents report usage, and the run ends with measureUsage
+	rateOnly bool // skip latencies and restarts
 	ownConns bool // each agent has its own connection; implied by Secured
 }
 
@@ -94,6 +96,11 @@ type Result struct {
 	FailoverSeconds   float64 `json:"failover_seconds"`
 	RestartSeconds    float64 `json:"restart_seconds"`
 	DoubleGrants      int     `json:"double_grants"`
+
+	// ReportingNodes have usage in the leader's history. UsageEntries were appended to the Raft log
+	// while they reported and nothing else happened. Only CompareUsage sets them.
+	ReportingNodes int    `json:"reporting_nodes,omitempty"`
+	UsageEntries   uint64 `json:"usage_entries,omitempty"`
 }
 
 // Opening is the cost of opening all sessions, which includes one log entry to register each node
@@ -192,6 +199,15 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	result.Opening = opening
+	if r.plane.usage {
+		if err := r.measureUsage(ctx, leader, result); err != nil {
+			return err
+		}
+	}
+	if r.plane.rateOnly {
+		r.result = result
+		return nil
+	}
 	if err := r.measureOne(ctx, result); err != nil {
 		return err
 	}
@@ -311,7 +327,7 @@ func (r *run) startAgents(ctx context.Context, group *errgroup.Group) error {
 		group.Go(func() error { return r.startFleet(ctx, ready) })
 	} else {
 		a := newAgents(r.plane.Nodes, r.plane.Servers, r.recordArrival)
-		a.dir, a.ownConns = r.dir, r.plane.ownConns
+		a.dir, a.ownConns, a.usage = r.dir, r.plane.ownConns, r.plane.usage
 		group.Go(func() error { return a.run(ctx, r.addresses, func() { close(ready) }) })
 	}
 	select {

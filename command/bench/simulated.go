@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,7 @@ type simAgent struct {
 	creds    credentials.TransportCredentials
 	node     *berthv1.Node
 	server   int // index of the server that was dialed last
+	allocsMu sync.Mutex
 	allocs   map[rows.ID]struct{}
 	sequence uint64
 	// Like a real agent, a simAgent has at most one report in flight (reported), and resends that
@@ -115,6 +117,9 @@ func (s *simAgent) dial(ctx context.Context, target link, opened func()) error {
 			if err = proto.Unmarshal(body, welcome); err == nil {
 				if started := s.period.Swap(int64(welcome.GetHeartbeatPeriod().AsDuration())) != 0; !started {
 					s.sendHeartbeats(ctx, time.Time{})
+					if period := welcome.GetUsagePeriod().AsDuration(); s.agents.usage && period > 0 {
+						s.sendUsage(ctx, rand.N(period), period)
+					}
 				}
 			}
 		case 2: // assignments
@@ -190,6 +195,8 @@ func (s *simAgent) report() error {
 // accept processes assignments, reporting new allocations as running and stopped ones as
 // terminated.
 func (s *simAgent) accept(assignments []byte) error {
+	s.allocsMu.Lock()
+	defer s.allocsMu.Unlock()
 	now := time.Now()
 	s.updates = slices.Grow(s.updates, len(assignments)/5) // an estimate
 	var job []byte

@@ -26,6 +26,7 @@ type Config struct {
 	Server    Server    `cfg:"server" doc:"Server settings."`
 	Agent     Agent     `cfg:"agent" doc:"Agent settings."`
 	Auth      Auth      `cfg:"auth" doc:"Access control on servers; see [access.md](../security/access.md)."`
+	OTLP      OTLP      `cfg:"otlp" doc:"Export to an OpenTelemetry collector; see [opentelemetry.md](../operate/opentelemetry.md)."`
 	Addresses Endpoints `cfg:"addresses" doc:"Listen addresses that override bind."`
 	Ports     Ports     `cfg:"ports" doc:"Ports to listen on."`
 	Advertise Endpoints `cfg:"advertise" doc:"Addresses at which other hosts reach this server, as host or host:port. Default: the listen addresses."`
@@ -104,6 +105,15 @@ type Disk struct {
 // Metrics configures the agent's Prometheus endpoint.
 type Metrics struct {
 	Address string `cfg:"address" check:"hostport" doc:"Address on which to serve /metrics without authentication, such as 127.0.0.1:7467. Default: disabled."`
+}
+
+// OTLP configures the export of traces and logs.
+type OTLP struct {
+	Endpoint    string `cfg:"endpoint" check:"base url" doc:"Base URL of a receiver of OTLP over HTTP, such as http://collector:4318."`
+	Traces      bool   `cfg:"traces" doc:"On servers: export a trace for each allocation, from submission until it runs."`
+	Logs        bool   `cfg:"logs" doc:"On agents: export the output of all tasks."`
+	HeadersFile string `cfg:"headers_file" check:"path" doc:"File with a line Name: value for each header to send, such as Authorization."`
+	CAFile      string `cfg:"ca_file" check:"path" doc:"CA certificates that verify the receiver. Default: the system's."`
 }
 
 // DNS configures the agent's DNS server.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -171,6 +172,14 @@ func (c *Config) Check() error {
 	}
 	if first, last := c.Agent.Qemu.MigrationMinPort, c.Agent.Qemu.MigrationMaxPort; first+last != 0 && (first == 0 || last <= first) {
 		report("agent.qemu.migration_min_port", "set migration_min_port and migration_max_port to a range of at least two ports", "invalid migration port range %d-%d", first, last)
+	}
+	if enabled := c.OTLP.Traces || c.OTLP.Logs; enabled && c.OTLP.Endpoint == "" {
+		report("otlp.endpoint", "set it to the collector's URL, such as http://collector:4318", "an export is enabled, but has no endpoint")
+	} else if !enabled && c.OTLP.Endpoint != "" {
+		report("otlp", "set traces = true on servers, or logs = true on agents", "an endpoint is set, but no export is enabled")
+	}
+	if strings.HasSuffix(c.OTLP.Endpoint, "/v1/traces") || strings.HasSuffix(c.OTLP.Endpoint, "/v1/logs") {
+		report("otlp.endpoint", "remove /v1/traces or /v1/logs, which Berth appends", "not a base URL")
 	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
 		report("tls", "set both or neither", "only one of cert_file and key_file is set")

@@ -46,6 +46,8 @@ func (a *API) newGateway() (*gateway.Gateway, error) {
 		Headers: []string{HeaderIndex, HeaderKnownLeader, HeaderLastContact},
 		Routes: []gateway.Handwritten{
 			{Verb: http.MethodGet, Path: "/v1/metrics", Handler: metrics.ServeHTTP},
+			{Verb: http.MethodGet, Path: "/v1/prometheus/agents", Handler: a.serveTargets(agentTargets)},
+			{Verb: http.MethodGet, Path: "/v1/prometheus/services", Handler: a.serveTargets(serviceTargets, "namespace", "service", "tag")},
 			{Verb: http.MethodGet, Path: "/v1/openapi.json", Handler: serveOpenAPI},
 			{Verb: http.MethodGet, Path: jwksPath, Handler: a.serveJWKS},
 			{Verb: http.MethodGet, Path: discoveryPath, Handler: a.serveDiscovery},

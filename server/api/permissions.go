@@ -268,6 +268,9 @@ var permissions = map[string]rule{
 	"GET /v1/metrics":      inCluster(acl.ClusterRead),
 	"GET /v1/openapi.json": public(),
 
+	"GET /v1/prometheus/agents":   inCluster(acl.ClusterRead),
+	"GET /v1/prometheus/services": authenticated(), // lists only the namespaces that the caller may read
+
 	"GET " + jwksPath:      public(),
 	"GET " + discoveryPath: public(),
 

@@ -26,6 +26,10 @@ func (d *daemon) newServer() error {
 	if err != nil {
 		return err
 	}
+	collector, err := d.collector(cfg.OTLP.Traces)
+	if err != nil {
+		return err
+	}
 	keys, err := d.serverKeys()
 	if err != nil {
 		return err
@@ -47,7 +51,7 @@ func (d *daemon) newServer() error {
 	version.Region = cfg.Region
 	server.TuneGC()
 	s, err := server.New(server.Config{
-		IdentityIssuer: cfg.Server.IdentityIssuer,
+		IdentityIssuer: cfg.Server.IdentityIssuer, TraceCollector: collector,
 		Consensus: consensus.Config{
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
 			Listener: listeners["raft"], RaftAdvertise: advertised.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,

@@ -13,7 +13,12 @@ func handwrittenRoutes() map[string]map[string]object {
 		"/v1/operator/snapshot":          {"get": saveRoute(), "put": restoreRoute()},
 		"/v1/images/{name}":              {"put": importRoute()},
 		"/v1/metrics":                    {"get": metricsRoute()},
-		"/v1/openapi.json":               {"get": openAPIRoute()},
+		"/v1/prometheus/agents":          {"get": targetsRoute("Agents", "the agents that serve metrics")},
+		"/v1/prometheus/services": {"get": targetsRoute("Services", "the instances of services",
+			parameter("query", "namespace", "Namespace; may be repeated. Default: all that the caller may read.", "string"),
+			parameter("query", "service", "Service; may be repeated. Default: all.", "string"),
+			parameter("query", "tag", "Required tag; may be repeated.", "string"))},
+		"/v1/openapi.json": {"get": openAPIRoute()},
 
 		"/.well-known/jwks.json":            {"get": wellKnownRoute("JWKS", "The public keys that verify workload identities.")},
 		"/.well-known/openid-configuration": {"get": wellKnownRoute("Discovery", "OpenID Connect discovery, if server.identity_issuer is set.")},
@@ -148,6 +153,11 @@ func importRoute() object {
 func metricsRoute() object {
 	return operation("Metrics", "Status", "Prometheus metrics of the responding server.", nil,
 		object{"description": "The metrics.", "content": content("text/plain", object{"type": "string"})})
+}
+
+func targetsRoute(name, what string, parameters ...any) object {
+	return operation("Prometheus"+name, "Status", "Lists "+what+" for Prometheus's HTTP service discovery.", parameters,
+		object{"description": "The targets.", "content": content("application/json", object{"type": "array", "items": object{"type": "object"}})})
 }
 
 func openAPIRoute() object {

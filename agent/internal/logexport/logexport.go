@@ -1,0 +1,117 @@
+// Package logexport sends the output of a node's tasks to an OpenTelemetry collector.
+//
+// The log files are the queue. The position in each log advances, and is saved, only after the
+// collector has answered, so an outage or a restart of the agent loses nothing that is still on disk.
+package logexport
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"maps"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/agent/access"
+	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/otlp"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	interval      = time.Second
+	retryInterval = 5 * time.Second
+	// perLog is the number of bytes that one log may send before the others have their turn.
+	perLog = 512 << 10
+)
+
+// Config holds the dependencies of Run.
+type Config struct {
+	Collector *otlp.Collector
+	// File stores the positions.
+	File   string
+	Allocs func() []*berthv1.Alloc
+	Read   func(alloc, task, stream string, from access.LogPosition, limit int) ([]access.LogLine, access.LogPosition, error)
+	Log    *slog.Logger
+}
+
+type exporter struct {
+	Config
+	sender *sender
+	// positions has keys of the form ALLOC/TASK/STREAM.
+	positions map[string]access.LogPosition
+}
+
+// Run exports logs until ctx is cancelled.
+func Run(ctx context.Context, cfg Config) error {
+	s, err := newSender(ctx, cfg.Collector, cfg.Log)
+	if err != nil {
+		return err
+	}
+	e := &exporter{Config: cfg, sender: s}
+	if data, err := os.ReadFile(cfg.File); err != nil || json.Unmarshal(data, &e.positions) != nil || e.positions == nil {
+		e.positions = map[string]access.LogPosition{}
+	}
+	for failing := false; ; {
+		before := maps.Clone(e.positions)
+		full, err := e.round(ctx)
+		if !maps.Equal(before, e.positions) {
+			data, _ := json.Marshal(e.positions)
+			_ = atomicfile.Write(cfg.File, data, 0o600, atomicfile.SyncDir) // on a full disk, a restart repeats some lines
+		}
+		wait := interval
+		if err != nil {
+			if wait = retryInterval; !failing && ctx.Err() == nil {
+				cfg.Log.Warn("cannot export logs; retrying", "error", err)
+			}
+		} else if full {
+			wait = 0
+		}
+		failing = err != nil
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(wait):
+		}
+	}
+}
+
+// round sends the new lines of every log once. full reports that some log may have many more.
+func (e *exporter) round(ctx context.Context) (full bool, err error) {
+	allocs, exists := e.Allocs(), map[string]bool{}
+	for _, a := range allocs {
+		exists[a.GetId()] = true
+	}
+	maps.DeleteFunc(e.positions, func(key string, _ access.LogPosition) bool {
+		alloc, _, _ := strings.Cut(key, "/")
+		return !exists[alloc]
+	})
+	read := map[string]access.LogPosition{}
+	flush := func() error {
+		err := e.sender.flush(ctx)
+		if err == nil {
+			maps.Copy(e.positions, read)
+		}
+		return err
+	}
+	for _, a := range allocs {
+		for _, t := range a.GetTasks() {
+			for _, stream := range []string{"stdout", "stderr"} {
+				key := path.Join(a.GetId(), t.GetTask(), stream)
+				lines, next, _ := e.Read(a.GetId(), t.GetTask(), stream, e.positions[key], perLog) // the directory may not exist yet
+				if len(lines) == 0 {
+					continue
+				}
+				if read[key] = next; e.sender.add(ctx, a, t.GetTask(), stream, lines) < perLog/2 {
+					continue
+				}
+				if full, err = true, flush(); err != nil {
+					return false, err
+				}
+			}
+		}
+	}
+	return full, flush()
+}

@@ -1,0 +1,20 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/berthd/berth/agent/access"
+	"github.com/berthd/berth/agent/internal/logexport"
+	"github.com/berthd/berth/internal/controller"
+)
+
+// exportLogs sends the tasks' output to the collector until ctx is cancelled.
+func (a *Agent) exportLogs(ctx context.Context) {
+	controller.Supervise(ctx, a.log, "log-export", func(ctx context.Context) error {
+		return logexport.Run(ctx, logexport.Config{
+			Collector: a.cfg.LogCollector, File: filepath.Join(a.cfg.DataDir, "log-export.json"), Log: a.log,
+			Allocs: a.runner.Allocs, Read: access.New(a.runner, access.Copies{}, a.log).ReadLines,
+		})
+	})
+}
