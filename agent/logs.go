@@ -14,7 +14,7 @@ func (a *Agent) exportLogs(ctx context.Context) {
 	controller.Supervise(ctx, a.log, "log-export", func(ctx context.Context) error {
 		return logexport.Run(ctx, logexport.Config{
 			Collector: a.cfg.LogCollector, File: filepath.Join(a.cfg.DataDir, "log-export.json"), Log: a.log,
-			Allocs: a.runner.Allocs, Read: access.New(a.runner, access.Copies{}, a.log).ReadLines,
+			Allocs: a.runner, Read: access.New(a.runner, access.Copies{}, a.log).ReadLines,
 		})
 	})
 }

@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// otlp-collector starts a receiver of OTLP over HTTP and sets BERTH_OTLP_ENDPOINT. It appends a line
+// otlp-collector starts a receiver of OTLP over HTTP and expands $COLLECTOR in a file. It appends a line
 // for each span and log record to otlp.out. While the file otlp.status exists, it responds with the
 // status in that file, and appends the status instead.
-func cmdOTLPCollector(ts *testscript.TestScript, _ bool, _ []string) {
+func cmdOTLPCollector(ts *testscript.TestScript, _ bool, args []string) {
 	out, err := os.OpenFile(ts.MkAbs("otlp.out"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	ts.Check(err)
 	statusFile := ts.MkAbs("otlp.status")
@@ -51,5 +51,6 @@ func cmdOTLPCollector(ts *testscript.TestScript, _ bool, _ []string) {
 		}
 	}))
 	ts.Defer(func() { server.Close(); out.Close() })
-	ts.Setenv("BERTH_OTLP_ENDPOINT", server.URL)
+	ts.Setenv("COLLECTOR", server.URL)
+	ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(os.Expand(ts.ReadFile(args[0]), ts.Getenv)), 0o600))
 }

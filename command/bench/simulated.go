@@ -42,10 +42,11 @@ type simAgent struct {
 	reported mem.SliceBuffer
 	updates  []byte
 
-	period     atomic.Int64 // heartbeat period in ns; 0 before the session starts
-	lastReport atomic.Int64 // when the last report was sent, in Unix ns
-	sendMu     sync.Mutex   // guards stream.SendMsg
-	stream     grpc.ClientStream
+	period      atomic.Int64 // heartbeat period in ns; 0 before the session starts
+	usagePeriod atomic.Int64 // the same for usage reports
+	lastReport  atomic.Int64 // when the last report was sent, in Unix ns
+	sendMu      sync.Mutex   // guards stream.SendMsg
+	stream      grpc.ClientStream
 }
 
 // session runs one node's session. Like a real agent, it dials the next link whenever its stream
@@ -84,6 +85,7 @@ func (s *simAgent) dial(ctx context.Context, target link, opened func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.period.Store(0)
+	s.usagePeriod.Store(0)
 	s.reported, s.updates = nil, nil // a new session starts with a full exchange
 	var err error
 	if s.agents.ownConns || s.agents.keys != nil {
@@ -117,9 +119,9 @@ func (s *simAgent) dial(ctx context.Context, target link, opened func()) error {
 			if err = proto.Unmarshal(body, welcome); err == nil {
 				if started := s.period.Swap(int64(welcome.GetHeartbeatPeriod().AsDuration())) != 0; !started {
 					s.sendHeartbeats(ctx, time.Time{})
-					if period := welcome.GetUsagePeriod().AsDuration(); s.agents.usage && period > 0 {
-						s.sendUsage(ctx, rand.N(period), period)
-					}
+				}
+				if period := welcome.GetUsagePeriod().AsDuration(); s.agents.usage && period > 0 && s.usagePeriod.Swap(int64(period)) == 0 {
+					s.sendUsage(ctx, rand.N(period))
 				}
 			}
 		case 2: // assignments

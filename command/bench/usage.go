@@ -21,8 +21,9 @@ const (
 )
 
 // sendUsage sends a report like a real agent's after a delay, and then each period.
-func (s *simAgent) sendUsage(ctx context.Context, delay, period time.Duration) {
+func (s *simAgent) sendUsage(ctx context.Context, delay time.Duration) {
 	time.AfterFunc(delay, func() {
+		period := time.Duration(s.usagePeriod.Load())
 		report := &berthv1.UsageReport{Node: &berthv1.NodeSample{CpuMilli: 8000, MemoryMib: 4096}, Period: durationpb.New(period)}
 		s.allocsMu.Lock()
 		for id := range s.allocs {
@@ -31,7 +32,7 @@ func (s *simAgent) sendUsage(ctx context.Context, delay, period time.Duration) {
 		s.allocsMu.Unlock()
 		m, err := proto.Marshal(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Usage{Usage: report}})
 		if err == nil && ctx.Err() == nil && s.send(m) == nil {
-			s.sendUsage(ctx, period, period)
+			s.sendUsage(ctx, period)
 		}
 	})
 }

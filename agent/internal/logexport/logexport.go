@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/access"
+	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/otlp"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 const (
@@ -32,7 +32,7 @@ type Config struct {
 	Collector *otlp.Collector
 	// File stores the positions.
 	File   string
-	Allocs func() []*berthv1.Alloc
+	Allocs *runner.Manager
 	Read   func(alloc, task, stream string, from access.LogPosition, limit int) ([]access.LogLine, access.LogPosition, error)
 	Log    *slog.Logger
 }
@@ -80,7 +80,7 @@ func Run(ctx context.Context, cfg Config) error {
 
 // round sends the new lines of every log once. full reports that some log may have many more.
 func (e *exporter) round(ctx context.Context) (full bool, err error) {
-	allocs, exists := e.Allocs(), map[string]bool{}
+	allocs, exists := e.Allocs.Allocs(), map[string]bool{}
 	for _, a := range allocs {
 		exists[a.GetId()] = true
 	}
@@ -97,19 +97,24 @@ func (e *exporter) round(ctx context.Context) (full bool, err error) {
 		return err
 	}
 	for _, a := range allocs {
-		for _, t := range a.GetTasks() {
+		info, err := e.Allocs.Find(a.GetId())
+		if err != nil {
+			continue // garbage-collected since the listing
+		}
+		for _, task := range info.Tasks {
 			for _, stream := range []string{"stdout", "stderr"} {
-				key := path.Join(a.GetId(), t.GetTask(), stream)
-				lines, next, _ := e.Read(a.GetId(), t.GetTask(), stream, e.positions[key], perLog) // the directory may not exist yet
+				key := path.Join(a.GetId(), task, stream)
+				lines, next, _ := e.Read(a.GetId(), task, stream, e.positions[key], perLog) // the directory may not exist yet
 				if len(lines) == 0 {
 					continue
 				}
-				if read[key] = next; e.sender.add(ctx, a, t.GetTask(), stream, lines) < perLog/2 {
+				if read[key] = next; e.sender.add(ctx, a, task, stream, lines) < perLog/2 {
 					continue
 				}
-				if full, err = true, flush(); err != nil {
+				if err := flush(); err != nil {
 					return false, err
 				}
+				full = true
 			}
 		}
 	}
