@@ -134,6 +134,7 @@ linters:
             - github.com/berthd/berth/internal/csidir
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
+            - github.com/berthd/berth/internal/linklocal
             - github.com/berthd/berth/internal/persist
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

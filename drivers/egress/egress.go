@@ -13,18 +13,9 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/berthd/berth/internal/linklocal"
 	"github.com/berthd/berth/problem"
 )
-
-var blocked = []netip.Prefix{
-	netip.MustParsePrefix("169.254.0.0/16"),
-	netip.MustParsePrefix("fe80::/10"),
-	netip.MustParsePrefix("64:ff9b::169.254.0.0/112"), // through NAT64
-	// Metadata services outside the link-local ranges.
-	netip.MustParsePrefix("fd00:ec2::/64"),
-	netip.MustParsePrefix("fd20:ce::254/128"),
-	netip.MustParsePrefix("100.100.100.200/32"),
-}
 
 // DialFunc has the signature of net.Dialer.DialContext.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
@@ -45,7 +36,7 @@ type Policy struct {
 func (p *Policy) blocks(ip netip.Addr) bool {
 	ip = ip.WithZone("").Unmap() // prefixes match neither zoned nor mapped addresses
 	contains := func(prefix netip.Prefix) bool { return prefix.Contains(ip) }
-	return slices.ContainsFunc(blocked, contains) && !slices.ContainsFunc(p.AllowAddresses, contains)
+	return linklocal.Contains(ip) && !slices.ContainsFunc(p.AllowAddresses, contains)
 }
 
 // blockedError is of kind Invalid, so that the agent does not retry.

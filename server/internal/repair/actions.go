@@ -7,13 +7,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/berthd/berth/internal/linklocal"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/nodeops"
@@ -74,18 +74,11 @@ func (t *term) token(view *state.View, credentials string) (string, error) {
 	return token, err
 }
 
-// blockedPrefixes are the link-local and metadata addresses, as in drivers/egress, which servers
-// must not import.
-var blockedPrefixes = []netip.Prefix{
-	netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("64:ff9b::169.254.0.0/112"),
-	netip.MustParsePrefix("fd00:ec2::/64"), netip.MustParsePrefix("fd20:ce::254/128"), netip.MustParsePrefix("100.100.100.200/32"),
-}
-
 // checkAddress applies the URL policy to the address that is about to be dialed.
 func checkAddress(_, address string, _ syscall.RawConn) error {
 	target, err := netip.ParseAddrPort(address)
-	if ip := target.Addr().WithZone("").Unmap(); slices.ContainsFunc(blockedPrefixes, func(p netip.Prefix) bool { return p.Contains(ip) }) {
-		return problem.New(problem.Invalid, "", "%s is a link-local or metadata address", ip)
+	if linklocal.Contains(target.Addr()) {
+		return problem.New(problem.Invalid, "", "%s is a link-local or metadata address", target.Addr())
 	}
 	return err
 }
