@@ -67,6 +67,8 @@ func applyHold(n *berthv1.Node, change *berthv1.HoldChange, drain *berthv1.Drain
 	}
 	switch change.GetAction() {
 	case berthv1.HoldChange_keep:
+	case berthv1.HoldChange_await_successor:
+		hold.AwaitsSuccessor = true
 	case berthv1.HoldChange_acquire, berthv1.HoldChange_park:
 		hold.Parked = change.GetAction() == berthv1.HoldChange_park
 	case berthv1.HoldChange_release:
@@ -77,6 +79,25 @@ func applyHold(n *berthv1.Node, change *berthv1.HoldChange, drain *berthv1.Drain
 			n.Eligibility = berthv1.Node_eligible
 		}
 		n.Hold = nil
+	}
+}
+
+// succeed lets a new node replace the node of the same name whose host was reinstalled. Both happen
+// in the entry that registers it, so no allocation can be placed on it in between.
+func (a *applier) succeed(n *berthv1.Node) {
+	var old *berthv1.Node
+	for named := range a.NodesByName(n.GetName()) {
+		if named.GetHold().GetAwaitsSuccessor() && !n.IsMachine() {
+			old = named
+		}
+	}
+	if old == nil {
+		return
+	}
+	n.Eligibility, n.Drain, n.OperatorTaints = old.GetEligibility(), old.GetDrain(), old.GetOperatorTaints()
+	n.Hold = cloneWith(old.GetHold(), func(h *berthv1.NodeHold) { h.AwaitsSuccessor = false })
+	if a.removeNodes([]string{old.GetId()}, false) != nil { // its allocations are not lost yet
+		a.PutNode(cloneWith(old, func(o *berthv1.Node) { o.Hold, o.ModifyRevision = nil, a.Revision() }))
 	}
 }
 

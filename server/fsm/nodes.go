@@ -24,6 +24,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 		n.OperatorTaints, n.Drain, n.Hold = stored.GetOperatorTaints(), stored.GetDrain(), stored.GetHold()
 		n.SetServerConditions(stored.ServerConditions())
 		if stored == nil {
+			a.succeed(n)
 			return
 		}
 		n.CreateRevision = stored.GetCreateRevision()

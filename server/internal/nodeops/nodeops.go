@@ -56,6 +56,12 @@ func (o Ops) Park(ctx context.Context, nodeID, owner string) error {
 	return o.change(ctx, nodeID, nil, &berthv1.HoldChange{Owner: owner, Action: berthv1.HoldChange_park})
 }
 
+// AwaitSuccessor passes the hold on to the next new node with the same name, which replaces the node.
+// The owner calls it before the host is reinstalled.
+func (o Ops) AwaitSuccessor(ctx context.Context, nodeID, owner string) error {
+	return o.change(ctx, nodeID, nil, &berthv1.HoldChange{Owner: owner, Action: berthv1.HoldChange_await_successor})
+}
+
 // Release undoes the owner's drain and ineligibility, and deletes its hold if it has one.
 func (o Ops) Release(ctx context.Context, nodeID, owner string) error {
 	if o.Store.View().Node(nodeID).GetHold().GetOwner() != owner {

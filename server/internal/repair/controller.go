@@ -146,6 +146,8 @@ func (t *term) apply(ctx context.Context, d Decision) error {
 			check(ops.Drain(ctx, h.NodeID, h.Owner, h.Drain))
 		case berthv1.HoldChange_park:
 			check(ops.Park(ctx, h.NodeID, h.Owner))
+		case berthv1.HoldChange_await_successor:
+			check(ops.AwaitSuccessor(ctx, h.NodeID, h.Owner))
 		case berthv1.HoldChange_release:
 			check(ops.Release(ctx, h.NodeID, h.Owner))
 		}

@@ -66,6 +66,7 @@ type round struct {
 	Input
 	Decision
 	byID, byName map[string]*berthv1.Node
+	byOwner      map[string]*berthv1.Node       // held nodes
 	history      map[string][]*berthv1.Incident // ended incidents by node name
 	held         map[string]uint32              // holds by rack, including those of this round
 	totalHeld    uint32
@@ -75,7 +76,7 @@ type round struct {
 // Decide returns the next changes. The caller applies them and calls it again.
 func Decide(in Input) Decision {
 	r := &round{Input: in, byID: map[string]*berthv1.Node{}, byName: map[string]*berthv1.Node{},
-		history: map[string][]*berthv1.Incident{}, held: map[string]uint32{}}
+		byOwner: map[string]*berthv1.Node{}, history: map[string][]*berthv1.Incident{}, held: map[string]uint32{}}
 	r.survey()
 	r.pause()
 	owners, tracked := map[string]string{}, map[string]bool{}
@@ -90,7 +91,7 @@ func Decide(in Input) Decision {
 		} else {
 			c.enforce()
 		}
-		owners[Owner(stored)], tracked[stored.GetNodeId()], tracked[c.in.GetNodeId()] = stored.GetNodeId(), true, true
+		owners[Owner(stored)], tracked[stored.GetNodeId()], tracked[c.in.GetNodeId()] = c.in.GetNodeId(), true, true
 	}
 	active := len(owners)
 	for _, n := range r.Nodes {
@@ -113,6 +114,9 @@ func (r *round) survey() {
 		r.byID[n.GetId()] = n
 		if other := r.byName[n.GetName()]; other == nil || silent(other) && (!silent(n) || n.GetCreateRevision() > other.GetCreateRevision()) {
 			r.byName[n.GetName()] = n
+		}
+		if n.GetHold() != nil {
+			r.byOwner[n.GetHold().GetOwner()] = n
 		}
 		if n.GetHold().Counts() {
 			r.held[n.Rack()]++

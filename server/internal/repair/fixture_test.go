@@ -53,12 +53,13 @@ type host struct {
 
 // fleet runs the controller on a real FSM in virtual time, and checks the invariants of every change.
 type fleet struct {
-	t       *testing.T
-	store   *state.Store
-	fsm     *fsm.FSM
-	records *Records
-	stop    func()
-	policy  *berthv1.Remediation
+	t          *testing.T
+	store      *state.Store
+	fsm        *fsm.FSM
+	records    *Records
+	controller *Controller
+	stop       func()
+	policy     *berthv1.Remediation
 
 	mu      sync.Mutex
 	index   uint64
@@ -101,6 +102,7 @@ func (f *fleet) elect() {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	f.records = &Records{Ops: nodeops.Ops{Store: f.store, Propose: f.propose, Send: f.send}}
 	c := &Controller{Records: f.records, Machines: f, Log: slog.New(slog.DiscardHandler)}
+	f.controller = c
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })
 	f.stop = func() { cancel(); wg.Wait() }

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -61,13 +62,15 @@ func (c *incident) advance() {
 	}
 }
 
-// findNode returns the incident's node. A reinstalled host joins as a new node with the same name.
+// findNode returns the incident's node. A reinstalled host joins as a new node with the same name,
+// which inherits the hold unless the old node was removed first.
 func (c *incident) findNode() *berthv1.Node {
-	n, successor := c.byID[c.in.GetNodeId()], c.byName[c.in.GetNodeName()]
-	reinstalled := slices.ContainsFunc(c.in.GetSteps(), func(s *berthv1.IncidentStep) bool { return s.GetStep().GetAction() == reinstall })
-	if (n == nil || silent(n)) && successor != nil && !silent(successor) && reinstalled {
-		c.in.NodeId = successor.GetId()
-		return successor
+	n := cmp.Or(c.byOwner[Owner(c.in)], c.byID[c.in.GetNodeId()])
+	if successor := c.byName[c.in.GetNodeName()]; n == nil && !silent(successor) && c.running().GetStep().GetAction() == reinstall {
+		n = successor
+	}
+	if n != nil {
+		c.in.NodeId = n.GetId()
 	}
 	return n
 }

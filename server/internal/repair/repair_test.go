@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/testkit/suite"
@@ -241,4 +242,61 @@ func TestURLPolicy(t *testing.T) {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
+}
+
+func TestReinstalledHostStaysOutUntilStable(t *testing.T) {
+	inFleet(t, 3, `allow_wipe: true rules {conditions: "disk-broken" steps {action: "reinstall"}}`, func(f *fleet) {
+		h := f.hosts[0]
+		f.change(h, &berthv1.NodesChanged{AddTaints: []*berthv1.Taint{{Key: "mine"}}})
+		f.set(0, broken(reinstall))
+		f.pass(75)
+		f.equal([]any{h.actions, f.node(h) == nil}, "[[reinstall] true]")
+		f.stop() // the registration alone must keep the node out of service
+		f.pass(bootTime)
+		n := f.node(h)
+		f.equal([]any{n.GetEligibility(), n.GetHold().GetOwner(), len(n.GetOperatorTaints()), f.store.View().Node("id0") == nil}, "[ineligible incident/1 1 true]")
+		f.elect()
+		f.pass(110)
+		f.equal([]any{f.timeline(1), f.node(h).GetEligibility()}, "[detected drained cleared reinstalled ineligible]")
+		f.pass(20)
+		f.equal([]any{f.incident(1).GetState(), f.inService(h), len(f.node(h).GetOperatorTaints())}, "[resolved true 1]")
+	})
+}
+
+func TestMetrics(t *testing.T) {
+	inFleet(t, 6, `after {seconds: 10} stable_for {seconds: 10} rules {conditions: "disk-broken"
+		steps {action: "restart" component: "unknown"} steps {action: "restart" component: "disks"} steps {action: "quarantine"}}`, func(f *fleet) {
+		registry := prometheus.NewPedanticRegistry()
+		registry.MustRegister(f.controller)
+		scrape := func() (lines []string) {
+			families, err := registry.Gather()
+			f.must(err)
+			for _, family := range families {
+				for _, m := range family.GetMetric() {
+					line := family.GetName()
+					for _, label := range m.GetLabel() {
+						line += " " + label.GetValue()
+					}
+					if value := m.GetGauge().GetValue(); value != 0 {
+						lines = append(lines, fmt.Sprintf("%s=%.0f", line, value))
+					}
+				}
+			}
+			return lines
+		}
+		f.set(0, broken(restart))
+		f.pass(60)
+		f.equal(scrape(), fmt.Sprintf("[berth_incident_mean_recovery_seconds=%.0f berth_incident_steps restart done=1 berth_incident_steps restart failed=1 berth_incidents resolved=1]",
+			f.incident(1).GetTimeToRecover().AsDuration().Seconds()))
+
+		f.set(1, broken(""))
+		f.pass(100)
+		f.set(2, broken(""))
+		f.pass(60)
+		f.equal(scrape()[1:], "[berth_incident_steps quarantine done=1 berth_incident_steps restart done=2 berth_incident_steps restart failed=2 "+
+			"berth_incidents open=1 berth_incidents quarantined=1 berth_incidents resolved=1 berth_remediation_paused p=1]")
+
+		f.stop()
+		f.equal(scrape(), "[]") // a follower reports nothing
+	})
 }

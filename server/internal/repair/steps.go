@@ -272,6 +272,8 @@ func (c *incident) enforce() {
 		}
 	case hold.Counts() && (state == berthv1.Incident_stalled || state == berthv1.Incident_quarantined):
 		change.Action = berthv1.HoldChange_park
+	case c.deliverable(step) && step.GetStep().GetAction() == reinstall && !hold.GetAwaitsSuccessor():
+		change.Action = berthv1.HoldChange_await_successor
 	default:
 		if c.deliverable(step) {
 			c.Deliver = append(c.Deliver, c.in)

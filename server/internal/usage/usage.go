@@ -65,7 +65,7 @@ func (c *Cache) summarize(view *state.View) map[string]*berthv1.NodeSummary {
 		s := &berthv1.NodeSummary{
 			Id: n.GetId(), Name: n.GetName(), Pool: n.GetPool(), Arch: n.GetArch(), Status: n.GetStatus(), Eligibility: n.GetEligibility(),
 			Draining: n.GetDrain() != nil && n.GetDrain().GetDoneTime() == nil, Simulated: hw.GetSimulated() != "",
-			Capacity: capacities[hw], Allocated: &berthv1.ResourceTotals{},
+			Capacity: capacities[hw], Allocated: &berthv1.ResourceTotals{}, Conditions: n.ConditionTypes(), HoldOwner: n.GetHold().GetOwner(),
 		}
 		for _, d := range hw.GetDevices() {
 			if !d.GetHealthy() {
