@@ -19,6 +19,30 @@ func conditionsCell(n *berthv1.Node) ui.Cell {
 	return ui.Cell{Text: strings.Join(n.ConditionTypes(), " "), Style: ui.Warn}
 }
 
+// printHold prints which incident, maintenance or rebalancing policy holds a node.
+func (a *app) printHold(n *berthv1.Node) {
+	hold := n.GetHold()
+	if hold == nil {
+		return
+	}
+	kind, name, _ := strings.Cut(ui.OneLine(hold.GetOwner()), "/")
+	a.Printf("%s by %s %s: started %s", a.Paint(ui.Warn, "held"), kind, name, ui.Ago(hold.GetSince(), time.Now()))
+	if hold.GetCordoned() {
+		a.Printf("; ineligible until it is released")
+	}
+	if hold.GetParked() {
+		a.Printf("; needs an operator")
+	}
+	if hold.GetOverridden() {
+		a.Printf("; an operator has changed its drain or eligibility")
+	}
+	if kind == "incident" {
+		a.Printf(". See: berth incident status %s\n", name)
+	} else {
+		a.Printf(". See: berth get %s %s\n", kind, name)
+	}
+}
+
 func (a *app) printConditions(n *berthv1.Node) {
 	now, name := time.Now(), cli.NodeLabel(n.GetName(), n.GetId())
 	for _, c := range n.GetConditions() {

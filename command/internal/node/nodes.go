@@ -171,8 +171,9 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 func (a *app) printNode(n *berthv1.Node) {
 	a.printNodeLine(n)
 	a.Printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
+	a.printHold(n)
 	a.printDrain(n)
-	if n.GetEligibility() == berthv1.Node_ineligible {
+	if n.GetEligibility() == berthv1.Node_ineligible && !n.GetHold().GetCordoned() {
 		a.Printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.Paint(ui.Warn, "ineligible"), cli.NodeLabel(n.GetName(), n.GetId()))
 	}
 	a.printTaints(n)
