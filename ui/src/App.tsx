@@ -14,6 +14,8 @@ import { Tokens } from "./pages/admin/Tokens";
 import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
 import { Events } from "./pages/Events";
+import { Incident } from "./pages/fleet/Incident";
+import { Incidents } from "./pages/fleet/Incidents";
 import { Images } from "./pages/Images";
 import { Job } from "./pages/job/Job";
 import { Jobs } from "./pages/job/Jobs";
@@ -42,6 +44,9 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/", "Overview", "cluster-read"],
     ["/nodes", "Nodes", "cluster-read"],
     ["/machines", "Machines", "cluster-read"],
+    ["/incidents", "Incidents", "cluster-read"],
+    ["/resources/maintenance", "Maintenance", "cluster-read"],
+    ["/resources/rebalance_policy", "Rebalancing", "cluster-read"],
     ["/events", "Events"],
   ],
   Workloads: [
@@ -167,6 +172,8 @@ function Content() {
         <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to="/jobs" replace />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
+        <Route path="/incidents" component={Incidents} />
+        <Route path="/incidents/:id">{({ id }) => <Incident key={id} id={Number(id)} />}</Route>
         <Route path="/machines" component={Machines} />
         <Route path="/machines/:name/:tab?">{({ name, tab }) => <Machine key={name} name={name} tab={tab} />}</Route>
         <Route path="/jobs" component={Jobs} />

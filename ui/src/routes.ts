@@ -16,6 +16,10 @@ export function ownerUrl(namespace: string, owner: string) {
   const [kind = "", name = ""] = owner.split("/");
   return resourceUrl({ kind, namespace, name });
 }
+export const incidentUrl = (id: number | string) => `/incidents/${segment(id)}`;
+/** holderUrl links to the incident or the cluster-scoped resource "KIND/NAME" that holds a node. */
+export const holderUrl = (owner: string) =>
+  owner.startsWith("incident/") ? incidentUrl(owner.slice("incident/".length)) : ownerUrl("", owner);
 
 /** useParam keeps a piece of view state in the URL. A change returns to the first page of a list. */
 export function useParam(name: string, fallback = ""): [string, (value: string) => void] {

@@ -9,6 +9,8 @@ import { allocUrl, jobUrl, useParam } from "../../routes";
 import { hostPort, shortId } from "../../format";
 import { AllocStatus } from "../alloc/Allocs";
 import { Grant } from "../alloc/Grant";
+import { Conditions, Crashes, Hold } from "../fleet/Conditions";
+import { NodeIncidents } from "../fleet/Incidents";
 import { DrainActions, DrainProgress } from "./Drain";
 import { holdersOf } from "./model";
 import { Topology } from "./Topology";
@@ -43,9 +45,13 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
         }}
       />
       <Warnings warnings={node.hardware?.warnings ?? []} />
+      {node.hold && <Hold hold={node.hold} />}
+      <Conditions node={node} />
       {node.drain && <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />}
       <Hardware node={node} usage={usage} />
       <NodeHistory id={node.id} />
+      <NodeIncidents name={node.name} />
+      <Crashes crashes={node.crashes} />
       <Card title="Drivers">
         <Table
           rows={node.drivers}

@@ -7,6 +7,7 @@ import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { num, plural, ratio, resources } from "../../format";
 import { nodeUrl, useParam } from "../../routes";
+import { Holder } from "../fleet/Conditions";
 
 type Summary = Api<"NodeSummary">;
 
@@ -56,6 +57,12 @@ export function Nodes() {
                     {n.unhealthy_devices > 0 && (
                       <span className="badge bad">{plural(n.unhealthy_devices, "unhealthy device")}</span>
                     )}
+                    {n.conditions.map((type) => (
+                      <span key={type} className="badge warn">
+                        {type}
+                      </span>
+                    ))}
+                    {n.hold_owner && <Holder owner={n.hold_owner} />}
                   </div>
                 ),
                 Pool: (n) => n.pool,

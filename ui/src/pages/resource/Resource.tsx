@@ -1,3 +1,4 @@
+import type { ComponentType } from "react";
 import { Link, useLocation } from "wouter";
 import { api, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
@@ -7,6 +8,8 @@ import { Load } from "../../components/Load";
 import { time } from "../../format";
 import { jobUrl, kindUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
+import { Maintenance } from "../fleet/Maintenance";
+import { Rebalancing } from "../fleet/Rebalancing";
 import { needOf, ResourceStatus, toJson, useKinds, type Kind } from "./kind";
 import { ResourceEditor } from "./ResourceEditor";
 
@@ -18,11 +21,18 @@ interface Props {
   tab?: string;
 }
 
+/** views are the kinds that have a status page of their own. */
+const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undefined> = {
+  load_balancer: LoadBalancer,
+  maintenance: Maintenance,
+  rebalance_policy: Rebalancing,
+};
+
 export function Resource({ kind, namespace, name, tab }: Props) {
   const [, navigate] = useLocation();
   const [path, query] = [{ kind: kind.name, name }, kind.scope === "namespace" ? { namespace } : {}];
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
-  const isBalancer = kind.name === "load_balancer";
+  const View = views[kind.name];
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
     navigate(kindUrl(kind.name));
@@ -55,11 +65,11 @@ export function Resource({ kind, namespace, name, tab }: Props) {
               "Deletion waits for": r.delete_time && r.finalizers.join(", "),
             }}
           />
-          <Tabs base={resourceUrl(r)} names={["Status", ...(isBalancer ? ["Details"] : []), "Edit"]} current={tab} />
+          <Tabs base={resourceUrl(r)} names={["Status", ...(View ? ["Details"] : []), "Edit"]} current={tab} />
           {tab === "edit" ? (
             <ResourceEditor kind={kind} stored={r} />
-          ) : isBalancer && !tab ? (
-            <LoadBalancer resource={r} />
+          ) : View && !tab ? (
+            <View resource={r} />
           ) : (
             <Details resource={r} />
           )}

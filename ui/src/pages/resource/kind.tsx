@@ -9,7 +9,7 @@ export type Kind = Api<"ResourceKind">;
 
 export const useKinds = () => useQuery("get", "/v1/resources", {}, { staleTime: 60_000, meta: { polled: true } });
 
-/** WithKind finds a kind in the server's registry. Only load_balancer has a page of its own. */
+/** WithKind finds a kind in the server's registry. */
 export function WithKind({ name, children }: { name: string; children: (kind: Kind) => ReactNode }) {
   return (
     <Load query={useKinds()}>
