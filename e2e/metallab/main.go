@@ -9,7 +9,7 @@
 // Only `packages` needs a network: it downloads into the user's cache and installs nothing,
 // because the openipmi package would start a service. DIR holds the disks, the serial output
 // (console) and, once the machine is ready, the BMC's address (bmc). The BMC's user is admin, with
-// password secret.
+// password secret. While DIR has a file named overheated, the Redfish BMC reports a critical sensor.
 package main
 
 import (
@@ -111,7 +111,10 @@ func run(ctx context.Context, args []string) (err error) {
 	if !*redfish {
 		return runIPMISim(ctx, m)
 	}
-	b, err := bmcsim.Start(bmcsim.Config{Machine: m, Username: username, Password: password, ConsoleInput: keyboard{m}, MediaFile: m.path(mediaFile)})
+	b, err := bmcsim.Start(bmcsim.Config{
+		Machine: m, Username: username, Password: password, ConsoleInput: keyboard{m}, MediaFile: m.path(mediaFile),
+		Overheated: func() bool { _, err := os.Stat(m.path("overheated")); return err == nil },
+	})
 	if err != nil {
 		return err
 	}

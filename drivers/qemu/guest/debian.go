@@ -109,14 +109,20 @@ func (g *Guest) writeDebianDisk(ctx context.Context, path, root string) error {
 	if err := bootGuest.writeDisk(ctx, tools, path, bootGuest.Cmdline()+" root=LABEL=root rw"); err != nil {
 		return err
 	}
+	return g.AddRoot(ctx, path, root, debianRoot)
+}
+
+// AddRoot appends a second partition of size bytes to an image from Disk. It holds an ext4 file
+// system with the label "root" and the contents of the directory root. Both paths must be absolute.
+func (g *Guest) AddRoot(ctx context.Context, path, root string, size int64) error {
 	const begin = partitionBegin + partitionSize
-	if err := os.Truncate(path, begin+debianRoot); err != nil {
+	if err := os.Truncate(path, begin+size); err != nil {
 		return err
 	}
-	if _, err := run(ctx, g.dir, "mke2fs", "-q", "-t", "ext4", "-L", "root", "-d", root, "-E", fmt.Sprintf("offset=%d", begin), path, fmt.Sprintf("%dk", debianRoot>>10)); err != nil {
+	if _, err := run(ctx, g.dir, "mke2fs", "-q", "-t", "ext4", "-L", "root", "-d", root, "-E", fmt.Sprintf("offset=%d", begin), path, fmt.Sprintf("%dk", size>>10)); err != nil {
 		return err
 	}
-	return addPartition(path, begin/sector, debianRoot/sector)
+	return addPartition(path, begin/sector, uint32(size/sector))
 }
 
 // addPartition writes the second entry of the partition table: a Linux file system.

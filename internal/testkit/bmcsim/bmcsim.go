@@ -43,6 +43,8 @@ type Config struct {
 	Manufacturer uint32
 	// Operator limits the IPMI account to that privilege level.
 	Operator bool
+	// Overheated reports whether Redfish's temperature sensor is critical. It may be nil.
+	Overheated func() bool
 }
 
 // BMC is a running simulator. The machine writes its serial output to it.

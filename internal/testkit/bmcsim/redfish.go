@@ -47,6 +47,10 @@ func (b *BMC) resources() map[string]object {
 		enabled = "Disabled"
 	}
 	healthy := object{"State": "Enabled", "Health": "OK"}
+	inlet := object{"Name": "Inlet Temp", "ReadingCelsius": 24, "Status": healthy}
+	if b.cfg.Overheated != nil && b.cfg.Overheated() {
+		inlet["ReadingCelsius"], inlet["Status"] = 60, object{"State": "Enabled", "Health": "Critical"}
+	}
 	tree := map[string]object{
 		rootPath:             {"RedfishVersion": "1.11.0", "Systems": link(rootPath + "Systems"), "Chassis": link(rootPath + "Chassis")},
 		rootPath + "Systems": collection(systemPath),
@@ -62,7 +66,7 @@ func (b *BMC) resources() map[string]object {
 		rootPath + "Chassis":        collection(chassisPath),
 		chassisPath:                 {"Id": "1", "Thermal": link(chassisPath + "/Thermal")},
 		chassisPath + "/Thermal": {
-			"Temperatures": []object{{"Name": "Inlet Temp", "ReadingCelsius": 24, "Status": healthy}},
+			"Temperatures": []object{inlet},
 			"Fans":         []object{{"Name": "Fan 1", "Reading": 4200, "ReadingUnits": "RPM", "Status": healthy}},
 		},
 	}
