@@ -58,6 +58,7 @@ type session struct {
 	wg    sync.WaitGroup
 
 	renewing atomic.Bool
+	welcomed atomic.Bool // the server belongs to the node's cluster
 }
 
 // runSession runs a session with one server until it closes.
@@ -112,22 +113,6 @@ func (c *Client) heldRevision() uint64 {
 	return c.revision
 }
 
-// receive handles messages until the session closes, and returns the reason.
-func (s *session) receive(ctx context.Context) error {
-	for {
-		m, err := s.stream.Recv()
-		if err != nil {
-			return cause(ctx, err)
-		}
-		s.silenceTimer.Reset(s.silenceTimeout)
-		s.c.recordContact()
-		if err := s.handle(ctx, m); err != nil {
-			return err
-		}
-		s.silenceTimer.Reset(s.silenceTimeout) // handling the message may have taken a while
-	}
-}
-
 func (s *session) handle(ctx context.Context, m *berthv1.ServerMessage) error {
 	switch body := m.GetBody().(type) {
 	case *berthv1.ServerMessage_Welcome:
@@ -173,6 +158,7 @@ func (s *session) handleWelcome(w *berthv1.Welcome) error {
 			s.c.log.Warn("cannot store the cluster ID", "error", err)
 		}
 	}
+	s.welcomed.Store(true)
 	s.c.updateServers(w.GetServers())
 	s.c.drainAllocs.Store(w.GetDrainAllocs())
 	if u := s.c.cfg.Usage; u != nil {
