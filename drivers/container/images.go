@@ -21,6 +21,9 @@ func (d *Driver) PullImages(ctx context.Context, t *drivers.Task, progress func(
 	if err := config.Decode(t.Config, c); err != nil {
 		return err
 	}
+	if err := image.CheckNamespace(c.GetImage(), t.Namespace); err != nil {
+		return err
+	}
 	_, err := d.ensureImage(ctx, t, c, c.GetPullPolicy(), progress)
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/prefetch"
+	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -34,8 +35,8 @@ func prefetching() rule {
 	return checked(acl.NodeWrite, submit.check)
 }
 
-func newPrefetchCounter(registry *prometheus.Registry) *prometheus.CounterVec {
-	return promauto.With(registry).NewCounterVec(prometheus.CounterOpts{
+func newPrefetchCounter(metrics *prometheus.Registry) *prometheus.CounterVec {
+	return promauto.With(metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "berth_image_prefetches_total", Help: "Prefetches on one node that have finished, by result: done or failed.",
 	}, []string{"result"})
 }
@@ -135,6 +136,9 @@ func (s imageService) jobOfImage(view *state.View, namespace string, q *berthv1.
 	job, err := resolveImages(view, &berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{{
 		Name: "prefetch", Tasks: []*berthv1.Task{{Name: "prefetch", Driver: driver, Config: config}},
 	}}})
+	if err == nil {
+		job, err = registry.Pin(view, job)
+	}
 	if err != nil {
 		p := *problem.From(err)
 		p.Field = "image"

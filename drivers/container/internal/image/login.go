@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Login is a task's credentials for the registry of its image.
@@ -21,7 +23,10 @@ func (src source) hasLoginFor(host string) bool {
 }
 
 // isPrivate reports whether the image is pulled with a namespace's own access.
-func (src source) isPrivate() bool { return src.login != Login{} }
+func (src source) isPrivate() bool {
+	_, stored := berthv1.ParseStoreImage(src.name)
+	return stored || src.login != Login{}
+}
 
 // flightKey keeps tasks with different access from sharing a pull and its failure.
 func (src source) flightKey(r Requester) string {
