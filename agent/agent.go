@@ -266,7 +266,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		return err
 	}
 	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithBalancers(a.balancers)
-	streams.WithPrefetcher(m).WithHostActions(a.hostActions())
+	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}

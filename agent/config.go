@@ -48,6 +48,8 @@ type Config struct {
 	MayRestart func() bool
 	// Logger is required.
 	Logger *slog.Logger
+	// RecentLog returns the latest lines of the log, for diagnostics. May be nil.
+	RecentLog func() string
 	// Drivers are the available task drivers.
 	Drivers []drivers.Driver
 	// Root is the directory whose sys and proc describe the hardware. It defaults to "/".

@@ -93,6 +93,16 @@ func TestBalancerFailover(t *testing.T) {
 
 // TestBalancerLosesNoRequest keeps a load balancer under load through every kind of planned change.
 func TestBalancerLosesNoRequest(t *testing.T) {
+	runUnderLoad(t, "testdata/cloud/balancer_no_loss.sh")
+}
+
+// TestMaintenanceLosesNoRequest patches and reboots all three hosts while a load balancer is under load.
+func TestMaintenanceLosesNoRequest(t *testing.T) {
+	runUnderLoad(t, "testdata/cloud/maintenance.sh")
+}
+
+// runUnderLoad runs a script of the full suite whose argument is the program e2e/traffic.
+func runUnderLoad(t *testing.T, script string) {
 	suite.Full(t)
 	needCloud(t, append(labPrograms, "haproxy", "iptables", "openssl")...)
 	traffic := filepath.Join(t.TempDir(), "traffic")
@@ -101,7 +111,7 @@ func TestBalancerLosesNoRequest(t *testing.T) {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	runLabScript(t, "testdata/cloud/balancer_no_loss.sh", traffic)
+	runLabScript(t, script, traffic)
 }
 
 // TestKernelDatapathGuest runs two nodes in a guest whose kernel has Open vSwitch and Geneve. The guest

@@ -35,6 +35,7 @@ type staticChecks struct {
 	features      berthv1.Requirement  // the feature level that the node's agent must support
 	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	standby       bool                 // the drivers must support standby instances
+	maintenance   string               // owner of a maintenance's job, which may use the nodes that it holds
 	key           string
 }
 
@@ -45,6 +46,7 @@ type affinity struct {
 
 func newStaticChecks(job *berthv1.Job, drivers map[string]bool, physical []string) staticChecks {
 	s := staticChecks{physical: physical, pool: job.GetNodePool(), archs: slices.Sorted(slices.Values(job.GetArch())), reservation: newReservationClaim(job)}
+	s.maintenance = job.Maintenance()
 	if s.pool == "" {
 		s.pool = defaultPool
 	}
@@ -63,6 +65,7 @@ func (s *staticChecks) computeKey() {
 	if s.features.Level > 0 {
 		fmt.Fprintf(&b, " %v", s.features)
 	}
+	b.WriteString(s.maintenance)
 	if s.standby {
 		b.WriteString(" standby")
 	}
@@ -96,7 +99,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	if n.GetStatus() != berthv1.Node_ready && !yield("status", "node is "+n.GetStatus().String()) {
 		return
 	}
-	if n.GetEligibility() != berthv1.Node_eligible && !yield("eligibility", "node is not eligible") {
+	if n.GetEligibility() != berthv1.Node_eligible && !n.MaintainedBy(s.maintenance) && !yield("eligibility", "node is not eligible") {
 		return
 	}
 	if s.pool != AllPools && poolOf(n) != s.pool && !yield("pool", "node is not in pool "+s.pool) {
@@ -147,7 +150,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 			return
 		}
 	}
-	if why := s.reservation.rejectReason(reserved); why != "" {
+	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) {
 		yield("reservation", why)
 	}
 }

@@ -48,6 +48,8 @@ type Config struct {
 	// Version of the build.
 	Version *berthv1.Version
 	Logger  *slog.Logger
+	// RecentLog returns the latest lines of the log, for diagnostics. May be nil.
+	RecentLog func() string
 
 	// PeerOptions are added to connections to other servers. Tests use them to dial in memory.
 	PeerOptions []grpc.DialOption

@@ -66,6 +66,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"load-balancers":      untilCancelled(l.runBalancers),
 		"image-retention":     untilCancelled(s.api.RunImageRetention),
 		"machines":            untilCancelled(s.api.RunMachines),
+		"maintenance":         untilCancelled(s.api.RunMaintenance),
 		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),

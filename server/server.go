@@ -139,7 +139,7 @@ func (s *Server) newAPI() (err error) {
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
-		OnDemandOVN: s.onDemandOVN(),
+		OnDemandOVN: s.onDemandOVN(), Process: s.process(),
 	})
 	if err != nil {
 		return err
@@ -150,6 +150,14 @@ func (s *Server) newAPI() (err error) {
 	s.dispatch.Register(s.grpc)
 	berthv1.RegisterKeyringPeerServiceServer(s.grpc, keyringPeer{server: s})
 	return nil
+}
+
+func (s *Server) process() *api.Process {
+	p := &api.Process{DataDir: s.cfg.Consensus.DataDir, RecentLog: s.cfg.RecentLog}
+	if c := s.cfg.ServerTLS; s.cfg.Keys == nil && c != nil && len(c.Certificates) > 0 && len(c.Certificates[0].Certificate) > 0 {
+		p.Certificate = c.Certificates[0].Certificate[0]
+	}
+	return p
 }
 
 // fail stops Run because continuing would be unsafe.

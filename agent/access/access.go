@@ -43,6 +43,9 @@ type Server struct {
 	balancers Balancers
 	host      HostActions
 
+	dataDir   string
+	recentLog func() string
+
 	clearConditions func(types []string) (cleared []string, err error)
 
 	prefetcher Prefetcher
@@ -147,6 +150,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.actOnHost(ctx, o.HostAction, out)
 	case *berthv1.StreamOrder_Prefetch:
 		return s.prefetch(ctx, o.Prefetch, out)
+	case *berthv1.StreamOrder_Diagnostics:
+		return s.diagnose(o.Diagnostics, out)
 	case *berthv1.StreamOrder_Drain:
 		return s.drain(ctx, o.Drain)
 	case *berthv1.StreamOrder_Attach:

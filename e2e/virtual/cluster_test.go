@@ -47,7 +47,8 @@ type serverHost struct {
 
 // agentHost is an agent's host. Its disk and tasks outlive the process.
 type agentHost struct {
-	backups []string // backup locations
+	backups   []string            // backup locations
+	configure func(*agent.Config) // may be nil
 
 	c      *cluster
 	name   string
@@ -171,6 +172,9 @@ func (a *agentHost) start() {
 	}
 	for _, s := range a.c.servers {
 		cfg.Servers = append(cfg.Servers, s.name)
+	}
+	if a.configure != nil {
+		a.configure(&cfg)
 	}
 	proc, err := agent.New(cfg)
 	if err != nil {

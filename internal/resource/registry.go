@@ -28,6 +28,7 @@ func init() {
 		FloatingIP,
 		Limits,
 		LoadBalancer,
+		Maintenance,
 		MetricsSource,
 		Network,
 		OVN,

@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: '{{ $value }} incidents are {{ $labels.state }}. Run berth incident list.'
 
+      - alert: BerthMaintenanceFailed
+        expr: berth_maintenance_state{state="failed"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: Maintenance {{ $labels.maintenance }} has stopped at a failure. Run berth node maintain status.
+
       - alert: BerthIncidentOpen
         expr: berth_incidents{state="open"} > 0
         for: 30m

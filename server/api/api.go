@@ -12,6 +12,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -96,6 +97,9 @@ type Config struct {
 	// ImageKeeper copies the files of Images between servers. If it is nil, container images are not supported.
 	ImageKeeper *images.Keeper
 
+	// Process describes the daemon in diagnostics. May be nil.
+	Process *Process
+
 	// Metrics is served at /v1/metrics. The API registers its own metrics in it.
 	Metrics *prometheus.Registry
 	// ServerTLS secures HTTPServer's port. Nil disables TLS.
@@ -131,6 +135,7 @@ type API struct {
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
 	exportKeys func() []byte
+	process    *Process
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
 	metrics    *metrics
@@ -170,6 +175,7 @@ func New(c Config) (*API, error) {
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk, images: c.Images,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
 		keyring: c.keyring(), exportKeys: c.ExportKeys, onDemandOVN: c.OnDemandOVN,
+		process:    cmp.Or(c.Process, &Process{}),
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
 		configLock: make(chan struct{}, 1),

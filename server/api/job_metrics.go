@@ -9,6 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/certificates"
+	"github.com/berthd/berth/server/internal/maintain"
 )
 
 // The label for a job's name is "workload", because Prometheus reserves "job".
@@ -27,6 +28,7 @@ func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()})
 		jobs.MustRegister(unchecked{certificates.Collector(a.store.View(), func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{a.containers.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
+		jobs.MustRegister(unchecked{maintain.Collector(a.store.View())})
 		jobs.MustRegister(addressCollector{a.store.View(), permissionsOf(r.Context())})
 		jobs.MustRegister(unchecked{a.vmBackups.collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{a.volumes.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})

@@ -53,6 +53,7 @@ var localMethods = map[string]bool{
 	"DeviceService/PartitionDevice":    true,
 	"MachineService/AttachMachine":     true,
 	"KeyringService/ExportServerKeys":  true,
+	"OperatorService/GetDiagnostics":   true,
 	"StatusService/GetMembers":         true,
 	"StatusService/JoinServers":        true,
 	"StatusService/LeaveServer":        true,

@@ -64,7 +64,11 @@ func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grp
 	if err := s.a.raft.Save(stream.Context(), out); err != nil {
 		return err
 	}
-	return out.Flush()
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	s.a.recordSnapshot()
+	return nil
 }
 
 // chunkWriter sends written bytes as chunks.

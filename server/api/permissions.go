@@ -187,6 +187,8 @@ var permissions = map[string]rule{
 	"OperatorService/GetRaft":            inCluster(acl.ClusterRead),
 	"OperatorService/GetSchedulerConfig": inCluster(acl.ClusterRead),
 	"OperatorService/PlanRebalance":      everywhere(acl.ClusterRead),
+	"OperatorService/CheckUpgrade":       everywhere(acl.ClusterRead),
+	"OperatorService/GetDiagnostics":     inCluster(acl.ClusterRead), // details need admin
 	"OperatorService/SetSchedulerConfig": inCluster(acl.ClusterWrite),
 	"OperatorService/CollectGarbage":     inCluster(acl.ClusterWrite),
 	"OperatorService/TransferLeadership": inCluster(acl.ClusterWrite),

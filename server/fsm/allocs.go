@@ -159,7 +159,7 @@ func (a *applier) reserve(alloc *berthv1.Alloc) error {
 	if err != nil {
 		return err
 	}
-	node, err := a.placeableNode(alloc.GetNodeId())
+	node, err := a.placeableNode(alloc.GetNodeId(), job.Maintenance())
 	if err != nil {
 		return err
 	}
@@ -198,13 +198,13 @@ func (a *applier) placeableJob(namespace, name string, version uint64) (*berthv1
 	return job, nil
 }
 
-// placeableNode returns a node, or an error if it accepts no placements.
-func (a *applier) placeableNode(id string) (*berthv1.Node, error) {
+// placeableNode returns a node, or an error if it accepts no placements. maintenance is the job's.
+func (a *applier) placeableNode(id, maintenance string) (*berthv1.Node, error) {
 	node := a.Node(id)
 	if node == nil {
 		return nil, problem.New(problem.Conflict, "node "+id, "node not found")
 	}
-	if node.GetStatus() != berthv1.Node_ready || node.GetEligibility() != berthv1.Node_eligible {
+	if node.GetStatus() != berthv1.Node_ready || node.GetEligibility() != berthv1.Node_eligible && !node.MaintainedBy(maintenance) {
 		return nil, problem.New(problem.Conflict, "node "+node.GetName(), "the node is %s and %s", node.GetStatus(), node.GetEligibility())
 	}
 	return node, nil

@@ -56,7 +56,7 @@ func (a *applier) checkReservation(job *berthv1.Job, nodeID, node string) error 
 			}
 		}
 	}
-	if reason := scheduler.ReservationRefuses(a.reserved[nodeID], job); reason != "" {
+	if reason := scheduler.ReservationRefuses(a.reserved[nodeID], job); reason != "" && !a.Node(nodeID).MaintainedBy(job.Maintenance()) {
 		return problem.New(problem.Conflict, "node "+node, "%s", reason)
 	}
 	return nil

@@ -64,6 +64,8 @@ type placerNode struct {
 	state.OnNode
 	usage *topology.Usage
 	err   error
+	// held is set if the node has a hold. Whether it accepts a placement then depends on the job.
+	held bool
 }
 
 type placerGrant struct {
@@ -120,11 +122,12 @@ func (p *rowPlacer) Node(id []byte) {
 }
 
 func (p *rowPlacer) lookupNode(id string) *placerNode {
-	node, err := p.placeableNode(id)
+	holder := p.applier.Node(id).GetHold().GetOwner()
+	node, err := p.placeableNode(id, holder)
 	if err != nil {
 		return &placerNode{err: err}
 	}
-	n := &placerNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // sharing the string makes later comparisons cheap
+	n := &placerNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}, held: holder != ""} // sharing the string makes later comparisons cheap
 	n.usage, n.err = p.applier.grants.usage(id)
 	return n
 }
@@ -208,6 +211,11 @@ func (p *rowPlacer) reserve(n *placerNode, g *placerGrant) error {
 	}
 	if n.err != nil {
 		return n.err
+	}
+	if n.held {
+		if _, err := p.placeableNode(n.ID, p.job.Maintenance()); err != nil {
+			return err
+		}
 	}
 	if err := p.checkReservation(p.job, n.ID, n.Name); err != nil {
 		return err

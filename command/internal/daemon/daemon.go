@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/internal/diagnostics"
 	"github.com/berthd/berth/plugins"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -58,6 +59,8 @@ type daemon struct {
 	cfg   *config.Config
 	log   *slog.Logger
 	level *slog.LevelVar
+	// recent keeps the end of the log for berth operator debug.
+	recent diagnostics.Log
 
 	server, agent component
 	plugins       []*plugins.Plugin
@@ -88,7 +91,7 @@ func Run(ctx context.Context, opts Options) error {
 		return err
 	}
 	d := &daemon{opts: opts, cfg: cfg, level: new(slog.LevelVar)}
-	d.log = newLogger(opts.Err, cfg, d.level)
+	d.log = newLogger(io.MultiWriter(&d.recent, opts.Err), cfg, d.level)
 	defer d.close()
 	if err := d.assemble(); err != nil {
 		return err

@@ -64,7 +64,7 @@ func (d *daemon) newServer() error {
 		ServerTLS: serverTLS, ClientTLS: clientTLS,
 		Keys: keys, CertificateHosts: cfg.Server.CertificateHosts, CertificateTTL: cfg.Server.CertificateTTL,
 		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL, Restart: cfg.Server.AgentRestartTimeout},
-		Version:  version, Logger: d.log, Auth: auth, Development: d.opts.Dev,
+		Version:  version, Logger: d.log, RecentLog: d.recent.String, Auth: auth, Development: d.opts.Dev,
 	})
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("node", "Inspect, drain and manage nodes", "",
-		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
+		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {

@@ -21,6 +21,8 @@ func Commands(core *cli.App) *cobra.Command {
 		a.Group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),
 		a.keyringCommands(),
 		a.operatorRebalance(),
+		a.Group("upgrade", "Prepare an upgrade of the cluster", "", a.upgradeCheck()),
+		a.debugBundle(),
 	)
 }
 

@@ -30,8 +30,11 @@ const (
 	healthReportGrace = 5 * time.Second
 )
 
-// draining reports whether an allocation's node is being drained.
-func (r *reconciler) draining(a *berthv1.Alloc) bool { return r.Node(a.GetNodeId()).GetDrain() != nil }
+// draining reports whether an allocation's node is being drained. A maintenance's job is exempt.
+func (r *reconciler) draining(a *berthv1.Alloc) bool {
+	node := r.Node(a.GetNodeId())
+	return node.GetDrain() != nil && !node.MaintainedBy(r.Job.Maintenance())
+}
 
 // drainDue reports whether the drain's deadline has passed. If not, it schedules an evaluation for
 // the deadline.

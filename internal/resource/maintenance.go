@@ -1,0 +1,127 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The values of MaintenanceStatus.State.
+const (
+	MaintenanceRunning    = "running"
+	MaintenancePaused     = "paused"
+	MaintenanceFailed     = "failed"
+	MaintenanceCancelling = "cancelling"
+	MaintenanceCancelled  = "cancelled"
+	MaintenanceComplete   = "complete"
+)
+
+const (
+	maintenanceKind    = "maintenance"
+	maxMaintainedNames = 1000
+	maxStepTimeout     = 7 * 24 * time.Hour
+)
+
+// Maintenance is the kind "maintenance".
+var Maintenance = &Kind[*berthv1.Maintenance]{
+	Info: Info{
+		Name: maintenanceKind, Description: "A run that drains, updates, reboots and verifies nodes, rack by rack.",
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{maintenanceKind},
+	},
+	Example:  &berthv1.Maintenance{Pool: "web", Job: "default/patch", Reboot: true},
+	Validate: validateMaintenance,
+	Admit:    admitMaintenance,
+	Needs: func(s *berthv1.Maintenance) []Need {
+		if s.GetJob()+s.GetVerifyJob() == "" {
+			return []Need{{"node-write", "nodes"}}
+		}
+		return []Need{{"node-write", "nodes"}, {"lifecycle", "job"}} // in every namespace
+	},
+	Details: []Detail{{"phase", "state"}, {"nodes", "progress"}, {"rack", "rack"}},
+}
+
+// MaintenanceStatus returns the progress of a maintenance, which may be nil.
+func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
+	status := &berthv1.MaintenanceStatus{}
+	if details := r.GetStatus().GetDetails(); details != nil {
+		_ = decode(details, status, true) // a controller encoded it
+	}
+	if s := r.GetStatus(); s != nil && !s.GetReady() { // also after a panic of the controller
+		status.State, status.Reason = MaintenanceFailed, s.GetReason()
+	}
+	return status
+}
+
+var (
+	anyNodeName = regexp.MustCompile(`^\S{1,253}$`)
+	jobRef      = regexp.MustCompile(`^[a-z0-9-]{1,64}/[^\s/]{1,128}$`)
+)
+
+func validateMaintenance(s *berthv1.Maintenance) error {
+	if s.GetJob()+s.GetVerifyJob() == "" && !s.GetReboot() {
+		return invalid("job", "the maintenance would only drain its nodes").WithRemedy("set job, verify_job or reboot")
+	}
+	for _, f := range [][2]string{{"job", s.GetJob()}, {"verify_job", s.GetVerifyJob()}} {
+		if f[1] != "" && !jobRef.MatchString(f[1]) {
+			return invalid(f[0], "invalid job %.80q", f[1]).WithRemedy(`use NAMESPACE/NAME, such as "default/patch"`)
+		}
+	}
+	for i, c := range s.GetConstraints() {
+		if err := checkNodeConstraint(fmt.Sprintf("constraints[%d]", i), c); err != nil {
+			return err
+		}
+	}
+	if s.GetStableFor().AsDuration() >= s.GetRebootTimeout().AsDuration() && s.GetRebootTimeout() != nil {
+		return invalid("stable_for", "no node could be verified within reboot_timeout").WithRemedy("make stable_for shorter than reboot_timeout")
+	}
+	return cmp.Or(checkNodeNames("nodes", s.GetNodes()), checkNodeNames("skip", s.GetSkip()), checkLength("constraints", len(s.GetConstraints()), 16),
+		checkPeriod("drain_timeout", s.GetDrainTimeout(), time.Second, maxStepTimeout), checkPeriod("job_timeout", s.GetJobTimeout(), time.Second, maxStepTimeout),
+		checkPeriod("reboot_timeout", s.GetRebootTimeout(), time.Second, maxStepTimeout), checkPeriod("stable_for", s.GetStableFor(), 0, maxStepTimeout))
+}
+
+func checkNodeNames(field string, names []string) error {
+	return checkList(field, names, maxMaintainedNames, "use the names that berth node list shows", func(name string) error {
+		if !anyNodeName.MatchString(name) {
+			return fmt.Errorf("invalid node name %.80q", name)
+		}
+		return nil
+	})
+}
+
+// admitMaintenance refuses changes that can no longer take effect.
+func admitMaintenance(a Admission, s *berthv1.Maintenance) error {
+	stored := a.Resource(a.Ref)
+	if stored == nil {
+		return nil
+	}
+	old, status := &berthv1.Maintenance{}, MaintenanceStatus(stored)
+	_ = decode(stored.GetSpec(), old, true) // it was valid when it was stored
+	name := a.Ref.GetName()
+	again := fmt.Sprintf("delete it with berth delete maintenance %s, or use another name", name)
+	settings := proto.CloneOf(s)
+	settings.Paused, settings.Skip, settings.Retry = old.GetPaused(), old.GetSkip(), old.GetRetry()
+	sameNodes := slices.Equal(old.GetNodes(), s.GetNodes()) && old.GetPool() == s.GetPool() &&
+		slices.EqualFunc(old.GetConstraints(), s.GetConstraints(), func(x, y *berthv1.Constraint) bool { return proto.Equal(x, y) })
+	switch {
+	case old.GetCancelled() && !s.GetCancelled():
+		return conflict("cancelled", "maintenance %q was cancelled", name).WithRemedy("%s", again)
+	case status.GetEndTime() != nil && !proto.Equal(settings, old):
+		return conflict("spec", "maintenance %q is %s, and runs only once", name, status.GetState()).WithRemedy("%s", again)
+	case status.GetLastNode() != "" && !sameNodes:
+		return conflict("nodes", "maintenance %q has started, so its selection of nodes cannot change", name).WithRemedy("list nodes in skip, or %s", again)
+	}
+	return nil
+}
+
+// SplitJob returns the namespace and the name in a maintenance's reference to a job.
+func SplitJob(ref string) (namespace, name string) {
+	namespace, name, _ = strings.Cut(ref, "/")
+	return namespace, name
+}

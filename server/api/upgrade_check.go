@@ -1,0 +1,125 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/upgradecheck"
+	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/plan"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	defaultMaxBackupAge           = 24 * time.Hour
+	defaultMinCertificateLifetime = 14 * 24 * time.Hour
+)
+
+func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) (*berthv1.UpgradeReport, error) {
+	if q.GetMaxBackupAge().AsDuration() < 0 || q.GetMinCertificateLifetime().AsDuration() < 0 {
+		return nil, problem.New(problem.Invalid, "", "max_backup_age and min_certificate_lifetime cannot be negative")
+	}
+	raft, err := s.a.raft.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	health, _ := statusService{a: s.a}.GetHealth(ctx, nil)
+	view := s.a.store.View()
+	in := upgradecheck.Input{
+		Now: time.Now(), Leader: health.GetLeader(), HasLeader: health.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(), Peers: raft.GetPeers(),
+		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
+		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
+		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.backupDeadlines(view),
+	}
+	for n := range view.Nodes("") {
+		if !n.IsMachine() {
+			in.Nodes = append(in.Nodes, n)
+		}
+	}
+	err = plan.Immovable(ctx, view, in.Now, func(a *berthv1.Alloc, reason string) {
+		in.Immovable = append(in.Immovable, upgradecheck.Immovable{
+			Group: fmt.Sprintf("%s/%s.%s", a.GetNamespace(), a.GetJob(), a.GetGroup()), Node: a.GetNodeName(), Reason: reason,
+		})
+	})
+	return upgradecheck.Check(in), err
+}
+
+// diagnoseServers asks all servers concurrently.
+func (s operatorService) diagnoseServers(ctx context.Context) []upgradecheck.Server {
+	members := slices.DeleteFunc(slices.Clone(s.a.gossip.Members()), func(m *berthv1.Member) bool { return m.GetState() == "left" })
+	servers := make([]upgradecheck.Server, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			q := &berthv1.GetDiagnosticsRequest{Server: m.GetId()}
+			if m.GetLeader() && s.a.leadership.IsLeader() {
+				q.Server = ""
+			}
+			d, err := s.GetDiagnostics(ctx, q)
+			if problem.Is(err, problem.Unsupported) {
+				err = problem.New(problem.Unsupported, "", "its version does not report it")
+			}
+			servers[i] = upgradecheck.Server{Member: m, Diagnostics: d, Err: err}
+		})
+	}
+	wg.Wait()
+	return servers
+}
+
+func certificateDeadlines(view *state.View) (all []upgradecheck.Deadline) {
+	if roots := view.Authority().GetRoots(); len(roots) > 0 {
+		if ca, err := x509.ParseCertificate(roots[0]); err == nil {
+			all = append(all, upgradecheck.Deadline{Subject: "the cluster's CA", Remedy: "run berth cluster ca rotate", Time: ca.NotAfter, Vital: true})
+		}
+	}
+	for c := range view.NodeCertificates() {
+		if n := view.Node(c.GetNodeId()); n != nil && !c.GetRevoked() && c.GetExpireTime() != nil {
+			all = append(all, upgradecheck.Deadline{
+				Subject: "the certificate of node " + n.GetName(), Time: c.GetExpireTime().AsTime(), Vital: n.GetStatus() == berthv1.Node_ready,
+				Remedy: "a connected agent renews it; after its expiry, rejoin with berth cluster token create -node " + n.GetName(),
+			})
+		}
+	}
+	for r := range view.Resources(resource.LoadBalancer.Name, "") {
+		for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
+			if c.GetExpireTime() != nil {
+				all = append(all, upgradecheck.Deadline{
+					Subject: fmt.Sprintf("a certificate of load balancer %s/%s", r.GetNamespace(), r.GetName()), Time: c.GetExpireTime().AsTime(),
+					Remedy: fmt.Sprintf("see berth describe -n %s load_balancer %s", r.GetNamespace(), r.GetName()),
+				})
+			}
+		}
+	}
+	return all
+}
+
+// backupDeadlines lists the scheduled backups. Only the leader knows those of VMs.
+func (a *API) backupDeadlines(view *state.View) (all []upgradecheck.Deadline) {
+	for v := range volumerules.Live(view, "") {
+		if due := volumes.BackupDue(v); v.GetSpec() != nil && !due.IsZero() {
+			all = append(all, upgradecheck.Deadline{
+				Subject: "volume " + v.GetNamespace() + "/" + v.GetName(), Time: due,
+				Remedy: fmt.Sprintf("see berth volume status -n %s %s", v.GetNamespace(), v.GetName()),
+			})
+		}
+	}
+	for _, stored := range a.vmBackups.byJob.Range {
+		vms, _ := stored.(map[string]vmBackup)
+		for name, b := range vms {
+			if !b.due.IsZero() {
+				all = append(all, upgradecheck.Deadline{Subject: "VM " + name, Remedy: "the leader's log names the cause", Time: b.due})
+			}
+		}
+	}
+	slices.SortFunc(all, func(x, y upgradecheck.Deadline) int { return cmp.Compare(x.Subject, y.Subject) })
+	return all
+}

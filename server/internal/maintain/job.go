@@ -1,0 +1,123 @@
+package maintain
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/schedule"
+)
+
+// runID names the job of a node's current step. A new leader derives the same name, so it finds the
+// job instead of running it again.
+func (r *run) runID(n *berthv1.NodeMaintenance) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s %s %d", r.resource.GetCreateRevision(), n.GetNodeId(), n.GetStep(), n.GetAttempt()))
+	return fmt.Sprintf("%x", sum[:4])
+}
+
+// runJob dispatches a job on a node, and waits for its result.
+func (r *run) runJob(ctx context.Context, n *berthv1.NodeMaintenance, template string) outcome {
+	ref := template + "." + r.runID(n)
+	if started := r.view().Job(resource.SplitJob(n.GetJob())); started.GetName() == started.GetParent()+"."+r.runID(n) {
+		ref = n.GetJob() // the spec may name another job by now
+	} else if template == "" {
+		return outcome{}
+	}
+	job := r.view().Job(resource.SplitJob(ref))
+	switch {
+	case job == nil && n.GetJob() == ref:
+		return failing("job %s was deleted before its result was recorded", ref)
+	case job == nil:
+		parent, why := r.template(template)
+		if why != "" {
+			return failing("%s", why)
+		}
+		if err := r.dispatch(ctx, n, parent); err != nil && r.overdue(n) {
+			return failing("cannot submit job %s: %v", ref, err)
+		} else if err != nil {
+			return unless(err)
+		}
+	}
+	n.Job = ref
+	switch {
+	case job.GetStopped():
+		return failing("job %s was stopped", ref)
+	case job.Failed():
+		return failing("job %s failed", ref)
+	case job.GetStatus() == berthv1.Job_dead:
+		return outcome{}
+	case job == nil || !r.overdue(n):
+		return waiting("job %s", ref)
+	}
+	if err := r.stopJob(ctx, job, false); err != nil {
+		return unless(err)
+	}
+	return failing("job %s is still %s after %s", ref, job.GetStatus(), r.spec.GetJobTimeout().AsDuration())
+}
+
+func (r *run) overdue(n *berthv1.NodeMaintenance) bool {
+	return r.now.Sub(n.GetStepTime().AsTime()) >= r.spec.GetJobTimeout().AsDuration()
+}
+
+// dispatch submits a child of parent that can run only on the node.
+func (r *run) dispatch(ctx context.Context, n *berthv1.NodeMaintenance, parent *berthv1.Job) error {
+	job := schedule.Dispatched(parent, r.runID(n), nil, nil, "")
+	job.Owner, job.SubmitTime = r.owner, timestamppb.New(r.now)
+	job.NodePool, job.Reservation, job.Scheduler = scheduler.AllPools, "", ""
+	job.Constraints = append(job.Constraints, &berthv1.Constraint{Attribute: "node.id", Operator: "=", Value: n.GetNodeId()})
+	job.Tolerations = append(job.Tolerations, &berthv1.Toleration{Operator: "exists"})
+	return r.propose(ctx, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{
+			Job: job, Check: true, Evaluation: schedule.NewEvaluation(job, uuid.NewString(), r.now),
+		}}
+	})
+}
+
+// stopJobOf stops the job that runs on a node, including one that the status does not name yet.
+func (r *run) stopJobOf(ctx context.Context, n *berthv1.NodeMaintenance) error {
+	for _, ref := range []string{n.GetJob(), r.spec.GetJob() + "." + r.runID(n), r.spec.GetVerifyJob() + "." + r.runID(n)} {
+		if job := r.view().Job(resource.SplitJob(ref)); job.GetOwner() == r.owner && !job.GetStopped() && job.GetStatus() != berthv1.Job_dead {
+			return r.stopJob(ctx, job, false)
+		}
+	}
+	return nil
+}
+
+func (r *run) stopJob(ctx context.Context, job *berthv1.Job, purge bool) error {
+	return r.propose(ctx, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: &berthv1.JobStopped{
+			Namespace: job.GetNamespace(), Job: job.GetName(), Purge: purge, Evaluation: schedule.NewEvaluation(job, uuid.NewString(), r.now),
+		}}
+	})
+}
+
+func (r *run) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
+	result, err := r.Ops.Propose(ctx, fsm.NewEntry(time.Now(), set))
+	return cmp.Or(err, result.Err)
+}
+
+// template returns the job whose copies run on the nodes, or why it is unsuitable.
+func (r *run) template(ref string) (*berthv1.Job, string) {
+	job := r.view().Job(resource.SplitJob(ref))
+	p := job.GetParameters()
+	switch {
+	case job == nil || job.GetStopped():
+		return nil, "job " + ref + " does not exist or is stopped"
+	case p == nil || job.GetType() != berthv1.Job_batch:
+		return nil, "job " + ref + ` needs type = "batch" and a parameters {} block`
+	case len(p.GetRequired()) > 0 || p.GetPayload() == "required":
+		return nil, "job " + ref + " requires meta keys or a payload"
+	case p.GetKeep() < r.spec.GetMaxNodes():
+		return nil, "job " + ref + " keeps fewer finished runs than max_nodes; raise parameters.keep"
+	}
+	return job, ""
+}

@@ -1,0 +1,94 @@
+package plan
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
+)
+
+// Immovable simulates a drain of each ready node, one at a time. It calls found for each allocation
+// that would delay the drain, or that is a VM and would restart. It changes nothing.
+func Immovable(ctx context.Context, view *state.View, now time.Time, found func(a *berthv1.Alloc, reason string)) error {
+	fleet := fleetOf(view, now)
+	d := drainSimulation{
+		view: view, binder: binder{view: view, fleet: fleet, now: now}, groups: map[scheduler.GroupKey]*scheduler.Group{},
+		trial: newOccupancy(func() *state.View { return view }).trial(fleet),
+	}
+	for n := range view.Nodes("") {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if n.IsMachine() || n.GetStatus() != berthv1.Node_ready {
+			continue
+		}
+		draining := proto.CloneOf(n)
+		draining.Eligibility = berthv1.Node_ineligible
+		_, _ = fleet.UpsertNode(draining) // a node with an invalid inventory accepts nothing
+		for a := range view.AllocsByNode(n.GetId()) {
+			if reason := d.move(a, n); reason != "" {
+				found(a, reason)
+			}
+		}
+		d.trial.Undo()
+		_, _ = fleet.UpsertNode(n)
+	}
+	return nil
+}
+
+type drainSimulation struct {
+	view   *state.View
+	binder binder
+	trial  *scheduler.Trial
+	groups map[scheduler.GroupKey]*scheduler.Group
+}
+
+// move places an allocation's successor. It returns why the allocation cannot move without harm, or "".
+func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
+	job := d.view.Job(a.GetNamespace(), a.GetJob())
+	g := job.GroupNamed(a.GetGroup())
+	switch {
+	case g == nil || !a.Wanted() || a.Terminal() || job.GetType() == berthv1.Job_system || job.Maintenance() != "":
+		return ""
+	case job.GetType() != berthv1.Job_service:
+		return "a drain waits for the batch job to finish"
+	}
+	version := func(v uint64) *berthv1.Job { return d.view.JobVersion(job.GetNamespace(), job.GetName(), v) }
+	live := reconcile.MigrationObstacle(job, version, g, a, n) == nil && reconcile.DriverObstacle(a) == nil
+	if !live && g.GetDisruption() != nil && scheduler.MaxUnavailable(g, int(g.GetCount())) == 0 {
+		return "its disruption budget allows no instance to stop"
+	}
+	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
+	if d.groups[key] == nil {
+		compiled, err := scheduler.Compile(job, g)
+		if err != nil {
+			return "its job has an invalid spec"
+		}
+		d.groups[key] = compiled
+	}
+	group, follows := d.groups[key], false
+	if usesPools(d.view, a.GetNamespace(), g) {
+		// A local volume that follows a drain is bound like one that migrates.
+		follows = slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
+			return volumerules.Find(d.view, v.GetNamespace(), v.GetName()).GetSpec().GetFollow()
+		})
+		group = d.binder.bind(group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Replaces: true, Incoming: live || follows}, nil)
+	}
+	d.trial.TakeOut(a)
+	switch placed := len(d.trial.Place(&scheduler.Ask{Group: group, Count: 1, Silent: true})) > 0; {
+	case !placed && len(g.GetVolumes()) > 0 && !follows:
+		return "no other node has its volumes and enough free capacity"
+	case !placed:
+		return "it fits on no other node"
+	case !live && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.GetDriver() == "qemu" }):
+		return "the VM cannot migrate live"
+	}
+	return ""
+}
