@@ -378,7 +378,7 @@ func (t *task) applyDecision(decision restartDecision, now time.Time) {
 	}
 	if decision.failed {
 		t.event("failed", decision.reason)
-		t.log.Warn("task failed permanently", "why", decision.reason)
+		t.log.Warn("task failed permanently", "message", decision.reason)
 	}
 }
 

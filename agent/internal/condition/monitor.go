@@ -185,7 +185,7 @@ func (m *Monitor) snapshot() *berthv1.Node {
 func (m *Monitor) logChanges(old, next *berthv1.Node) {
 	for _, c := range next.GetConditions() {
 		if old.Condition(c.GetType()) == nil {
-			m.cfg.Log.Warn("a node condition started", "type", c.GetType(), "reason", c.GetMessage(), "stops_placement", c.GetStopsPlacement())
+			m.cfg.Log.Warn("a node condition started", "type", c.GetType(), "message", c.GetMessage(), "stops_placement", c.GetStopsPlacement())
 		}
 	}
 	for _, c := range old.GetConditions() {

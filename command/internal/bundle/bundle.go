@@ -71,7 +71,7 @@ func (b *Bundle) sanitize() {
 // Write writes the bundle as a compressed tar archive.
 func (b *Bundle) Write(w io.Writer) error {
 	zip := gzip.NewWriter(w)
-	archive, now := tar.NewWriter(zip), time.Now()
+	archive, now := tar.NewWriter(zip), time.Now().Truncate(time.Second)
 	names := slices.AppendSeq(slices.Collect(maps.Keys(b.messages)), maps.Keys(b.texts))
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		data, err := b.content(name)

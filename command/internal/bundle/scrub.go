@@ -28,8 +28,9 @@ var (
 		regexp.MustCompile(`(://[^\s?"]*\?)[^\s"\\]+`),
 		regexp.MustCompile(`(\b(?:Bearer|Basic) )[\w.~+/=-]{8,}`),
 	}
-	// logAttribute matches the attributes of a log line, as text or JSON, that may hold secrets.
-	logAttribute = regexp.MustCompile(`(?i)([\s,{]"?\w*(?:` + secretWords + `|command|args|output|stderr)"?[=:])("(?:[^"\\\n]|\\.)*"|\[[^\n]*\]|[^\s,}]+)`)
+	// logAttribute matches the attributes of a log line, as text or JSON, that may hold secrets. Daemons
+	// log text that may quote a task or a script as "message".
+	logAttribute = regexp.MustCompile(`(?i)([\s,{]"?\w*(?:` + secretWords + `|command|args|output|stderr|message|handles)"?[=:])("(?:[^"\\\n]|\\.)*"|\[[^\n]*\]|[^\s,}]+)`)
 	// Errors quote the data that they reject. In a log, the quotes are escaped.
 	quoted       = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 	quotedInLogs = regexp.MustCompile(`\\"(?:[^"\\\n]|\\\\(?:\\\\|\\"|[^"\\\n])|\\[^"\\\n])*\\"`)

@@ -166,7 +166,7 @@ func (a *app) followMaintenance(ctx context.Context, name string) error {
 		current := r.GetStatus().GetObservedGeneration() == r.GetGeneration()
 		for _, n := range slices.Concat(status.GetFinished(), status.GetActive()) {
 			line := strings.TrimSuffix(stepText(n)+": "+ui.OneLine(n.GetMessage()), ": ")
-			if current && shown[n.GetNodeId()] != line && (n.GetMessage() != "" || line != "wait" && !strings.HasPrefix(shown[n.GetNodeId()], line+":")) {
+			if current && shown[n.GetNodeId()] != line && (n.GetMessage() != "" || line == "done" || line == "skipped") {
 				shown[n.GetNodeId()] = line
 				a.Printf("  %s  %s  %s\n", time.Now().Format(time.TimeOnly), n.GetName(), line)
 			}

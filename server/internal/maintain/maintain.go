@@ -197,14 +197,14 @@ func (r *run) summarize(invalid string) {
 	idle := len(s.GetActive()) == 0
 	s.Progress, s.Reason = fmt.Sprintf("%d/%d", s.GetDone()+s.GetSkipped(), s.GetTotal()), ""
 	switch failed := r.failure(); {
-	case invalid == "" && idle && s.GetDone()+s.GetSkipped() == s.GetTotal():
-		s.State, s.EndTime = resource.MaintenanceComplete, timestamppb.New(r.now)
 	case r.spec.GetCancelled() && idle:
 		s.State, s.EndTime, s.Next = resource.MaintenanceCancelled, timestamppb.New(r.now), nil
 	case r.spec.GetCancelled():
 		s.State = resource.MaintenanceCancelling
 	case invalid != "":
 		s.State, s.Reason = resource.MaintenanceFailed, invalid
+	case idle && s.GetDone()+s.GetSkipped() == s.GetTotal():
+		s.State, s.EndTime = resource.MaintenanceComplete, timestamppb.New(r.now)
 	case failed != nil:
 		s.State, s.Reason = resource.MaintenanceFailed, fmt.Sprintf("node %s, step %s: %s", failed.GetName(), failed.GetStep(), failed.GetMessage())
 	case r.spec.GetPaused():
