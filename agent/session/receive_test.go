@@ -16,13 +16,15 @@ import (
 type hungHost struct {
 	berthv1.AgentServiceClient
 	grpc.ClientStream
+	Memory
 	done     <-chan struct{}
 	messages chan *berthv1.ServerMessage
 	opened   chan struct{}
 }
 
-func (h *hungHost) Apply(*berthv1.Assignments) error { <-h.done; return context.Canceled }
-func (h *hungHost) Send(*berthv1.AgentMessage) error { return nil }
+func (h *hungHost) Apply(*berthv1.Assignments) error           { <-h.done; return context.Canceled }
+func (h *hungHost) Confirm([]*berthv1.AllocStatusUpdate) error { return h.Apply(nil) }
+func (h *hungHost) Send(*berthv1.AgentMessage) error           { return nil }
 
 func (h *hungHost) Recv() (*berthv1.ServerMessage, error) {
 	select {
@@ -59,6 +61,22 @@ func TestRebootReachesAgentWithHungDisk(t *testing.T) {
 			if synctest.Wait(); len(h.opened) != want {
 				t.Errorf("%d streams were opened after the order %v, want %d", len(h.opened), order, want)
 			}
+		}
+	})
+}
+
+// The loop that handles acknowledgements also sends the heartbeats. If it blocks, the test deadlocks.
+func TestAcknowledgementDoesNotWaitForDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		reports := NewReports()
+		reports.Report(&berthv1.AllocStatusUpdate{AllocId: "a"}, true)
+		s := &session{c: New(Config{Memory: &hungHost{done: ctx.Done()}, Reports: reports, Log: slog.New(slog.DiscardHandler)})}
+		defer s.wg.Wait()
+		defer cancel()
+		s.handleAck(&berthv1.ReportAck{Sequence: s.report().GetReport().GetSequence()})
+		if m := s.report(); m != nil {
+			t.Errorf("an acknowledged report is sent again: %v", m)
 		}
 	})
 }

@@ -327,9 +327,11 @@ func (s *session) handleAck(ack *berthv1.ReportAck) {
 		return
 	}
 	s.c.cfg.Reports.confirm(updates)
-	if err := s.c.cfg.Memory.Confirm(updates); err != nil {
-		s.c.log.Debug("cannot delete acknowledged reports; they will be resent after a restart", "error", err)
-	}
+	s.wg.Go(func() { // a hung disk must not stop the heartbeats
+		if err := s.c.cfg.Memory.Confirm(updates); err != nil {
+			s.c.log.Debug("cannot delete acknowledged reports; they will be resent after a restart", "error", err)
+		}
+	})
 }
 
 // openStream serves a stream concurrently with the session.
