@@ -44,7 +44,7 @@ interface NodeStatus {
   job?: string;
 }
 
-const need = ["node-write"] as const;
+const need = ["cluster-write"] as const;
 
 /** jobLink links to a job "NAMESPACE/NAME". The name of a child job contains a slash. */
 function jobLink(ref?: string) {
@@ -95,7 +95,7 @@ export function Maintenance({ resource }: { resource: Api<"Resource"> }) {
   );
   const skip = ({ name }: NodeStatus) => (
     <Action label="Skip" title={`Skip ${name}?`} need={need} run={change({ skip: [...(spec.skip ?? []), name] })}>
-      <p>The maintenance continues without {name}, whose remaining steps do not run.</p>
+      <p>The maintenance continues without {name}. If its job or reboot has started, it stays ineligible.</p>
     </Action>
   );
   return (
