@@ -188,6 +188,27 @@ func TestKernelConditionsAcrossRestarts(t *testing.T) {
 	})
 }
 
+func TestFailedCheckIsUnknownAfterReboot(t *testing.T) {
+	const usage = "proc/sys/fs/file-nr"
+	for after, want := range map[string]string{"990 0 1000": "descriptors-exhausted", "10 0 1000": ""} {
+		onHost(t, Settings{}, func(f *fixture) {
+			f.write(usage, "990 0 1000")
+			f.expect(time.Minute, "descriptors-exhausted")
+			f.stop()
+			f.write("proc/sys/kernel/random/boot_id", "second")
+			f.write("dev/kmsg", "")
+			f.write(usage, after)
+			f.start()
+			if unknown := f.expect(0, "").GetUnknownConditions(); len(unknown) != 1 || unknown[0].GetType() != "descriptors-exhausted" {
+				t.Errorf("unknown conditions after the reboot: %v", unknown)
+			}
+			if unknown := f.expect(time.Minute, want).GetUnknownConditions(); len(unknown) > 0 {
+				t.Errorf("unknown conditions after a minute: %v", unknown)
+			}
+		})
+	}
+}
+
 func TestOOMStorm(t *testing.T) {
 	onHost(t, Settings{}, func(f *fixture) {
 		for range 3 {

@@ -21,6 +21,8 @@ const (
 	flushTimeout = 5 * time.Second
 )
 
+var errRebooted = errors.New("the check failed before the reboot, and has no result yet")
+
 // savedState is the content of the state file.
 type savedState struct {
 	BootID string `json:"boot_id"`
@@ -45,7 +47,7 @@ func (m *Monitor) state() []byte {
 	return data
 }
 
-// restore loads the state file. Only the crashes outlast a reboot.
+// restore loads the state file. After a reboot, the crashes remain and failed checks are unknown.
 func (m *Monitor) restore() {
 	var s savedState
 	var n berthv1.Node
@@ -61,6 +63,11 @@ func (m *Monitor) restore() {
 		return
 	}
 	if m.crashes = n.GetCrashes(); s.BootID != m.bootID {
+		for _, d := range m.detectors {
+			if n.Condition(d.name) != nil { // a slow check must not make the reboot look like a repair
+				d.status, d.condition = unknown, cannotCheck(errRebooted).condition(d.name)
+			}
+		}
 		return
 	}
 	m.kernel.next, m.kernel.skipBacklog = s.Next, s.Next == 0 && len(s.Rules) == 0
