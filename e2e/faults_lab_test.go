@@ -97,7 +97,7 @@ func prepareFaultLab(t *testing.T) map[string]string {
 		t.Fatal(err)
 	}
 	err = g.Disk(t.Context(), v["IMAGE"], "mount -t ext4 -o errors=remount-ro /dev/vda2 /mnt", "cp -af /bin /mnt", "killall acpid", "exec switch_root /mnt /bin/sh /guest.sh")
-	if err := errors.Join(err, g.AddRoot(t.Context(), v["IMAGE"], files, (binary.Size()>>20+96)<<20)); err != nil {
+	if err := errors.Join(err, g.AddRoot(t.Context(), v["IMAGE"], files, (binary.Size()>>20+48)<<20)); err != nil {
 		t.Fatal(err)
 	}
 	return v

@@ -25,7 +25,7 @@ type fault struct {
 }
 
 // faults lists the faults of each host in the order of injection. h1 and h2 are namespaces. m1-os and
-// m2-os are guests behind an IPMI and a Redfish BMC, and m2 is the second one's BMC.
+// m2-os are guests behind an IPMI and a Redfish BMC.
 var faults = []fault{
 	{"h1", "uplink-down", "restart", false, "ip link set data0 down"},
 	{"h1", "disk-pressure", "restart", false, "fallocate -l $(($(df --output=avail -k /run/data/ | tail -1) - 2048))K /run/data/leaky.log"},
@@ -37,12 +37,12 @@ var faults = []fault{
 	{"m1-os", "filesystem-hung", "reboot", false, "fsfreeze --freeze /"},
 	{"m1-os", "node-silent", "power-cycle", false, "(sleep 1; echo c >/proc/sysrq-trigger) &"},
 	{"m1-os", "oom-storm", "reboot", false, "for i in 1 2 3; do (echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero) || true; done"},
-	{"m2-os", "system-files", "reinstall", false, "dd if=/dev/zero of=/usr/library bs=16 count=1; sync"},
-	{"m2-os", "pids-exhausted", "restart", false, `echo 300 >/proc/sys/kernel/threads-max; rm -f /run/leaky.pids
+	{"m1-os", "pids-exhausted", "restart", false, `echo 300 >/proc/sys/kernel/threads-max; rm -f /run/leaky.pids
 		while IFS=' /' read -r _ _ _ _ used _ </proc/loadavg; [ $used -lt 280 ]; do sleep 9999 & echo $! >>/run/leaky.pids; done`},
-	{"m2-os", "descriptors-exhausted", "restart", false, `echo 1000 >/proc/sys/fs/file-max; ulimit -n 2000
+	{"m1-os", "descriptors-exhausted", "restart", false, `echo 1000 >/proc/sys/fs/file-max; ulimit -n 2000
 		tail -s 9999 -f $(yes /guest.hcl | head -950) & echo $! >/run/leaky.pids`},
-	{"m2-os", "clock-skew", "restart", false, "date -s @$(($(date +%s) + 600))"},
+	{"m1-os", "clock-skew", "restart", false, "date -s @$(($(date +%s) + 600))"},
+	{"m2-os", "system-files", "reinstall", false, "dd if=/dev/zero of=/usr/library bs=16 count=1; sync"},
 	{"m2-os", "bmc-alarm", "quarantine", true, ""},
 }
 
