@@ -242,7 +242,7 @@ components:
 		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
 		'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
-	@for program in docker-registry prometheus haproxy pebble; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
+	@for program in docker-registry prometheus haproxy pebble lxcfs; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
 
 .PHONY: race
 race: testsum qemu components
@@ -304,7 +304,7 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 ##### Lint and generate
 
 SCRIPTS = hack/dist examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-first-packet hack/bench-standby e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
+	hack/bench-first-packet hack/bench-standby hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 
 .PHONY: lint

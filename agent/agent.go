@@ -22,6 +22,7 @@ import (
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/internal/announce"
 	"github.com/berthd/berth/agent/internal/balancer"
+	"github.com/berthd/berth/agent/internal/besteffort"
 	"github.com/berthd/berth/agent/internal/chassis"
 	"github.com/berthd/berth/agent/internal/condition"
 	"github.com/berthd/berth/agent/internal/hook/network"
@@ -53,6 +54,7 @@ type Agent struct {
 	resources *resources.Cache
 	telemetry *telemetry.Reporter
 	balancers *balancer.Manager
+	governor  *besteffort.Governor
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
 	announcer *announce.Announcer
@@ -213,6 +215,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })
+	wg.Go(func() { a.runGovernor(runCtx) })
 	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.pools.Run(runCtx) })
 	wg.Go(func() { a.pools.Controller(a.resources).Run(runCtx) })
@@ -282,6 +285,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.runner, a.client = m, client
+	a.governor = a.newGovernor()
 	return nil
 }
 

@@ -46,7 +46,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry.MustRegister(usageCollector{a.runner}, panics.Collector(panics.Runner, panics.Session, panics.Controller))
 	registry.MustRegister(controller.Collectors()...)
 	registry.MustRegister(ovn.Restarts, otlp.Items)
-	registry.MustRegister(a.pools, a.balancers)
+	registry.MustRegister(a.pools, a.balancers, a.governor)
 	if a.peers != nil {
 		registry.MustRegister(a.peers.Collectors()...)
 	}

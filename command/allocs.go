@@ -93,6 +93,9 @@ func (a *app) printAlloc(alloc *berthv1.Alloc, node *berthv1.Node) {
 		a.Printf("canary, waiting for promotion\n")
 	}
 	a.printStandby(alloc)
+	if b := alloc.GetAssignment().GetBestEffort(); b != nil {
+		a.Printf("best effort: %s + %s that other work does not use\n", ui.Millicores(b.GetCpuMilli()), ui.MiB(b.GetMemoryMib()))
+	}
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
 		a.Printf("became %s %s\n", a.Status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}

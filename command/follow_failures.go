@@ -32,7 +32,7 @@ func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	for _, alloc := range allocs {
 		before, seen := f.lastStatus[alloc.GetId()]
 		f.lastStatus[alloc.GetId()] = alloc.GetStatus()
-		if alloc.GetStatus() != berthv1.Alloc_failed {
+		if alloc.GetStatus() != berthv1.Alloc_failed || alloc.EvictedByNode() {
 			continue
 		}
 		if alloc.GetCreateRevision() >= f.evalRevision || (seen && before != berthv1.Alloc_failed) {

@@ -72,6 +72,9 @@ func groupNeeds(g *berthv1.Group) string {
 	if memory > 0 {
 		parts = append(parts, ui.MiB(memory))
 	}
+	if g.GetBestEffort() {
+		return strings.Join(parts, " + ") + " at best effort"
+	}
 	return strings.Join(parts, " + ")
 }
 

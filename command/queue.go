@@ -126,6 +126,8 @@ func formatBorrowed(q *berthv1.Quota) string {
 	}
 	add("cpu", q.GetCpuMilli(), ui.Milli)
 	add("memory", q.GetMemoryMib(), ui.MiB)
+	add("best_effort_cpu", q.GetBestEffortCpuMilli(), ui.Milli)
+	add("best_effort_memory", q.GetBestEffortMemoryMib(), ui.MiB)
 	add("disk", q.GetDiskMib(), ui.MiB)
 	add("allocs", q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
 	return cmp.Or(strings.Join(parts, ","), "-")

@@ -13,7 +13,8 @@ import (
 )
 
 const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, storage (volumes in pools), " +
-	"and devices by kind, such as gpu=16. Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
+	"and devices by kind, such as gpu=16. Best-effort work counts against best_effort_cpu and best_effort_memory, which default to cpu and memory. " +
+	"Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
 
 // setQuota applies a limit such as "gpu=16" to q.
 func setQuota(q *berthv1.Quota, limit string) error {
@@ -36,6 +37,10 @@ func setQuota(q *berthv1.Quota, limit string) error {
 		q.CpuMilli, err = amount(berthv1.Unit_UNIT_MILLI)
 	case "memory":
 		q.MemoryMib, err = amount(berthv1.Unit_UNIT_MIB)
+	case "best_effort_cpu":
+		q.BestEffortCpuMilli, err = amount(berthv1.Unit_UNIT_MILLI)
+	case "best_effort_memory":
+		q.BestEffortMemoryMib, err = amount(berthv1.Unit_UNIT_MIB)
 	case "disk":
 		q.DiskMib, err = amount(berthv1.Unit_UNIT_MIB)
 	case "storage":
@@ -65,7 +70,7 @@ func quotaWarnings(limits []string, hadDefault bool) (warnings []string) {
 	for _, limit := range limits {
 		var q berthv1.Quota
 		if key, text, _ := strings.Cut(limit, "="); text != "" && setQuota(&q, limit) == nil &&
-			q.GetCpuMilli()+q.GetMemoryMib()+q.GetDiskMib()+q.GetStorageMib()+q.GetAllocs()+q.GetDevicesMilli()[key] == 0 {
+			q.GetCpuMilli()+q.GetMemoryMib()+q.GetDiskMib()+q.GetStorageMib()+q.GetAllocs()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib()+q.GetDevicesMilli()[key] == 0 {
 			warnings = append(warnings, fmt.Sprintf("-quota %s sets no limit; to allow almost nothing, use the smallest amount", limit))
 		}
 	}
@@ -89,6 +94,10 @@ func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
 	formatMilli := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
 	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), formatMilli)
 	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
+	if cpu, memory := q.BestEffortLimits(); used.GetBestEffortMemoryMib()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib() > 0 {
+		row("best_effort_cpu", used.GetBestEffortCpuMilli(), cpu, formatMilli)
+		row("best_effort_memory", used.GetBestEffortMemoryMib(), memory, ui.MiB)
+	}
 	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
 	if used.GetStorageMib()+q.GetStorageMib() > 0 {
 		row("storage", used.GetStorageMib(), q.GetStorageMib(), ui.MiB)

@@ -153,6 +153,9 @@ func usageBetween(alloc *berthv1.Alloc, before, after *berthv1.AllocStats) (rows
 				row.CPUMilli = uint64(1000 * used.Seconds() / elapsed.Seconds())
 			}
 		}
+		if len(alloc.GetAssignment().GetTasks()) == 1 { // a best-effort grant is not divided by task
+			row.GrantedMemoryBytes = alloc.GetAssignment().GetBestEffort().GetMemoryMib() << 20
+		}
 		for _, grant := range alloc.GetAssignment().GetTasks() {
 			for _, cell := range grant.GetCells() {
 				if grant.GetTask() == s.GetTask() {

@@ -111,6 +111,8 @@ type Task struct {
 	SharedCPUs string
 	// Standby is set, only for a driver with CapStandby, while the task is on standby.
 	Standby *Standby
+	// BestEffort is set, only for a driver with CapBestEffort, for best-effort work.
+	BestEffort *BestEffort
 	// Dirs are the task's directories on the host. The agent creates them.
 	Dirs Dirs
 	// Logs limits how much output is retained.

@@ -51,6 +51,7 @@ func (c *checker) groupPolicies(job *berthv1.Job, g *berthv1.Group, path string)
 	c.update(job.GetType(), g.GetUpdate(), path+".update")
 	c.canaries(job, g, path)
 	c.standby(job, g, path+".scaling.standby")
+	c.bestEffort(job, g, path)
 	count := g.GetCount()
 	if g.Count == nil {
 		count = 1

@@ -83,6 +83,7 @@ func validTraining(job *berthv1.Job) {
 	}
 	for _, g := range job.Groups {
 		g.GangRestart = g.GangRestart && g.Gang && !job.Gang
+		g.BestEffort = false // excludes most other fields; TestBestEffort covers it
 		if !job.IsGang(g) {
 			g.GangPreset = ""
 		}

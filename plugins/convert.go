@@ -26,7 +26,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		Network: networkToWire(t.Network), Mounts: convertAll(t.Mounts, mountToWire), Gids: t.GIDs,
 		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
 		OwnedFiles: convertAll(t.OwnedFiles, ownedFileToWire), ImageDigest: t.ImageDigest, Volumes: convertAll(t.Volumes, volumeToWire),
-		Standby: standbyToWire(t.Standby),
+		Standby: standbyToWire(t.Standby), BestEffort: bestEffortToWire(t.BestEffort),
 	}
 }
 
@@ -35,7 +35,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 	return &drivers.Task{
 		ID: t.GetId(), AllocID: t.GetAllocId(), Name: t.GetName(), Job: t.GetJob(), Group: t.GetGroup(), Namespace: t.GetNamespace(),
 		Config: t.GetConfig(), Env: t.GetEnv(), User: t.GetUser(), Resources: t.GetResources(), Grant: t.GetGrant(),
-		SharedCPUs: t.GetSharedCpus(), Standby: standbyFromWire(t.GetStandby()),
+		SharedCPUs: t.GetSharedCpus(), Standby: standbyFromWire(t.GetStandby()), BestEffort: bestEffortFromWire(t.GetBestEffort()),
 		Dirs: drivers.Dirs{
 			Alloc: d.GetAlloc(), Shared: d.GetShared(), Task: d.GetTask(),
 			Secrets: d.GetSecrets(), Logs: d.GetLogs(), State: d.GetState(),
@@ -144,4 +144,18 @@ func checkExit(e *berthv1.DriverExit) error {
 func contractViolation(detail string) error {
 	return problem.New(problem.Internal, "", "the plugin's response violates the driver contract: %s", detail).
 		WithRemedy("report this to the plugin's author")
+}
+
+func bestEffortToWire(b *drivers.BestEffort) *berthv1.DriverBestEffort {
+	if b == nil {
+		return nil
+	}
+	return &berthv1.DriverBestEffort{CpuMaxMilli: b.CPUMaxMilli}
+}
+
+func bestEffortFromWire(b *berthv1.DriverBestEffort) *drivers.BestEffort {
+	if b == nil {
+		return nil
+	}
+	return &drivers.BestEffort{CPUMaxMilli: b.GetCpuMaxMilli()}
 }

@@ -79,7 +79,7 @@ func (g *Group) relaxations() []*relaxation {
 		if edit(spec); proto.Equal(spec, g.spec) {
 			return
 		}
-		if compiled, err := Compile(g.job, spec); err == nil {
+		if compiled, err := CompileWith(g.job, spec, g.options); err == nil {
 			relaxations = append(relaxations, &relaxation{group: compiled, check: check, change: change})
 		}
 	}

@@ -117,6 +117,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 	defer f.logStaticChange(slot)
 	if exists && sameHardware(old.node, n) {
 		old.node = n
+		old.usage.SetOffer(OfferOf(n))
 		return false, nil
 	}
 	machine, err := f.machines.Of(n)
@@ -128,6 +129,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 		f.dropHolds(slot)
 	}
 	f.nodes[slot] = fleetNode{node: n, usage: f.usages.NewUsage(machine)}
+	f.nodes[slot].usage.SetOffer(OfferOf(n))
 	f.hashes[slot] = hashString(n.GetId())
 	f.gpus.Set(slot, hasGPUs(machine))
 	return true, err
@@ -201,6 +203,7 @@ func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 	}
 	n := &f.nodes[slot]
 	n.usage = f.usages.NewUsage(n.usage.Machine())
+	n.usage.SetOffer(OfferOf(n.node))
 	f.dropHolds(slot)
 	f.quotas.DropNode(nodeID)
 	for a := range allocs {

@@ -28,8 +28,9 @@ type Group struct {
 	Gang bool
 
 	// job and spec are what the group was compiled from.
-	job  *berthv1.Job
-	spec *berthv1.Group
+	job     *berthv1.Job
+	spec    *berthv1.Group
+	options Options
 
 	checks             staticChecks
 	strategy           strategy
@@ -70,13 +71,26 @@ func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 
 // CompileOnNetworks is like Compile for a group whose nodes must be connected to physical networks.
 func CompileOnNetworks(job *berthv1.Job, group *berthv1.Group, physical []string) (*Group, error) {
+	return CompileWith(job, group, Options{Physical: physical})
+}
+
+// Options are the inputs of a group's placement that come from resources other than its job.
+type Options struct {
+	// Physical lists the physical networks that nodes must be connected to.
+	Physical []string
+	// VMCPURatio divides the shared CPU that VMs reserve. Values up to 1 have no effect.
+	VMCPURatio float64
+}
+
+// CompileWith is like Compile, with options.
+func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, error) {
 	g := &Group{
 		Key:      GroupKey{job.GetNamespace(), job.GetName(), group.GetName()},
 		Priority: job.GetPriority(), Count: GroupSize(job, group), Gang: group.GetGang() || job.GetGang(),
 		avoidSelf: job.GetType() == berthv1.Job_service,
-		job:       job, spec: group,
+		job:       job, spec: group, options: o,
 	}
-	g.placementGroups, g.checks.physical = placementGroupsOf(job, group), physical
+	g.placementGroups, g.checks.physical = placementGroupsOf(job, group), o.Physical
 	for _, sibling := range job.GetGroups() {
 		g.siblings = append(g.siblings, GroupKey{job.GetNamespace(), job.GetName(), sibling.GetName()})
 	}
@@ -88,7 +102,7 @@ func CompileOnNetworks(job *berthv1.Job, group *berthv1.Group, physical []string
 	if g.strategy, err = compileStrategy(job.GetStrategy()); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	if g.req, err = fit.Compile(job.GetNamespace(), group); err != nil {
+	if g.req, err = fit.Compile(job.GetNamespace(), group, o.VMCPURatio); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
 	g.shape = index.ShapeOf(g.req)
@@ -118,7 +132,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks = newStaticChecks(job, drivers, g.checks.physical)
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = berthv1.RequirementOf(group)
-	g.checks.standby = group.GetScaling().GetStandby() > 0
+	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0, group.GetBestEffort()
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode
 	}

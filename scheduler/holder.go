@@ -36,10 +36,14 @@ type Holder struct {
 // HolderOf returns the holder for an allocation of a job with the given priority. It sets Ending
 // if the allocation's desired status is anything other than run. A standby instance ranks one
 // priority below its job, so that it yields to active instances of the same priority.
+// Best-effort work has priority 0, so that any job may take its ports and disk space.
 func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	h := Holder{Alloc: a, Priority: priority, GangSize: 1, Ending: !a.Wanted(), Up: a.GetStatus() == berthv1.Alloc_running}
 	if h.Standby = a.GetStandby(); h.Standby && priority > 0 {
 		h.Priority--
+	}
+	if a.GetAssignment().GetBestEffort() != nil {
+		h.Priority = 0
 	}
 	for _, t := range a.GetAssignment().GetTasks() {
 		for _, c := range t.GetCells() {

@@ -108,7 +108,7 @@ func TestPortsAgainstModel(t *testing.T) {
 				HostAddress: rapid.SampledFrom([]string{"", "", "0.0.0.0", "::", "10.0.0.1", "10.0.0.2", "fd::1"}).Draw(t, "address"),
 			}
 			want := lowestFree(t, p, held)
-			req, err := fit.Compile("default", portGroup("bridge", p))
+			req, err := fit.Compile("default", portGroup("bridge", p), 0)
 			if err != nil {
 				t.Fatal(err)
 			}

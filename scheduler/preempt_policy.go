@@ -28,6 +28,9 @@ type preemptPolicy struct {
 
 // preemptPolicyOf returns the policy of a job that needs demand in addition to its namespace's usage.
 func (f *Fleet) preemptPolicyOf(g *Group, priority uint32, demand *Use) preemptPolicy {
+	if g.BestEffort() {
+		priority = 0
+	}
 	r := preemptPolicy{namespace: g.Key.Namespace, job: g.Key.Job, priority: priority, maxVictimPriority: math.MaxUint32}
 	if acc := f.quotas.accounts[r.namespace]; acc != nil && acc.limited {
 		within := acc.within(demand)

@@ -127,7 +127,8 @@ func (l *Ledger) DropNode(node string) {
 // LeastUse returns the minimum quota usage of one instance of the group. The actual usage is
 // higher if the granted exclusive cores have several threads.
 func (g *Group) LeastUse() Use {
-	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1}
+	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1,
+		BestEffortMilli: g.req.BestEffort.Milli, BestEffortMiB: g.req.BestEffort.MemoryMiB}
 	for _, h := range g.req.Total.Hugepages {
 		u.MemoryMiB += h.Count * h.SizeKiB / 1024
 	}

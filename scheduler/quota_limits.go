@@ -12,8 +12,9 @@ import (
 
 // quotaResource is a resource that a quota can limit.
 type quotaResource struct {
-	name   string // name in messages; for a device, its kind
-	device bool
+	name       string // name in messages; for a device, its kind
+	device     bool
+	bestEffort bool // never borrowed
 }
 
 var (
@@ -21,6 +22,9 @@ var (
 	quotaMemory = quotaResource{name: "memory"}
 	quotaDisk   = quotaResource{name: "disk"}
 	quotaAllocs = quotaResource{name: "allocations"}
+
+	quotaBestEffortCPU    = quotaResource{name: "best-effort CPU threads", bestEffort: true}
+	quotaBestEffortMemory = quotaResource{name: "best-effort memory", bestEffort: true}
 )
 
 // field returns the field of u for a resource other than a device.
@@ -32,6 +36,10 @@ func (r quotaResource) field(u *Use) *uint64 {
 		return &u.MemoryMiB
 	case quotaDisk:
 		return &u.DiskMiB
+	case quotaBestEffortCPU:
+		return &u.BestEffortMilli
+	case quotaBestEffortMemory:
+		return &u.BestEffortMiB
 	}
 	return &u.Allocs
 }
@@ -54,7 +62,7 @@ func (r quotaResource) add(u *Use, n uint64) {
 
 func (r quotaResource) format(n uint64) string {
 	switch r {
-	case quotaMemory, quotaDisk:
+	case quotaMemory, quotaDisk, quotaBestEffortMemory:
 		return units.Memory(n)
 	case quotaAllocs:
 		return strconv.FormatUint(n, 10)
@@ -76,7 +84,8 @@ type account struct {
 
 func (a *account) setQuota(q *berthv1.Quota) {
 	a.quota = Use{CPUMilli: q.GetCpuMilli(), MemoryMiB: q.GetMemoryMib(), DiskMiB: q.GetDiskMib(), Allocs: q.GetAllocs(), DevicesMilli: q.GetDevicesMilli()}
-	all := []quotaResource{quotaCPU, quotaMemory, quotaDisk, quotaAllocs}
+	a.quota.BestEffortMilli, a.quota.BestEffortMiB = q.BestEffortLimits()
+	all := []quotaResource{quotaCPU, quotaMemory, quotaDisk, quotaAllocs, quotaBestEffortCPU, quotaBestEffortMemory}
 	for _, kind := range slices.Sorted(maps.Keys(q.GetDevicesMilli())) {
 		all = append(all, quotaResource{name: kind, device: true})
 	}
@@ -88,6 +97,8 @@ func (a *account) setQuota(q *berthv1.Quota) {
 // That quota is the smallest amount, because 0 would be unlimited.
 func (a *account) shareOfNothing() bool { return a.isDefault && a.quota.CPUMilli == 1 }
 
+func (a *account) mayBorrow(r quotaResource) bool { return a.borrows && !r.bestEffort }
+
 // within reports whether the account's own quota covers an additional usage, without borrowing.
 func (a *account) within(more *Use) bool {
 	return !slices.ContainsFunc(a.resources, func(r quotaResource) bool {
@@ -98,7 +109,7 @@ func (a *account) within(more *Use) bool {
 // limit returns how much of a resource the account may use now. For an account that may borrow,
 // that is its own quota plus the unused part of all other accounts' combined quota.
 func (l *Ledger) limit(a *account, r quotaResource) uint64 {
-	if !a.borrows {
+	if !a.mayBorrow(r) {
 		return r.of(&a.quota)
 	}
 	var quota, used uint64
@@ -140,7 +151,7 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 		}
 		why := fmt.Sprintf("namespace %s: %s exceeded: %s of %s %s in use, %s more requested",
 			namespace, name, r.format(r.of(&a.used)), r.format(r.of(&a.quota)), r.name, r.format(r.of(more)))
-		if a.borrows {
+		if a.mayBorrow(r) {
 			why += fmt.Sprintf(" (limit with borrowing: %s)", r.format(l.limit(a, r)))
 		}
 		return why
@@ -183,7 +194,7 @@ func (l *Ledger) couldCover(namespace string, demand *Use) bool {
 	for _, r := range resources {
 		var limit uint64
 		for _, other := range l.accounts {
-			if other == a || a.borrows {
+			if other == a || a.mayBorrow(r) {
 				limit = saturatingAdd(limit, r.of(&other.quota))
 			}
 		}
@@ -208,7 +219,7 @@ func (l *Ledger) Borrowed(namespace string) Use { return l.reclaimable(namespace
 // isBorrowing reports whether a namespace currently uses borrowed quota.
 func (l *Ledger) isBorrowing(namespace string) bool {
 	a, resources := l.limits(namespace)
-	return slices.ContainsFunc(resources, func(r quotaResource) bool { return a.borrows && r.of(&a.used) > r.of(&a.quota) })
+	return slices.ContainsFunc(resources, func(r quotaResource) bool { return a.mayBorrow(r) && r.of(&a.used) > r.of(&a.quota) })
 }
 
 // reclaimable returns how much the borrower's namespace uses beyond its quota. It includes only
@@ -217,7 +228,7 @@ func (l *Ledger) reclaimable(owner, borrower string) (borrowed Use) {
 	a, resources := l.limits(borrower)
 	_, owned := l.limits(owner)
 	for _, r := range resources {
-		if a.borrows && slices.Contains(owned, r) {
+		if a.mayBorrow(r) && slices.Contains(owned, r) {
 			r.add(&borrowed, saturatingSub(r.of(&a.used), r.of(&a.quota)))
 		}
 	}

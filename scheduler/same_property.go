@@ -40,7 +40,7 @@ func (g *Group) compileColocated() {
 			if l.scope != sameJob || spec.GetName() == g.Key.Group {
 				continue
 			}
-			if req, err := fit.Compile(g.Key.Namespace, spec); err == nil {
+			if req, err := fit.Compile(g.Key.Namespace, spec, g.options.VMCPURatio); err == nil {
 				key := GroupKey{g.Key.Namespace, g.Key.Job, spec.GetName()}
 				l.colocated = append(l.colocated, colocatedGroup{key, int64(GroupSize(g.job, spec)), index.ShapeOf(req).Floor})
 			}

@@ -36,6 +36,7 @@ type staticChecks struct {
 	machine       *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	standby       bool                 // the drivers must support standby instances
 	maintenance   string               // owner of a maintenance's job, which may use the nodes that it holds
+	bestEffort    bool
 	key           string
 }
 
@@ -68,6 +69,9 @@ func (s *staticChecks) computeKey() {
 	b.WriteString(s.maintenance)
 	if s.standby {
 		b.WriteString(" standby")
+	}
+	if s.bestEffort {
+		b.WriteString(" best-effort")
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
@@ -150,8 +154,13 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 			return
 		}
 	}
-	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) {
-		yield("reservation", why)
+	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) && !yield("reservation", why) {
+		return
+	}
+	if s.bestEffort {
+		if why := bestEffortFailure(n, s.drivers); why != "" {
+			yield(explain.BestEffort, why)
+		}
 	}
 }
 

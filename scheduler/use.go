@@ -15,11 +15,13 @@ import (
 type Use struct {
 	CPUMilli, MemoryMiB, DiskMiB, Allocs uint64
 	DevicesMilli                         map[string]uint64
+	// BestEffortMilli and BestEffortMiB are not included in CPUMilli and MemoryMiB.
+	BestEffortMilli, BestEffortMiB uint64
 }
 
 // UseOf returns the usage of an assignment.
 func UseOf(a *berthv1.Assignment) Use {
-	u := Use{Allocs: 1, DiskMiB: a.GetDiskMib()}
+	u := Use{Allocs: 1, DiskMiB: a.GetDiskMib(), BestEffortMilli: uint64(a.GetBestEffort().GetCpuMilli()), BestEffortMiB: a.GetBestEffort().GetMemoryMib()}
 	for _, task := range a.GetTasks() {
 		for _, c := range task.GetCells() {
 			u.CPUMilli += uint64(c.GetCpuMilli())
@@ -42,7 +44,7 @@ func UseOf(a *berthv1.Assignment) Use {
 
 // useOfGrant returns the usage of a grant.
 func useOfGrant(m *topology.Machine, g *topology.Grant) Use {
-	u := Use{Allocs: 1, DiskMiB: g.DiskMiB}
+	u := Use{Allocs: 1, DiskMiB: g.DiskMiB, BestEffortMilli: g.BestEffort.Milli, BestEffortMiB: g.BestEffort.MemoryMiB}
 	for i := range g.Cells {
 		c := &g.Cells[i]
 		u.CPUMilli += uint64(c.CPUMilli) + uint64(c.CPUs.Count())*1000
@@ -69,6 +71,7 @@ func (u *Use) addDevice(kind string, n uint64) {
 // Add adds o to u.
 func (u *Use) Add(o Use) {
 	u.CPUMilli, u.MemoryMiB, u.DiskMiB, u.Allocs = u.CPUMilli+o.CPUMilli, u.MemoryMiB+o.MemoryMiB, u.DiskMiB+o.DiskMiB, u.Allocs+o.Allocs
+	u.BestEffortMilli, u.BestEffortMiB = u.BestEffortMilli+o.BestEffortMilli, u.BestEffortMiB+o.BestEffortMiB
 	for kind, n := range o.DevicesMilli {
 		u.addDevice(kind, n)
 	}
@@ -77,6 +80,7 @@ func (u *Use) Add(o Use) {
 // sub reverts Add.
 func (u *Use) sub(o *Use) {
 	u.CPUMilli, u.MemoryMiB, u.DiskMiB, u.Allocs = u.CPUMilli-o.CPUMilli, u.MemoryMiB-o.MemoryMiB, u.DiskMiB-o.DiskMiB, u.Allocs-o.Allocs
+	u.BestEffortMilli, u.BestEffortMiB = u.BestEffortMilli-o.BestEffortMilli, u.BestEffortMiB-o.BestEffortMiB
 	for kind, n := range o.DevicesMilli {
 		if u.DevicesMilli[kind] -= n; u.DevicesMilli[kind] == 0 {
 			delete(u.DevicesMilli, kind)
@@ -87,7 +91,8 @@ func (u *Use) sub(o *Use) {
 // minus returns u minus o, with no resource below 0.
 func (u *Use) minus(o *Use) Use {
 	rest := Use{CPUMilli: saturatingSub(u.CPUMilli, o.CPUMilli), MemoryMiB: saturatingSub(u.MemoryMiB, o.MemoryMiB),
-		DiskMiB: saturatingSub(u.DiskMiB, o.DiskMiB), Allocs: saturatingSub(u.Allocs, o.Allocs)}
+		DiskMiB: saturatingSub(u.DiskMiB, o.DiskMiB), Allocs: saturatingSub(u.Allocs, o.Allocs),
+		BestEffortMilli: saturatingSub(u.BestEffortMilli, o.BestEffortMilli), BestEffortMiB: saturatingSub(u.BestEffortMiB, o.BestEffortMiB)}
 	for kind, n := range u.DevicesMilli {
 		rest.addDevice(kind, saturatingSub(n, o.DevicesMilli[kind]))
 	}
@@ -101,14 +106,16 @@ func (u *Use) overlaps(o *Use) bool {
 			return true
 		}
 	}
-	return min(u.CPUMilli, o.CPUMilli) > 0 || min(u.MemoryMiB, o.MemoryMiB) > 0 || min(u.DiskMiB, o.DiskMiB) > 0 || min(u.Allocs, o.Allocs) > 0
+	return min(u.CPUMilli, o.CPUMilli) > 0 || min(u.MemoryMiB, o.MemoryMiB) > 0 || min(u.DiskMiB, o.DiskMiB) > 0 || min(u.Allocs, o.Allocs) > 0 ||
+		min(u.BestEffortMilli, o.BestEffortMilli) > 0 || min(u.BestEffortMiB, o.BestEffortMiB) > 0
 }
 
 func (u *Use) empty() bool { return !u.overlaps(u) }
 
 // times returns n times u.
 func (u *Use) times(n uint64) Use {
-	out := Use{CPUMilli: u.CPUMilli * n, MemoryMiB: u.MemoryMiB * n, DiskMiB: u.DiskMiB * n, Allocs: u.Allocs * n}
+	out := Use{CPUMilli: u.CPUMilli * n, MemoryMiB: u.MemoryMiB * n, DiskMiB: u.DiskMiB * n, Allocs: u.Allocs * n,
+		BestEffortMilli: u.BestEffortMilli * n, BestEffortMiB: u.BestEffortMiB * n}
 	for kind, share := range u.DevicesMilli {
 		out.addDevice(kind, share*n)
 	}
@@ -117,7 +124,8 @@ func (u *Use) times(n uint64) Use {
 
 // Quota returns the usage as a Quota message.
 func (u *Use) Quota() *berthv1.Quota {
-	return &berthv1.Quota{CpuMilli: u.CPUMilli, MemoryMib: u.MemoryMiB, DiskMib: u.DiskMiB, Allocs: u.Allocs, DevicesMilli: maps.Clone(u.DevicesMilli)}
+	return &berthv1.Quota{CpuMilli: u.CPUMilli, MemoryMib: u.MemoryMiB, DiskMib: u.DiskMiB, Allocs: u.Allocs, DevicesMilli: maps.Clone(u.DevicesMilli),
+		BestEffortCpuMilli: u.BestEffortMilli, BestEffortMemoryMib: u.BestEffortMiB}
 }
 
 // Emptiest returns the IDs of the ready, eligible nodes in a pool that meet the constraints. An

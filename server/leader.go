@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/server/internal/conditions"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/dnszone"
+	"github.com/berthd/berth/server/internal/nodepool"
 	"github.com/berthd/berth/server/internal/northbound"
 	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/internal/tracing"
@@ -71,6 +72,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
+		"node-pools":          untilCancelled(l.runNodePools),
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
 		"prefetch":            untilCancelled(s.api.RunPrefetches),
@@ -94,6 +96,11 @@ func (l *leader) runNorthbound(ctx context.Context) {
 	northbound.Run(ctx, northbound.Config{
 		Leader: controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "northbound")}, Endpoints: s.ovn.Endpoints,
 	})
+}
+
+func (l *leader) runNodePools(ctx context.Context) {
+	s := l.server
+	nodepool.Run(ctx, controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "node-pools")}, s.telemetry)
 }
 
 func (l *leader) runBalancers(ctx context.Context) {

@@ -12,7 +12,9 @@ import (
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/conditions"
+	"github.com/berthd/berth/server/internal/nodepool"
 	"github.com/berthd/berth/server/internal/northbound"
+	"github.com/berthd/berth/server/state"
 )
 
 // registerMetrics adds the server's metrics to /v1/metrics. The API registers its own.
@@ -48,6 +50,12 @@ func registerMetrics(s *Server) {
 			return nil
 		}
 		return s.store.View().Nodes("")
+	}))
+	s.metrics.MustRegister(nodepool.Collector(func() *state.View {
+		if s.leader.broker() == nil {
+			return nil
+		}
+		return s.store.View()
 	}))
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }

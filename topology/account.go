@@ -25,6 +25,11 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	if g.SwapMiB > 0 && g.SwapMiB > u.FreeSwap() {
 		return &Shortfall{Resource: Swap, Cell: NodeWide, Wanted: g.SwapMiB, Free: u.FreeSwap()}
 	}
+	if g.BestEffort.Any() {
+		if s := u.bestEffortShortfall(g.BestEffort); s != nil {
+			return s
+		}
+	}
 	for _, c := range g.Volumes {
 		if !u.VolumeFree(c) {
 			return &Shortfall{Resource: Volume, Cell: NodeWide, What: c.Name, Wanted: 1}
@@ -68,7 +73,11 @@ func (u *Usage) addDevicesAndPorts(g *Grant) *Shortfall {
 }
 
 func (u *Usage) count(g *Grant) {
-	u.grants++
+	if g.BestEffort.Any() {
+		u.ensureExtra().bestEffort.add(g.BestEffort)
+	} else {
+		u.grants++
+	}
 	if len(g.Volumes) > 0 {
 		u.ensureExtra().claims = append(u.ensureExtra().claims, g.Volumes...)
 	}
@@ -287,9 +296,12 @@ func (u *Usage) Remove(g *Grant) {
 		u.releaseVolumes(g.Volumes)
 		u.releaseRanges(g.PortRanges)
 		u.extra.swapMiB = remaining(u.extra.swapMiB, g.SwapMiB)
+		u.extra.bestEffort.subtract(g.BestEffort)
 	}
 	u.diskMiB = remaining(u.diskMiB, g.DiskMiB)
-	u.grants = uint32(remaining(uint64(u.grants), 1))
+	if !g.BestEffort.Any() {
+		u.grants = uint32(remaining(uint64(u.grants), 1))
+	}
 	if g.WholeNode {
 		u.whole = uint32(remaining(uint64(u.whole), 1))
 	}

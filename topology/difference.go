@@ -24,6 +24,7 @@ func Difference(need, have []Grant) Grant {
 	diff.Ports = slices.DeleteFunc(diff.Ports, func(p uint16) bool { return slices.Contains(covered.Ports, p) })
 	diff.PortRanges = slices.DeleteFunc(diff.PortRanges, func(r PortRange) bool { return slices.Contains(covered.PortRanges, r) })
 	diff.DiskMiB = remaining(diff.DiskMiB, covered.DiskMiB)
+	diff.BestEffort.subtract(covered.BestEffort)
 	return diff
 }
 
@@ -70,6 +71,7 @@ func merge(grants []Grant) (sum Grant) {
 		}
 		sum.Ports, sum.Volumes = append(sum.Ports, g.Ports...), append(sum.Volumes, g.Volumes...)
 		sum.PortRanges = append(sum.PortRanges, g.PortRanges...)
+		sum.BestEffort.add(g.BestEffort)
 		sum.DiskMiB, sum.WholeNode = sum.DiskMiB+g.DiskMiB, sum.WholeNode || g.WholeNode
 	}
 	return sum

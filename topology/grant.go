@@ -14,6 +14,8 @@ type Grant struct {
 	PortRanges []PortRange
 	// SwapMiB is the swap space that a standby instance is paged out to.
 	SwapMiB uint64
+	// BestEffort is set instead of Cells for best-effort work.
+	BestEffort BestEffort
 }
 
 // CellGrant is the part of a grant in one cell.
@@ -49,7 +51,7 @@ func (m *Machine) Device(i int, shareMilli uint32) DeviceGrant {
 
 // Reset empties the grant and keeps its memory.
 func (g *Grant) Reset() {
-	g.Volumes, g.PortRanges, g.SwapMiB = g.Volumes[:0], g.PortRanges[:0], 0
+	g.Volumes, g.PortRanges, g.SwapMiB, g.BestEffort = g.Volumes[:0], g.PortRanges[:0], 0, BestEffort{}
 	g.Cells, g.Devices, g.Ports, g.DiskMiB, g.WholeNode = g.Cells[:0], g.Devices[:0], g.Ports[:0], 0, false
 }
 
@@ -74,7 +76,7 @@ func (g *Grant) Clone() Grant {
 		Devices: append([]DeviceGrant(nil), g.Devices...),
 		Ports:   append([]uint16(nil), g.Ports...),
 		Volumes: append([]VolumeClaim(nil), g.Volumes...),
-		DiskMiB: g.DiskMiB, SwapMiB: g.SwapMiB, WholeNode: g.WholeNode,
+		DiskMiB: g.DiskMiB, SwapMiB: g.SwapMiB, BestEffort: g.BestEffort, WholeNode: g.WholeNode,
 		PortRanges: append([]PortRange(nil), g.PortRanges...),
 	}
 	for i := range c.Cells {

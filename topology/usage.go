@@ -12,7 +12,7 @@ type Usage struct {
 	devices []uint16
 	ports   PortSet
 	diskMiB uint64
-	grants  uint32 // number of grants
+	grants  uint32 // number of grants, except best-effort ones
 	whole   uint32 // number of whole-node grants
 	// stray counts the grants on cells that the node no longer has. Their real usage is unknown,
 	// so Add rejects all grants until they are released.
@@ -34,10 +34,11 @@ type cellUsage struct {
 
 // extraUsage holds the state that few nodes need, so that Usage stays small.
 type extraUsage struct {
-	cpus, ports []uint16 // granted more than once because of Force
-	claims      []VolumeClaim
-	ranges      []PortRange
-	swapMiB     uint64
+	cpus, ports       []uint16 // granted more than once because of Force
+	claims            []VolumeClaim
+	ranges            []PortRange
+	swapMiB           uint64
+	offer, bestEffort BestEffort // the capacity for best-effort work, and its granted part
 }
 
 // NewUsage returns the usage of an empty node.
@@ -130,7 +131,7 @@ func (u *Usage) CellUsed(i int) bool {
 	return c.memory != layout.memory || c.milli != layout.milli || c.extras != 0
 }
 
-// Used reports whether the node has any grant.
+// Used reports whether the node has any grant other than for best-effort work.
 func (u *Usage) Used() bool { return u.grants > 0 }
 
 // Whole reports whether a grant holds the whole node, so that nothing more fits.

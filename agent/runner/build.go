@@ -35,7 +35,8 @@ type spec struct {
 	// sharedCPUs is the CPU list for tasks without exclusive cores; "" means all CPUs.
 	sharedCPUs string
 	// standby is set while the task is on standby.
-	standby *drivers.Standby
+	standby    *drivers.Standby
+	bestEffort *drivers.BestEffort
 	// setup is the merged result of the allocation hooks.
 	setup     hook.Result
 	attached  attachment
@@ -93,6 +94,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Cells:       s.node.GetHardware().GetCells(),
 		SharedCPUs:  s.sharedCPUs,
 		Standby:     s.standby,
+		BestEffort:  s.bestEffort,
 		Dirs:        s.dirs,
 		Logs:        logPolicy(s.task.GetLogs()),
 		KillSignal:  defaultKillSignal,

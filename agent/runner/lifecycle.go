@@ -226,6 +226,9 @@ const (
 )
 
 func formatFailure(s *berthv1.TaskState) string {
+	if e := s.Eviction(); e != nil {
+		return "evicted: " + e.GetMessage()
+	}
 	return fmt.Sprintf("task %q failed: %s", s.GetTask(), failureReason(s))
 }
 

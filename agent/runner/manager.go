@@ -228,6 +228,10 @@ func (m *Manager) updateSharedCPUs() {
 	m.mu.Unlock()
 	p := newSharedPool(m.cfg.Node().GetHardware(), grants)
 	for _, a := range live {
+		if p.all.Empty() && len(p.cells) > 0 && a.current().GetAssignment().GetBestEffort() != nil {
+			a.evict("all of the node's CPUs are exclusive or reserved", true)
+			continue
+		}
 		for _, t := range a.tasks {
 			var shared string
 			if a.guard(func() { shared = p.sharedFor(a.spec(t.name).heldGrant()) }) != nil {

@@ -47,6 +47,9 @@ func (t *task) specAfter(hooks []hook.Hook) *spec {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.setCPUs(t.sharedCPUs, t.rec.Phase != store.Running || t.standby.warming)
+	if s.alloc.GetAssignment().GetBestEffort() != nil {
+		s.bestEffort = &drivers.BestEffort{CPUMaxMilli: t.throttleMilli}
+	}
 	for _, h := range hooks {
 		s.setup.Merge(t.rec.Setup[h.Name()])
 	}
@@ -287,6 +290,7 @@ func (t *task) doStop(ctx context.Context) error {
 		return nil
 	}
 	dt, _ := t.build()
+	t.prepareStop(ctx, d, dt)
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {
 		t.mu.Lock()
 		reason := t.stopReason

@@ -30,6 +30,10 @@ type mailbox struct {
 	conditions  []drivers.Condition // driver reports that are not in the record yet
 	outgoing    *outgoingMigration
 
+	// Best-effort work.
+	throttleMilli uint32 // CPU limit; 0 means none
+	kill          bool   // stop without the kill timeout
+
 	// In-place updates.
 	outdated   bool      // the driver lacks the latest grant or job version
 	updateAt   time.Time // earliest time to retry an update

@@ -106,6 +106,27 @@ func TestLimitsV2(t *testing.T) {
 	}
 }
 
+func TestIdle(t *testing.T) {
+	const dir = "unified/sys/berth/id.web/"
+	for name, c := range map[string]struct {
+		limits Limits
+		want   map[string]string
+	}{
+		"throttled": {Limits{CPUMilli: 500, Idle: true, CPUMaxMilli: 900, ThrottleMilli: 200},
+			map[string]string{"cpu.weight": "1", "cpu.max": "20000 100000", "io.prio.class": "idle"}},
+		"own quota": {Limits{CPUMilli: 500, Idle: true, CPUMaxMilli: 100, ThrottleMilli: 200},
+			map[string]string{"cpu.weight": "1", "cpu.max": "10000 100000"}},
+	} {
+		h, root := fakeHost(t, map[string]string{"unified": "cpu io"}) // a kernel without cpu.idle
+		got := applyLimits(t, h, root, []string{dir + "cpu.weight", dir + "cpu.max", dir + "io.prio.class"}, c.limits)
+		for file, want := range c.want {
+			if got[file] != want {
+				t.Errorf("%s: %s = %q, want %q", name, file, got[file], want)
+			}
+		}
+	}
+}
+
 func TestLimitsV1(t *testing.T) {
 	h, root := fakeHost(t, map[string]string{"cpu": "cpu,cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio", "freezer": "freezer"})
 	if h.Version() != "v1" || strings.Join(h.Missing(), " ") != "cpuset hugetlb" {

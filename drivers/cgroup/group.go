@@ -84,6 +84,15 @@ func (g *Group) Procs() []string {
 	return files
 }
 
+// Threads returns the IDs of the group's threads.
+func (g *Group) Threads() ([]int, error) {
+	hier := &g.host.hierarchies[0]
+	if hier.v2 {
+		return readPIDs(g.dir(hier) + "/cgroup.threads")
+	}
+	return readPIDs(g.dir(hier) + "/tasks")
+}
+
 // Killer returns a Killer for the group's processes.
 func (g *Group) Killer() Killer {
 	var k Killer

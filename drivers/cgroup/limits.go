@@ -17,6 +17,11 @@ type Limits struct {
 	CPUHard bool
 	// CPUMaxMilli is a quota that is independent of the weight. It overrides CPUHard.
 	CPUMaxMilli uint64
+	// Idle gives the group CPU time and I/O only when its siblings do not need them. A kernel without
+	// cpu.idle (before 5.15) gives it the lowest weight instead.
+	Idle bool
+	// ThrottleMilli is a temporary quota. It applies if it is lower than QuotaMilli.
+	ThrottleMilli uint64
 	// CPUs and Mems are the CPUs and NUMA nodes that the group may use, in list format.
 	CPUs, Mems string
 	// MemoryBytes is the limit at which the kernel kills processes.
@@ -42,6 +47,9 @@ func (g *Group) Set(l Limits) error {
 		s.write("pids", "pids.max", "pids.max", number(l.PIDs))
 	}
 	s.io(l.IOWeight)
+	if l.Idle {
+		s.write("io", "blkio.prio.class", "io.prio.class", "idle")
+	}
 	s.hugepages(l.Hugepages)
 	return s.err
 }
@@ -88,20 +96,42 @@ func (s *setter) cpu(l Limits) {
 		return
 	}
 	const period = 100_000 // microseconds
-	quota, unlimited := number(l.QuotaMilli()*period/1000), l.QuotaMilli() == 0
+	milli := l.QuotaMilli()
+	if l.ThrottleMilli > 0 && (milli == 0 || l.ThrottleMilli < milli) {
+		milli = max(l.ThrottleMilli, minQuota)
+	}
+	quota, unlimited := number(milli*period/1000), milli == 0
+	s.weight(file, v2, l)
 	if v2 {
-		s.put(file, number(clamp(l.CPUMilli/10, 1, 10_000)))
 		if unlimited {
 			quota = "max"
 		}
 		s.put(parent(file)+"/cpu.max", quota+" "+number(period))
 		return
 	}
-	s.put(file, number(clamp(l.CPUMilli*1024/1000, 2, 262_144)))
 	if unlimited {
 		quota = "-1"
 	}
 	s.put(parent(file)+"/cpu.cfs_quota_us", quota)
+}
+
+// weight sets the CPU weight, or makes the group idle. The kernel rejects a weight for an idle group.
+func (s *setter) weight(file string, v2 bool, l Limits) {
+	idle, milli := parent(file)+"/cpu.idle", l.CPUMilli
+	switch current, err := readNumber(idle); {
+	case l.Idle && err == nil:
+		s.put(idle, "1")
+		return
+	case l.Idle:
+		milli = 0
+	case current == 1:
+		s.put(idle, "0")
+	}
+	if v2 {
+		s.put(file, number(clamp(milli/10, 1, 10_000)))
+	} else {
+		s.put(file, number(clamp(milli*1024/1000, 2, 262_144)))
+	}
 }
 
 func (s *setter) memory(l Limits) {
@@ -192,9 +222,10 @@ func clamp(v, low, high uint64) uint64 { return min(max(v, low), high) }
 
 func number(n uint64) string { return strconv.FormatUint(n, 10) }
 
+const minQuota = 10 // the kernel refuses less than 1 ms per period
+
 // QuotaMilli returns the CPU quota in millicores, or 0 if there is none.
 func (l Limits) QuotaMilli() uint64 {
-	const minQuota = 10 // the kernel refuses less than 1 ms per period
 	switch {
 	case l.CPUMaxMilli > 0:
 		return max(l.CPUMaxMilli, minQuota)

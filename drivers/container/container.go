@@ -113,7 +113,7 @@ func PrivateSocket(dir string) string { return daemon.Private(dir).Socket() }
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	return drivers.Info{Name: name, Version: version, Capabilities: []drivers.Capability{
-		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby,
+		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort,
 		drivers.CapNetwork, drivers.CapRootFS, drivers.CapPrefetch, drivers.CapExecUser,
 	}}
 }

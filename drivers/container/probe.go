@@ -29,6 +29,9 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	}
 	info.Healthy, info.Message = true, description
 	info.Attributes = map[string]string{"privileged": strconv.FormatBool(d.cfg.Policy.Privileged)}
+	if _, err := d.cfg.Policy.LXCFSDir(); err == nil {
+		info.Attributes["lxcfs"] = "true"
+	}
 	for name, r := range d.runtimes() {
 		if r.missingProgram() == "" {
 			info.Attributes["runtime."+name] = "true"

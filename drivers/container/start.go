@@ -49,6 +49,10 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 		err = problem.New(problem.Invalid, "config.runtime", "runtime %q cannot use the host's network", b.Config.GetRuntime()).
 			WithRemedy(`set the group's network mode to "bridge" or "none"`)
 	}
+	if err == nil && r.sandboxed() && b.Config.GetLxcfs() {
+		// lxcfs finds the cgroup by the reading process, which would be the sandbox's file server.
+		err = problem.New(problem.Invalid, "config.lxcfs", "runtime %q has its own /proc", b.Config.GetRuntime()).WithRemedy("remove lxcfs")
+	}
 	return b, r, err
 }
 

@@ -94,7 +94,7 @@ type task struct {
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	return drivers.Info{Name: name, Version: version, Capabilities: []drivers.Capability{
-		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapNetwork, drivers.CapMounts,
+		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort, drivers.CapNetwork, drivers.CapMounts,
 	}}
 }
 

@@ -66,7 +66,7 @@ func (d *Driver) count(method string) {
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	info := drivers.Info{Name: "mock", Version: "1", Capabilities: []drivers.Capability{
-		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby,
+		drivers.CapSignal, drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapCopy,
 	}}

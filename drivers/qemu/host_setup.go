@@ -57,9 +57,9 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 		CPUMilli: uint64(r.GetCpuMilli()), CPUs: t.SharedCPUs, IOWeight: uint64(r.GetIoWeight()), Hugepages: map[uint64]uint64{},
 	}
 	var exclusive, mems []string
-	var granted uint64
+	var granted, milli uint64
 	for _, cell := range t.Grant.GetCells() {
-		granted += cell.GetMemoryMib()
+		granted, milli = granted+cell.GetMemoryMib(), milli+uint64(cell.GetCpuMilli())
 		if cell.GetCpus() != "" {
 			exclusive = append(exclusive, cell.GetCpus())
 		}
@@ -69,6 +69,12 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 		for _, h := range cell.GetHugepages() {
 			l.Hugepages[h.GetSizeKib()] += h.GetCount() * h.GetSizeKib() << 10
 		}
+	}
+	if milli > 0 {
+		l.CPUMilli = min(l.CPUMilli, milli) // an overcommitted VM weighs only what it has reserved
+	}
+	if t.BestEffort != nil {
+		granted = (&berthv1.Task{Driver: name, Config: t.Config, Resources: r}).ReservedMemoryMiB()
 	}
 	l.MemoryBytes = max(granted, r.GetMemoryMaxMib()) << 20
 	if len(exclusive) > 0 {
@@ -81,7 +87,7 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 		}
 	}
 	l.Mems = strings.Join(mems, ",")
-	return grant.OnStandby(l, t.Standby)
+	return grant.AsBestEffort(grant.OnStandby(l, t.Standby), t.BestEffort)
 }
 
 // checkHugepages fails if fewer hugepages are free than were granted, which means that a process

@@ -108,7 +108,7 @@ func New(cfg Config) *Driver {
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	return drivers.Info{Name: name, Version: version, Capabilities: []drivers.Capability{
-		drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapNetwork,
+		drivers.CapExec, drivers.CapStats, drivers.CapUpdate, drivers.CapStandby, drivers.CapBestEffort, drivers.CapNetwork,
 		drivers.CapConsole, drivers.CapVNC, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI,
 		drivers.CapSuspend, drivers.CapFreeze, drivers.CapScreenshot, drivers.CapSnapshot, drivers.CapObserve, drivers.CapMigrate, drivers.CapCopy,
 		drivers.CapVolumes,

@@ -48,6 +48,9 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 		if l.WholeNode != nil && !l.GetWholeNode() && g.GetWholeNode() && g.MetalTask() == nil {
 			refuse(group+".whole_node", "does not allow reserving whole nodes")
 		}
+		if l.BestEffort != nil && !l.GetBestEffort() && g.GetBestEffort() {
+			refuse(group+".best_effort", "does not allow best-effort work")
+		}
 		if n := reservedPorts(g); l.MaxPorts != nil && n > l.GetMaxPorts() {
 			refuse(group+".network.ports", "allows at most %d ports for an instance, not %d", l.GetMaxPorts(), n)
 		}

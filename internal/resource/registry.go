@@ -31,6 +31,7 @@ func init() {
 		Maintenance,
 		MetricsSource,
 		Network,
+		NodePool,
 		OVN,
 		Remediation,
 		Router,

@@ -132,6 +132,7 @@ job "example" {
     # gang_restart = true       # restart a service gang as a whole, like a batch gang
     # gang_preset  = "torchrun" # or "openmpi": variables for a gang's launcher
     # max_parallel = 10         # instances of a batch group that run at a time
+    # best_effort = true        # a batch group runs on capacity that other work does not use
 
     # Warn the tasks before preemption, a drain deadline or max_run_time.
     # checkpoint {

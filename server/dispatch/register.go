@@ -54,7 +54,7 @@ func sameNode(stored, node *berthv1.Node) bool {
 	reported := proto.Clone(node).(*berthv1.Node)
 	reported.Status, reported.StatusReason, reported.StatusTime = stored.GetStatus(), stored.GetStatusReason(), stored.GetStatusTime()
 	reported.Eligibility, reported.OperatorTaints, reported.Drain = stored.GetEligibility(), stored.GetOperatorTaints(), stored.GetDrain()
-	reported.Hold = stored.GetHold()
+	reported.Hold, reported.BestEffort = stored.GetHold(), stored.GetBestEffort()
 	reported.VolumeMib = stored.GetVolumeMib()
 	reported.SetServerConditions(stored.ServerConditions())
 	reported.CreateRevision, reported.ModifyRevision = stored.GetCreateRevision(), stored.GetModifyRevision()

@@ -28,6 +28,7 @@ func (g *grants) rebuild(view *state.View) {
 	for node := range view.Nodes("") {
 		if hardware, err := g.hardware.Of(node); err == nil {
 			g.nodes[node.GetId()] = g.usages.NewUsage(hardware)
+			g.setOffer(node)
 		}
 	}
 	var usages []*topology.Usage // by node number
@@ -71,6 +72,12 @@ func (g *grants) setHardware(nodeID string, hardware *topology.Machine, allocs i
 			usage.Force(&g.scratch)
 			g.quotas.Hold(alloc.Namespace(), nodeID, alloc.Assignment())
 		}
+	}
+}
+
+func (g *grants) setOffer(node *berthv1.Node) {
+	if usage := g.nodes[node.GetId()]; usage != nil {
+		usage.SetOffer(scheduler.OfferOf(node))
 	}
 }
 

@@ -23,6 +23,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 		n.Status, n.StatusReason, n.StatusTime = berthv1.Node_ready, "", a.timestamp
 		n.OperatorTaints, n.Drain, n.Hold = stored.GetOperatorTaints(), stored.GetDrain(), stored.GetHold()
 		n.SetServerConditions(stored.ServerConditions())
+		n.BestEffort = stored.GetBestEffort()
 		if stored == nil {
 			a.succeed(n)
 			return
@@ -36,12 +37,17 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	a.PutNode(node)
 	a.syncVolumes(node)
 	a.grants.setHardware(node.GetId(), hardware, a.AllocRowsByNode(node.GetId()))
+	a.grants.setOffer(node)
 	return nil
 }
 
 func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 	if cmd.GetHold() != nil {
 		return a.changeHold(cmd)
+	}
+	if cmd.GetBestEffort() != nil {
+		a.changeOffers(cmd.GetBestEffort().GetOffers())
+		return nil
 	}
 	if cmd.GetRemove() {
 		return a.removeNodes(cmd.GetNodeIds(), true)
@@ -69,6 +75,17 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 		}))
 	}
 	return nil
+}
+
+// changeOffers sets the capacity of nodes for best-effort work.
+func (a *applier) changeOffers(offers []*berthv1.NodeOffer) {
+	for _, o := range offers {
+		if stored := a.Node(o.GetNodeId()); stored != nil {
+			node := cloneWith(stored, func(n *berthv1.Node) { n.BestEffort, n.ModifyRevision = o.GetOffer(), a.Revision() })
+			a.PutNode(node)
+			a.grants.setOffer(node)
+		}
+	}
 }
 
 // removeNodes deletes nodes, and revokes their certificates if revoke is set. Garbage collection

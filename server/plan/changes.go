@@ -116,6 +116,7 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		l.wakeDependents(cmp.Or(after, before), now)
 		l.applyNetworkChange(c, now)
 	case state.TablePorts, state.TableResources:
+		l.applyPoolChange(c, now)
 		l.applyNetworkChange(c, now)
 	case state.TableServices:
 		l.applyServiceChange(c, now)
@@ -175,6 +176,10 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 		regrant = l.upsertNode(after)
 	}
 	if before != nil && after != nil && before.GetStatus() == after.GetStatus() && acceptsSamePlacements(before, after) {
+		if !proto.Equal(before.GetBestEffort(), after.GetBestEffort()) { // too frequent to evaluate system jobs for
+			l.epoch++
+			l.markNodeFreed(id)
+		}
 		return regrant
 	}
 	if before == nil || after == nil || before.GetStatus() != after.GetStatus() || drainsChanged(before, after) {
@@ -209,12 +214,13 @@ func (l *Loop) evaluateJobsOn(node string, now time.Time) {
 // systemDebounce batches node changes into one evaluation of each system job.
 const systemDebounce = 20 * time.Millisecond
 
-// acceptsSamePlacements reports whether two versions of a node accept the same placements.
+// acceptsSamePlacements reports whether two versions of a node accept the same placements, apart
+// from best-effort work.
 func acceptsSamePlacements(a, b *berthv1.Node) bool {
 	x, y := proto.Clone(a).(*berthv1.Node), proto.Clone(b).(*berthv1.Node)
 	for _, n := range []*berthv1.Node{x, y} {
 		n.StatusTime, n.StatusReason, n.ModifyRevision, n.Version, n.BootId = nil, "", 0, "", ""
-		n.RetainedDisks = nil
+		n.RetainedDisks, n.BestEffort = nil, nil
 	}
 	return proto.Equal(x, y)
 }

@@ -223,7 +223,13 @@ func (h quotaHold) blocks(ledger *scheduler.Ledger, rank queuepolicy.Job, need *
 	if rank.Borrows = false; h.job == nil || (queuepolicy.Policy{}).Compare(h.rank, rank) >= 0 {
 		return false
 	}
-	contested := scheduler.Use{CPUMilli: h.need.CPUMilli, MemoryMiB: h.need.MemoryMiB, Allocs: h.need.Allocs, DevicesMilli: map[string]uint64{}}
+	contested := scheduler.Use{Allocs: h.need.Allocs, DevicesMilli: map[string]uint64{}}
+	if need.MemoryMiB+need.CPUMilli > 0 {
+		contested.CPUMilli, contested.MemoryMiB = h.need.CPUMilli, h.need.MemoryMiB
+	}
+	if need.BestEffortMiB > 0 {
+		contested.BestEffortMilli, contested.BestEffortMiB = h.need.BestEffortMilli, h.need.BestEffortMiB
+	}
 	if need.DiskMiB > 0 {
 		contested.DiskMiB = h.need.DiskMiB
 	}

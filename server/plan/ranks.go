@@ -15,7 +15,7 @@ func compileGroup(view *state.View, spec *berthv1.Job, group *berthv1.Group, ran
 	if ranked && !IsExternal(spec) {
 		group = spec.WithRendezvousPort(group)
 	}
-	return scheduler.CompileOnNetworks(spec, group, physicalNetworks(view, spec.GetNamespace(), group))
+	return scheduler.CompileWith(spec, group, scheduler.Options{Physical: physicalNetworks(view, spec.GetNamespace(), group), VMCPURatio: vmCPURatio(view, spec, group)})
 }
 
 // sortByTopology orders a gang's placements by group, zone, rack and node. Indexes are assigned in

@@ -22,7 +22,8 @@ func namespaceObject(ns *berthv1.Namespace) *Object {
 		Description: ns.GetDescription(), Meta: ns.GetMeta(), AllowedDrivers: ns.GetAllowedDrivers(), Weight: ns.GetWeight(), Borrow: ns.GetBorrow(),
 	}
 	if q := ns.GetQuota(); proto.Size(q) > 0 {
-		spec.Quota = &berthv1.QuotaManifest{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), Devices: map[string]string{}}
+		spec.Quota = &berthv1.QuotaManifest{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), Devices: map[string]string{},
+			BestEffortCpuMilli: q.GetBestEffortCpuMilli(), BestEffortMemoryMib: q.GetBestEffortMemoryMib()}
 		for kind, milli := range q.GetDevicesMilli() {
 			if milli > 0 { // 0 sets no limit
 				spec.Quota.Devices[kind] = strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64)
@@ -50,7 +51,8 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 		Name: c.Name, Description: m.GetDescription(), Meta: m.GetMeta(), AllowedDrivers: m.GetAllowedDrivers(), Weight: m.GetWeight(), Borrow: m.GetBorrow(),
 	}
 	if q := m.GetQuota(); proto.Size(q) > 0 {
-		ns.Quota = &berthv1.Quota{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), DevicesMilli: map[string]uint64{}}
+		ns.Quota = &berthv1.Quota{CpuMilli: q.GetCpuMilli(), MemoryMib: q.GetMemoryMib(), DiskMib: q.GetDiskMib(), StorageMib: q.GetStorageMib(), Allocs: q.GetAllocs(), DevicesMilli: map[string]uint64{},
+			BestEffortCpuMilli: q.GetBestEffortCpuMilli(), BestEffortMemoryMib: q.GetBestEffortMemoryMib()}
 		for kind, text := range q.GetDevices() {
 			n, err := strconv.ParseFloat(text, 64)
 			if err != nil || !(n >= 0 && n < 1e12) {
@@ -66,6 +68,7 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 func checkZeroQuota(c *Change, q *berthv1.Quota) error {
 	amounts := map[string]uint64{
 		"cpu_milli": q.GetCpuMilli(), "memory_mib": q.GetMemoryMib(), "disk_mib": q.GetDiskMib(), "storage_mib": q.GetStorageMib(), "allocs": q.GetAllocs(),
+		"best_effort_cpu_milli": q.GetBestEffortCpuMilli(), "best_effort_memory_mib": q.GetBestEffortMemoryMib(),
 	}
 	maps.DeleteFunc(amounts, func(field string, _ uint64) bool { return c.doc.Place("quota."+field) == c.doc.Place("quota") }) // not in the file
 	for kind, milli := range q.GetDevicesMilli() {

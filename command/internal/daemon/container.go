@@ -17,7 +17,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	c := d.cfg.Agent.Container
 	cfg := container.Config{
 		Socket: c.Socket, Runtimes: c.Runtimes, LogProgram: exec.ShimProgram, Log: d.log,
-		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths, Devices: c.AllowDevices},
+		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths, Devices: c.AllowDevices, LXCFS: c.LXCFSDir},
 		Images: container.Images{
 			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
 			Mirrors: c.Mirrors, PlainHTTP: c.PlainHTTP, StallTimeout: c.PullStallTimeout,

@@ -140,6 +140,7 @@ func Show(ctx context.Context, core *cli.App, o *cli.Output, name string, long b
 			return err
 		}
 		a.printNode(n)
+		a.printBestEffort(n, allocs)
 		if err := a.printDrivers(n); err != nil {
 			return err
 		}

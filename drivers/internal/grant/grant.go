@@ -38,5 +38,13 @@ func Limits(t *drivers.Task, cpuHard bool) cgroup.Limits {
 		}
 	}
 	l.Mems = strings.Join(mems, ",")
-	return OnStandby(l, t.Standby)
+	return AsBestEffort(OnStandby(l, t.Standby), t.BestEffort)
+}
+
+// AsBestEffort returns the limits of a best-effort task, or l if b is nil.
+func AsBestEffort(l cgroup.Limits, b *drivers.BestEffort) cgroup.Limits {
+	if b != nil {
+		l.Idle, l.ThrottleMilli, l.IOWeight = true, uint64(b.CPUMaxMilli), 1
+	}
+	return l
 }

@@ -28,5 +28,8 @@ func (containerTraits) constraints(t *Task) (out []*Constraint) {
 	if security.NeedsPrivilege() {
 		require("privileged")
 	}
+	if config.GetFields()["lxcfs"].GetBoolValue() {
+		require("lxcfs")
+	}
 	return out
 }

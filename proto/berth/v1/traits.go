@@ -23,6 +23,7 @@ type driverTraits interface {
 	migratesLive() bool
 	restartsInPlace() bool
 	usesVFIO() bool
+	hasVirtualCPUs() bool
 }
 
 // knownDrivers lists the built-in drivers. Any other driver has defaultTraits.
@@ -45,6 +46,7 @@ func (defaultTraits) images(*Task) []ImageRef                            { retur
 func (defaultTraits) migratesLive() bool                                 { return false }
 func (defaultTraits) restartsInPlace() bool                              { return false }
 func (defaultTraits) usesVFIO() bool                                     { return false }
+func (defaultTraits) hasVirtualCPUs() bool                               { return false }
 
 type execTraits struct{ defaultTraits }
 
@@ -113,6 +115,11 @@ func (x *Task) NeedsRestart(other *Task) bool {
 func (x *Task) UsesVFIO() bool { return x.traits().usesVFIO() }
 
 func (qemuTraits) usesVFIO() bool { return true }
+
+// HasVirtualCPUs reports whether a node pool's vm_cpu_ratio applies to the task.
+func (x *Task) HasVirtualCPUs() bool { return x.traits().hasVirtualCPUs() }
+
+func (qemuTraits) hasVirtualCPUs() bool { return true }
 
 // ImageRef is a config value that may name an image in the cluster's image store.
 type ImageRef struct {

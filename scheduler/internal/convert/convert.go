@@ -38,6 +38,11 @@ func GrantInto(g *topology.Grant, a *berthv1.Assignment) error {
 	if g.SwapMiB = a.GetStandby().GetSwapMib(); g.SwapMiB > MaxMemory {
 		return invalid("standby.swap_mib", "%d MiB exceeds the limit", g.SwapMiB)
 	}
+	if b := a.GetBestEffort(); b != nil {
+		if g.BestEffort = (topology.BestEffort{Milli: uint64(b.GetCpuMilli()), MemoryMiB: b.GetMemoryMib()}); b.GetMemoryMib() > MaxMemory {
+			return invalid("best_effort.memory_mib", "%d MiB exceeds the limit", b.GetMemoryMib())
+		}
+	}
 	for _, task := range a.GetTasks() {
 		for _, c := range task.GetCells() {
 			if err := cellInto(g, c); err != nil {

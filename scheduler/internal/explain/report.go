@@ -34,6 +34,9 @@ const (
 	Topology  = "topology"
 )
 
+// BestEffort names the check that a node fails if it cannot run best-effort work.
+const BestEffort = "best_effort"
+
 // Prefixes and values of Check.Detail for taints.
 const (
 	TaintPrefix     = "taint "
@@ -49,6 +52,8 @@ type Report struct {
 	misses   []nearMiss
 	blocked  map[Check]blockedNodes
 	hardware hardwareLimits
+	// unoffered is the first pool, by name, with a node that offers no best-effort capacity.
+	unoffered string
 }
 
 type nearMiss struct {
@@ -74,6 +79,9 @@ func (r *Report) Add(n *berthv1.Node, m *topology.Machine, check Check, short []
 	r.nodes++
 	r.failed[check]++
 	r.hardware.add(m, r.req)
+	if pool := cmp.Or(n.GetPool(), "default"); check.Name == BestEffort && n.GetBestEffort() == nil && !n.IsMachine() {
+		r.unoffered = min(cmp.Or(r.unoffered, pool), pool)
+	}
 	if len(short) > 0 {
 		r.misses = append(r.misses, nearMiss{n, short, distance(short)})
 	}
@@ -104,6 +112,9 @@ func (r *Report) Explanation(remedies []string) *berthv1.Explanation {
 		return cmp.Or(cmp.Compare(r.blocked[b].count, r.blocked[a].count), compareChecks(a, b))
 	}) {
 		e.Remedies = append(e.Remedies, remedy(check, r.blocked[check]))
+	}
+	if r.unoffered != "" {
+		e.Remedies = append(e.Remedies, fmt.Sprintf("ask an operator to add a best_effort block to node_pool %q", r.unoffered))
 	}
 	if len(impossible) == 0 && len(e.Nearest) > 0 {
 		e.Remedies = append(e.Remedies, fmt.Sprintf("closest node: %s (%s)", e.Nearest[0].GetNode(), e.Nearest[0].GetShortfalls()[0].GetText()))
@@ -192,7 +203,11 @@ func Needs(req *fit.Request) string {
 	if n.Threads > 0 {
 		parts = append(parts, units.Count(uint64(n.Threads), "exclusive thread"))
 	}
-	parts = append(parts, units.Memory(n.Memory))
+	if b := req.BestEffort; b.Any() {
+		parts = append(parts, units.CPU(b.Milli)+" of unused CPU", units.Memory(b.MemoryMiB)+" of unused memory")
+	} else {
+		parts = append(parts, units.Memory(n.Memory))
+	}
 	for _, h := range n.Hugepages {
 		parts = append(parts, fmt.Sprintf("%d hugepages of %s", h.Count, units.PageSize(h.SizeKiB)))
 	}

@@ -78,6 +78,9 @@ func nodeShortfalls(u *topology.Usage, req *fit.Request) (short []*berthv1.Short
 				Port: p.ToGrant(p.Static, "")})
 		}
 	}
+	offered := u.FreeBestEffort()
+	short = appendShortfall(short, topology.BestEffortCPU, topology.NodeWide, req.BestEffort.Milli, offered.Milli, formatMeasure(units.CPU, "unused CPU"))
+	short = appendShortfall(short, topology.BestEffortMemory, topology.NodeWide, req.BestEffort.MemoryMiB, offered.MemoryMiB, formatMeasure(units.Memory, "unused memory"))
 	short = appendShortfall(short, topology.Port, topology.NodeWide, req.DynamicPorts, req.FreeDynamicPorts(u), formatCount("dynamic port"))
 	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), formatMeasure(units.Memory, "disk"))
 	for i := range req.Total.Devices {
@@ -219,6 +222,10 @@ func summarize(s *berthv1.Shortfall, m *topology.Machine, req *fit.Request) stri
 		return "too little memory, even when empty"
 	case resource == topology.Memory, resource == topology.Disk:
 		return "too little free " + resource
+	case resource == topology.BestEffortCPU:
+		return "too little unused CPU"
+	case resource == topology.BestEffortMemory:
+		return "too little unused memory"
 	case resource == topology.Cores, resource == topology.HugePages:
 		return "too few free " + resource
 	case resource == topology.Volume, strings.HasSuffix(s.GetText(), portInUse), strings.HasSuffix(s.GetText(), portOfHost):

@@ -37,7 +37,7 @@ func boards(t testing.TB) *topology.Usage {
 
 func requestOf(t testing.TB, policy string, r *berthv1.Resources) *Request {
 	r.MemoryMib = 100
-	req, err := Compile("default", &berthv1.Group{Topology: &berthv1.TopologyPolicy{Policy: policy}, Tasks: []*berthv1.Task{{Resources: r}}})
+	req, err := Compile("default", &berthv1.Group{Topology: &berthv1.TopologyPolicy{Policy: policy}, Tasks: []*berthv1.Task{{Resources: r}}}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

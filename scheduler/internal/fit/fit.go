@@ -55,6 +55,9 @@ func (x *Fitter) Fit(u *topology.Usage, req *Request) (*Choice, bool) {
 		return nil, false
 	}
 	x.choice.Cell = -1
+	if req.BestEffort.Any() {
+		return x.grantBestEffort(u, req)
+	}
 	spans := false // no single cell suffices
 	if len(req.DeviceRequests) == 0 && req.cells == 0 {
 		if cell := bestCell(u, &req.Total); cell >= 0 {

@@ -31,7 +31,7 @@ func fitIsExact(t *rapid.T) {
 	var x Fitter
 	for range rapid.IntRange(1, 4).Draw(t, "groups") {
 		spec := drawGroup(t)
-		req, err := Compile("default", spec)
+		req, err := Compile("default", spec, 0)
 		if err != nil {
 			if !strings.Contains(err.Error(), "evenly") && !strings.Contains(err.Error(), "near") {
 				t.Fatal(err)

@@ -2,6 +2,7 @@ package fit
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
@@ -31,18 +32,21 @@ type Request struct {
 	DynamicPorts int // the number of dynamic ports in all ranges
 	DiskMiB      uint64
 	Volumes      []*berthv1.VolumeGrant
+	// BestEffort is set for best-effort work. Total and Tasks then have no amounts.
+	BestEffort topology.BestEffort
 	// Key is equal for requests with identical resource requirements.
 	Key string
 }
 
-// Compile returns the request of a group in a namespace. An error names the invalid field.
-func Compile(namespace string, group *berthv1.Group) (*Request, error) {
+// Compile returns the request of a group in a namespace. The shared CPU of VMs is divided by
+// vmCPURatio if that is above 1. An error names the invalid field.
+func Compile(namespace string, group *berthv1.Group, vmCPURatio float64) (*Request, error) {
 	req := &Request{DiskMiB: group.GetDiskMib()}
 	for _, volume := range group.GetVolumes() {
 		req.Volumes = append(req.Volumes, volume.Grant(namespace))
 	}
 	req.claims = convert.AppendVolumeClaims(nil, req.Volumes...)
-	if err := req.compileNeeds(group); err != nil {
+	if err := req.compileNeeds(group, vmCPURatio); err != nil {
 		return nil, err
 	}
 	relevant := &berthv1.Group{DiskMib: group.GetDiskMib(), Topology: group.GetTopology(), WholeNode: group.GetWholeNode(),
@@ -54,8 +58,11 @@ func Compile(namespace string, group *berthv1.Group) (*Request, error) {
 		relevant.Name = namespace // volume names are scoped by namespace
 	}
 	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(relevant)
-	// A VM's memory overhead depends on its driver, not only on its resources.
-	req.Key = string(key) + strconv.FormatUint(req.Total.Memory, 10)
+	// A VM's memory overhead and CPU ratio depend on its driver, not only on its resources.
+	req.Key = string(key) + strconv.FormatUint(req.Total.Memory, 10) + " " + strconv.FormatUint(req.Total.Milli, 10)
+	if req.BestEffort.Any() {
+		req.Key += fmt.Sprint(req.BestEffort)
+	}
 	if len(req.Ports) > 0 && req.Ports[0].mapped { // also depends on the drivers
 		req.Key += "m"
 	}
@@ -71,7 +78,7 @@ func (req *Request) SingleCell() bool {
 const defaultMilli = 100
 
 // compileNeeds compiles the group's ports, tasks and topology.
-func (req *Request) compileNeeds(group *berthv1.Group) error {
+func (req *Request) compileNeeds(group *berthv1.Group, vmCPURatio float64) error {
 	req.WholeNode = group.GetWholeNode()
 	req.compilePorts(group)
 	for _, t := range group.GetTasks() {
@@ -79,8 +86,16 @@ func (req *Request) compileNeeds(group *berthv1.Group) error {
 		if err != nil {
 			return fmt.Errorf("task %q: %w", t.GetName(), err)
 		}
+		if vmCPURatio > 1 && t.HasVirtualCPUs() && !group.GetBestEffort() {
+			task.Milli = uint64(math.Ceil(float64(task.Milli) / vmCPURatio))
+		}
 		req.Tasks = append(req.Tasks, task)
 		req.Total.add(&task.Need)
+	}
+	if group.GetBestEffort() {
+		if err := req.compileBestEffort(); err != nil {
+			return err
+		}
 	}
 	req.LeastMilli = req.Total.LeastMilli()
 	if err := req.compileDeviceRequests(); err != nil {

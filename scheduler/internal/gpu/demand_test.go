@@ -40,7 +40,7 @@ func TestManyGPUs(t *testing.T) {
 	}
 	requestOf := func(count uint32) *fit.Request {
 		req, err := fit.Compile("default", &berthv1.Group{Tasks: []*berthv1.Task{{Resources: &berthv1.Resources{
-			MemoryMib: 100, Devices: []*berthv1.DeviceAsk{{Kind: "gpu", Count: count}}}}}})
+			MemoryMib: 100, Devices: []*berthv1.DeviceAsk{{Kind: "gpu", Count: count}}}}}}, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

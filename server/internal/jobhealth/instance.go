@@ -89,6 +89,8 @@ func (t *tally) examineFailure(f *finding) {
 	switch {
 	case !plan.Retries(t.Job, f.alloc, t.Now):
 		f.report(exhausted, task, reason)
+	case f.alloc.EvictedByNode():
+		f.report(starting, task, reason)
 	case repeated:
 		f.report(looping, task, reason)
 	default:
@@ -119,7 +121,7 @@ func (t *tally) examinePredecessor(f *finding) {
 		return
 	}
 	previous := t.View.Alloc(a.GetPreviousAlloc())
-	if previous.GetStatus() != berthv1.Alloc_failed || !previous.Wanted() && !brokeGang(previous) || previous.GetJobVersion() != a.GetJobVersion() {
+	if previous.GetStatus() != berthv1.Alloc_failed || previous.EvictedByNode() || !previous.Wanted() && !brokeGang(previous) || previous.GetJobVersion() != a.GetJobVersion() {
 		return
 	}
 	task, reason, repeated := failureOf(previous)

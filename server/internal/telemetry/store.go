@@ -50,6 +50,7 @@ type Store struct {
 	nodes    map[string]*history
 	groups   map[Group]*history
 	services map[Service]*service
+	offers   map[string]offer // by node ID
 	onDemand func(Service)
 }
 
@@ -65,6 +66,7 @@ func (s *Store) reset() {
 	defer s.mu.Unlock()
 	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*history{}
 	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
+	s.offers = map[string]offer{}
 }
 
 // Lead deletes expired data until ctx is cancelled, and then all data.
@@ -93,6 +95,7 @@ func (s *Store) prune(now time.Time) {
 	}
 	maps.DeleteFunc(s.groups, func(_ Group, h *history) bool { return now.Sub(h.last) > keep })
 	maps.DeleteFunc(s.services, func(_ Service, v *service) bool { return v.prune(now) })
+	maps.DeleteFunc(s.offers, func(_ string, o offer) bool { return o.expires.Before(now) })
 }
 
 // Record stores reports that arrived at now. It ignores the parts that a node may not report.
@@ -106,6 +109,7 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 				s.recordAlloc(view, r.GetNodeId(), sample, now, period)
 			}
 		}
+		s.recordOffer(r, now)
 		demand = append(demand, s.recordTraffic(view, r, now)...)
 	}
 	notify := s.onDemand

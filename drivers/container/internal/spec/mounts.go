@@ -60,7 +60,11 @@ func (b *Builder) addMounts() error {
 	if err != nil {
 		return err
 	}
-	for _, m := range slices.Concat(b.taskDirs(), b.task.Mounts, requested) {
+	views, err := b.lxcfsBinds()
+	if err != nil {
+		return err
+	}
+	for _, m := range slices.Concat(views, b.taskDirs(), b.task.Mounts, requested) {
 		if err := b.bind(m); err != nil {
 			return err
 		}

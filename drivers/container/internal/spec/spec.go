@@ -31,6 +31,8 @@ type Policy struct {
 	HostPaths []string
 	// Devices are the host devices, and directories of devices, that a config may list.
 	Devices []string
+	// LXCFS is the mount point of lxcfs. Default: /var/lib/lxcfs.
+	LXCFS string
 }
 
 // Builder holds a specification under construction.

@@ -8,6 +8,7 @@ func Minus(a, b scheduler.Use) scheduler.Use {
 	rest := scheduler.Use{
 		CPUMilli: sub(a.CPUMilli, b.CPUMilli), MemoryMiB: sub(a.MemoryMiB, b.MemoryMiB), DiskMiB: sub(a.DiskMiB, b.DiskMiB),
 		Allocs: sub(a.Allocs, b.Allocs), DevicesMilli: map[string]uint64{},
+		BestEffortMilli: sub(a.BestEffortMilli, b.BestEffortMilli), BestEffortMiB: sub(a.BestEffortMiB, b.BestEffortMiB),
 	}
 	for kind, n := range a.DevicesMilli {
 		if diff := sub(n, b.DevicesMilli[kind]); diff > 0 {
@@ -34,6 +35,7 @@ func Covers(a, b *scheduler.Use) bool {
 func lower(a *scheduler.Use, b scheduler.Use) {
 	a.CPUMilli, a.MemoryMiB = min(a.CPUMilli, b.CPUMilli), min(a.MemoryMiB, b.MemoryMiB)
 	a.DiskMiB, a.Allocs = min(a.DiskMiB, b.DiskMiB), min(a.Allocs, b.Allocs)
+	a.BestEffortMilli, a.BestEffortMiB = min(a.BestEffortMilli, b.BestEffortMilli), min(a.BestEffortMiB, b.BestEffortMiB)
 	for kind, n := range a.DevicesMilli {
 		a.DevicesMilli[kind] = min(n, b.DevicesMilli[kind])
 	}

@@ -55,6 +55,8 @@ func (r *reconciler) endOfMember(a *berthv1.Alloc) ending {
 		return ending{cause: a.GetStopCause(), reason: cmp.Or(a.GetDesiredReason(), "its gang is stopping")}
 	case a.GetStatus() == berthv1.Alloc_lost:
 		return lostNode(a)
+	case a.EvictedByNode():
+		return interruptedBy(a, "was evicted by its node")
 	case lostByHost(a):
 		return interruptedBy(a, "was lost by its host")
 	case r.Job.GetStatus() != berthv1.Job_dead && stoppedEarlier(a):

@@ -85,6 +85,8 @@ const (
 
 func classifyExit(g *group, a *berthv1.Alloc) exitClass {
 	switch code, p := a.LastExit().ShellCode(), g.spec.GetReschedule(); {
+	case a.EvictedByNode():
+		return exitRetryable
 	case slices.Contains(p.GetFatalExitCodes(), code):
 		return exitFatal
 	case slices.Contains(p.GetRetryableExitCodes(), code):

@@ -42,6 +42,9 @@ func (r *reconciler) resizeObstacle(g *group, a *berthv1.Alloc) string {
 	if r.isGang(g) {
 		return "a gang is replaced as a whole"
 	}
+	if g.spec.GetBestEffort() {
+		return "best-effort work is not resized"
+	}
 	old, node := r.Version(a.GetJobVersion()).GroupNamed(g.spec.GetName()), r.Node(a.GetNodeId())
 	for i, t := range g.spec.GetTasks() {
 		o := old.GetTasks()[i]

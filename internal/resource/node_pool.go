@@ -1,0 +1,57 @@
+package resource
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const maxVMCPURatio = 32
+
+// NodePool is the kind "node_pool". A pool exists as soon as an agent names it, and needs no resource.
+var NodePool = &Kind[*berthv1.NodePoolPolicy]{
+	Info: Info{
+		Name: "node_pool", Description: "Overcommitment of the nodes in the pool with the same name.",
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"node_pool"},
+	},
+	Example: &berthv1.NodePoolPolicy{VmCpuRatio: 4, BestEffort: &berthv1.BestEffortPolicy{
+		CpuPercent: 90, MemoryPercent: 80, Window: durationpb.New(5 * time.Minute), EvictAfter: durationpb.New(30 * time.Second),
+		CachePercent: 30, MemoryBandwidthPercent: 30,
+	}},
+	Validate: validateNodePool,
+	Columns: []Column[*berthv1.NodePoolPolicy]{
+		{"vm cpu ratio", func(p *berthv1.NodePoolPolicy) string { return fmt.Sprint(cmp.Or(p.GetVmCpuRatio(), 1)) }},
+		{"best effort", func(p *berthv1.NodePoolPolicy) string {
+			if b := p.GetBestEffort(); b != nil {
+				return fmt.Sprintf("cpu=%d%%,memory=%d%%", b.GetCpuPercent(), b.GetMemoryPercent())
+			}
+			return "off"
+		}},
+	},
+}
+
+func validateNodePool(p *berthv1.NodePoolPolicy) error {
+	if ratio := p.GetVmCpuRatio(); ratio != 0 && !(ratio >= 1 && ratio <= maxVMCPURatio) {
+		return invalid("vm_cpu_ratio", "the ratio %v is not between 1 and %d", ratio, maxVMCPURatio).WithRemedy("use 4 to run four virtual CPUs per thread")
+	}
+	within := func(field string, d *durationpb.Duration, longest time.Duration) error {
+		if d != nil && (d.AsDuration() < time.Second || d.AsDuration() > longest) {
+			return invalid("best_effort."+field, "%s is not between 1s and %gh", d.AsDuration(), longest.Hours())
+		}
+		return nil
+	}
+	return cmp.Or(within("window", p.GetBestEffort().GetWindow(), 24*time.Hour), within("evict_after", p.GetBestEffort().GetEvictAfter(), time.Hour))
+}
+
+// PoolPolicy returns the policy of a node pool, or nil. get returns a stored resource, or nil. "all"
+// is not a pool, and has no policy.
+func PoolPolicy(get func(*berthv1.ResourceRef) *berthv1.Resource, pool string) *berthv1.NodePoolPolicy {
+	if pool == "all" {
+		return nil
+	}
+	return NodePool.Spec(get(NodePool.Ref("", cmp.Or(pool, "default"))))
+}
