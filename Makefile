@@ -38,6 +38,7 @@ help: ## List the targets
 
 tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
+tool_cosign := github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
 tool_mock-driver := github.com/kubernetes-csi/csi-test/v4/cmd/mock-driver@v4.0.2
 tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
@@ -189,8 +190,15 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@rm -rf $(BUILD)/results
 	@hack/stages $(STAGES)
 
+# Compiling cosign takes many minutes, so conda-forge's build is preferred.
+.PHONY: cosign
+cosign:
+	@command -v cosign >/dev/null || [ -x $(TOOLS)/cosign ] || \
+		{ command -v micromamba >/dev/null && micromamba create -q -y -p $(abspath $(TOOLS))/cosign-env --override-channels -c conda-forge cosign=3.0.4 && \
+		ln -sf cosign-env/bin/cosign $(TOOLS)/cosign; } || $(MAKE) $(call tool,cosign)
+
 .PHONY: test-full
-test-full: $(call tool,mock-driver) ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,mock-driver) cosign ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need mpicc openmpi-bin libopenmpi-dev

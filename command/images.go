@@ -19,7 +19,7 @@ import (
 func (a *app) imageCommands() *cobra.Command {
 	return a.Group("image", "Manage VM and container images stored in the cluster",
 		"A job references a VM image by name (image = \"debian-12\"), and a container image as \"images.berth/NAMESPACE/NAME:TAG\". Nodes download both from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
-		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch())
+		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch(), a.imageSearch(), a.imageCheck())
 }
 
 func (a *app) imageImport() *cobra.Command {
@@ -127,7 +127,7 @@ func (a *app) imageList() *cobra.Command {
 	var o cli.Output
 	var prefix string
 	var containers, all bool
-	cmd := a.Leaf("list", "List images", "Lists the VM images and the container images of the namespace. -json and -t show the VM images, or with -containers the container images.", func(ctx context.Context, _ []string) error {
+	cmd := a.Leaf("list", "List images", "Lists the VM images and the container images of the namespace, and then the digests that jobs use. -json and -t show the VM images, or the list that -containers or -jobs selects.", func(ctx context.Context, _ []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
@@ -159,6 +159,7 @@ func (a *app) imageList() *cobra.Command {
 	cmd.Flags().BoolVar(&all, "manifests", false, "like -containers, and include signatures, attestations and the manifests of each platform")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.Register(cmd)
+	a.withImageUses(cmd, &o, &prefix)
 	return cmd
 }
 

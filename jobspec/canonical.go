@@ -32,6 +32,10 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 
 	"berth.v1.UpdateStrategy.traffic": true, // canaries get no traffic
 
+	"berth.v1.ImagePolicy.signature":       true, // the policy lacks the rule
+	"berth.v1.ImagePolicy.sbom":            true,
+	"berth.v1.ImagePolicy.vulnerabilities": true,
+
 	"berth.v1.Listener.tls":   true, // plain text
 	"berth.v1.Route.redirect": true, // forward
 	"berth.v1.Route.rewrite":  true, // forward unchanged

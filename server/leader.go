@@ -47,10 +47,12 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s.cluster.features.tryRaise(ctx)
 	broker := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: broker, Listening: s.dispatch.ListeningSince, Telemetry: s.telemetry,
-		Logger: s.log.With("part", "plan", "term", term)})
+		AdmitRevert: s.api.AdmitRevert, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)
 	l.schedulers.Store(broker)
 	defer l.schedulers.Store(nil)
+	schedules := schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term))
+	schedules.Admit = s.api.AdmitScheduledRun
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = loop.Run(ctx) }) // it recovers by itself, and returns only when the term ends
 	for name, run := range map[string]func(context.Context) error{
@@ -69,7 +71,8 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"machines":            untilCancelled(s.api.RunMachines),
 		"maintenance":         untilCancelled(s.api.RunMaintenance),
 		"repairs":             untilCancelled(s.api.RunRepairs),
-		"schedules":           schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run,
+		"schedules":           schedules.Run,
+		"image-policies":      untilCancelled(s.api.RunImagePolicies),
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"node-pools":          untilCancelled(l.runNodePools),

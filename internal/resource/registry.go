@@ -26,6 +26,7 @@ func init() {
 		DNSZone,
 		ExternalNetwork,
 		FloatingIP,
+		ImagePolicy,
 		Limits,
 		LoadBalancer,
 		Maintenance,

@@ -27,6 +27,7 @@ job "example" {
   priority = 50        # 1 to 100; higher priorities are placed first
   arch     = ["amd64", "arm64"]
   # protected   = true        # the job cannot be stopped until this is removed
+  # pin_images  = true        # resolve the tags of container images to digests at submission
   # gang        = true        # all instances of all groups are placed, or none
   # strategy    = "binpack"   # or "spread"; default: the cluster's setting
   # preempt     = true        # may preempt allocations of lower priority

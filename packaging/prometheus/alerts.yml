@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: '{{ $value }} load balancers are not ready. Run berth get load_balancer -A.'
 
+      - alert: BerthImagePolicyViolated
+        expr: berth_image_policy_violating_jobs{mode="enforce"} > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} active jobs violate image policy {{ $labels.policy }}. Run berth image check -A.'
+
       - alert: BerthIncidentNeedsOperator
         expr: berth_incidents{state=~"stalled|quarantined"} > 0
         for: 5m

@@ -67,6 +67,7 @@ var admission = []struct {
 	{opSubmit | opRevert | opLaunch | opInject, refusing(checkDrivers)},
 	{opSubmit, refusing(checkVolumeContents)},
 	{opAny, changing(applyLimits)},
+	{opSubmit | opRevert | opLaunch | opInject, (*API).checkImages},
 }
 
 // admit leaves in s.job the job as the cluster would store it.

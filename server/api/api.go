@@ -33,6 +33,7 @@ import (
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/autoscale"
+	"github.com/berthd/berth/server/internal/imagepolicy"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/registry"
@@ -143,6 +144,9 @@ type API struct {
 	leaderWait time.Duration
 	features   func(berthv1.Requirement) error
 
+	imagePolicies *imagepolicy.Checker
+	revertChecks  revertChecks
+
 	onDemandOVN func() error
 	auth        *accessControl
 	usage       usage.Cache
@@ -188,6 +192,7 @@ func New(c Config) (*API, error) {
 	a.initAutoscaler(c.Telemetry)
 	a.initRepairs()
 	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Propose: a.propose}
+	a.initImagePolicies()
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -248,6 +253,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
 	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
+	berthv1.RegisterImageUseServiceServer(r, imageUseService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

@@ -150,6 +150,8 @@ var permissions = map[string]rule{
 	"IncidentService/GetIncident":   inCluster(acl.ClusterRead),
 	"IncidentService/CloseIncident": inCluster(acl.NodeWrite),
 
+	"ImageUseService/ListImageUses": listing(acl.Read),
+
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),
 	"DeviceService/PartitionDevice": inCluster(acl.NodeWrite),
 

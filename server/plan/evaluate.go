@@ -49,6 +49,9 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
 	in.Requests = l.servedSince
+	if r := j.refusedRevert; r != nil && r.specRevision == spec.GetSpecRevision() {
+		in.RevertRefused = r.reason
+	}
 	l.addSilence(&in)
 	result := l.reconcile(in)
 	l.stats.evaluations.Add(1)

@@ -56,6 +56,8 @@ type job struct {
 	holdsQuota bool
 	claims     []*claim
 
+	refusedRevert *refusedRevert // nil unless admission has refused an automatic revert
+
 	// registering is the spec while the entry that registers and places it is in flight; see register.
 	registering *berthv1.Job
 	work        *work     // the evaluation in progress, or nil

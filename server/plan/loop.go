@@ -45,6 +45,9 @@ type Config struct {
 	Listening func() time.Time
 	// Telemetry provides the traffic of canaries. It may be nil.
 	Telemetry *telemetry.Store
+	// AdmitRevert returns the version of an automatic revert as it may be stored, or refuses it. It
+	// must not block, and returns nil, nil while the result is pending. It may be nil.
+	AdmitRevert func(*berthv1.Job) (*berthv1.Job, error)
 }
 
 // Tuning limits the loop's work. Zero values select the defaults.

@@ -50,6 +50,9 @@ type Proposer interface {
 
 // Runner launches due jobs during one term.
 type Runner struct {
+	// Admit, if set before Run, returns a child job as it may be launched. An error skips the run.
+	Admit func(context.Context, *berthv1.Job) (*berthv1.Job, error)
+
 	store    *state.Store
 	proposer Proposer
 	log      *slog.Logger
@@ -153,7 +156,7 @@ func (r *Runner) runJob(ctx context.Context, t scheduledJob, now time.Time) erro
 			"since", t.next, "catch_up", t.job.GetSchedule().GetCatchUp(), "run", len(run))
 	}
 	for _, at := range run {
-		if err := r.propose(ctx, r.runCommands(t.job, at, now)); err != nil {
+		if err := r.propose(ctx, r.runCommands(ctx, t.job, at, now)); err != nil {
 			return err
 		}
 	}
@@ -169,7 +172,7 @@ func skipCommand(job *berthv1.Job, at time.Time, reason string) *berthv1.Schedul
 }
 
 // runCommands returns the commands for one scheduled time, applying the overlap policy.
-func (r *Runner) runCommands(job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleRun {
+func (r *Runner) runCommands(ctx context.Context, job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleRun {
 	view := r.store.View()
 	child := Scheduled(job, at)
 	log := r.log.With("namespace", job.GetNamespace(), "job", job.GetName(), "time", at)
@@ -187,6 +190,13 @@ func (r *Runner) runCommands(job *berthv1.Job, at, now time.Time) []*berthv1.Sch
 	if err := checkJobCount(view, job.GetNamespace()); err != nil && len(last.GetReplaced()) == 0 {
 		log.Info("skipping a scheduled run because the namespace has reached its limit of jobs")
 		return []*berthv1.ScheduleRun{skipCommand(job, at, problem.From(err).Reason)}
+	}
+	if r.Admit != nil {
+		var err error
+		if child, err = r.Admit(ctx, child); err != nil {
+			log.Warn("skipping a scheduled run because it was refused", "error", err)
+			return []*berthv1.ScheduleRun{skipCommand(job, at, problem.From(err).Reason)}
+		}
 	}
 	last.Time, last.Child, last.Evaluation = timestamppb.New(at), child, NewEvaluation(child, uuid.NewString(), now)
 	return commands

@@ -24,6 +24,7 @@ var watchable = []string{"list", "status", "info", "members", "queue", "explain"
 var namespacedLists = []string{
 	"status", "ps", "top", "queue", "events", "job list", "job status", "job periodic list", "alloc list", "alloc status",
 	"deployment list", "eval list", "service list", "var list", "volume list", "recycle list", "network list", "network status",
+	"image list", "image search", "image check",
 }
 
 // AddAllNamespacesFlag adds -A to a command that lists namespaced objects.
@@ -35,7 +36,7 @@ func (a *App) AddAllNamespacesFlag(cmd *cobra.Command) {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !*all:
-		case len(args) > 0:
+		case len(args) > 0 && cmd.Name() != "search":
 			return UsageError(cmd, "-A applies only to lists; omit %q, or select its namespace with -n", args[0])
 		case cmd.Flags().Changed("namespace") && a.Flags.Namespace != "*":
 			return UsageError(cmd, "-A and -namespace are mutually exclusive")

@@ -340,6 +340,14 @@ func (r *reconciler) revert() {
 	if !r.reverts() {
 		return
 	}
+	if r.RevertRefused != "" {
+		if to := d.GetRevertedTo(); to != 0 {
+			reason, _, _ := strings.Cut(d.GetStatusReason(), "; reverting to version")
+			reason, _, _ = strings.Cut(reason, "; cannot revert to version") // from an earlier leader
+			d.RevertedTo, d.StatusReason = 0, fmt.Sprintf("%s; cannot revert to version %d: %s", reason, to, r.RevertRefused)
+		}
+		return
+	}
 	if d.GetRevertedTo() != 0 {
 		r.result.Revert = r.Version(d.GetRevertedTo())
 		return

@@ -17,6 +17,8 @@ type Input struct {
 	Deployment *berthv1.Deployment
 	// Stable returns the newest earlier version whose rollout succeeded, or nil. It may be nil.
 	Stable func() *berthv1.Job
+	// RevertRefused is why admission has refused to revert the newest version, or "".
+	RevertRefused string
 	// Version returns a stored version of the job, or nil.
 	Version func(version uint64) *berthv1.Job
 	// Allocs are all of the job's allocations, in any order.
