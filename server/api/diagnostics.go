@@ -25,7 +25,7 @@ const (
 	// not replicated, because a snapshot can be saved without a leader.
 	snapshotRecord = "snapshot-saved"
 	// diagnosticsTimeout bounds the wait for another server or an agent.
-	diagnosticsTimeout = 5 * time.Second
+	diagnosticsTimeout = time.Minute
 )
 
 // Process describes the daemon that serves the API. All fields are optional.

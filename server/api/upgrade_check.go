@@ -22,6 +22,8 @@ import (
 const (
 	defaultMaxBackupAge           = 24 * time.Hour
 	defaultMinCertificateLifetime = 14 * 24 * time.Hour
+	// serverTimeout is how long the check waits for a server's diagnostics.
+	serverTimeout = 5 * time.Second
 )
 
 func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) (*berthv1.UpgradeReport, error) {
@@ -55,6 +57,8 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 
 // diagnoseServers asks all servers concurrently.
 func (s operatorService) diagnoseServers(ctx context.Context) []upgradecheck.Server {
+	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+	defer cancel()
 	members := slices.DeleteFunc(slices.Clone(s.a.gossip.Members()), func(m *berthv1.Member) bool { return m.GetState() == "left" })
 	servers := make([]upgradecheck.Server, len(members))
 	var wg sync.WaitGroup
