@@ -19,7 +19,8 @@ var onlyFaults = flag.String("fault", "", "inject only the faults of TestFaults 
 // fault is injected by a shell command on a host. Its incident must end with the step last.
 type fault struct {
 	host, condition, last string
-	// simulated faults are a message in the kernel log of the agent's test root, or a sensor's value.
+	// simulated faults are a message in the kernel log of the agent's test root, a sensor's value, or
+	// the OOM killer without a shortage, which would silence an emulated guest on a busy host.
 	simulated bool
 	command   string
 }
@@ -36,7 +37,8 @@ var faults = []fault{
 	{"m1-os", "filesystem-read-only", "reboot", false, "echo injected >/sys/fs/ext4/vda2/trigger_fs_error"},
 	{"m1-os", "filesystem-hung", "reboot", false, "fsfreeze --freeze /"},
 	{"m1-os", "node-silent", "power-cycle", false, "(sleep 1; echo c >/proc/sysrq-trigger) &"},
-	{"m1-os", "oom-storm", "reboot", false, "for i in 1 2 3; do (echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero) || true; done"},
+	{"m1-os", "oom-storm", "reboot", true, `for i in 1 2 3; do
+		sleep 9999 & echo 1000 >/proc/$!/oom_score_adj; echo f >/proc/sysrq-trigger; wait $! || true; done`},
 	{"m1-os", "pids-exhausted", "restart", false, `echo 300 >/proc/sys/kernel/threads-max; rm -f /run/leaky.pids
 		while IFS=' /' read -r _ _ _ _ used _ </proc/loadavg; [ $used -lt 280 ]; do sleep 9999 & echo $! >>/run/leaky.pids; done`},
 	{"m1-os", "descriptors-exhausted", "restart", false, `echo 1000 >/proc/sys/fs/file-max; ulimit -n 2000
