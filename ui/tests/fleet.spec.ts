@@ -7,7 +7,7 @@ const link = (scope, name) => scope.getByRole("link", { name, exact: true });
 test("an incident shows its timeline and evidence, and its node the condition and the hold", async ({ page }) => {
   await page.goto("");
   await open(page, "Incidents");
-  await expect(row(card(page, "Kernel crashes"), "soft lockup")).toContainText("n1, n2");
+  await expect(row(card(page, "Kernel crashes"), "n1, n2")).toContainText("soft lockup");
 
   appendFileSync(`${process.env.WORK}/root1/dev/kmsg`, "2,7,1,-;kernel BUG at <img src=/injected>\n");
   await expect(row(page, "kernel-oops")).toContainText("quarantined");
@@ -43,7 +43,7 @@ test("a maintenance is resumed, stops at a failure, and continues after a skip",
   await page.goto("");
   await open(page, "Maintenance");
   await link(page, "patch").click();
-  const progress = card(page, "Progress");
+  const progress = card(page, /^Progress/);
   await expect(progress).toContainText("0 of 2 nodes done");
   await button(progress, "Resume").click();
 

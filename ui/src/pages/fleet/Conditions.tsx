@@ -13,11 +13,13 @@ export const Lines = ({ lines }: { lines: string[] }) => lines.length > 0 && <pr
 export const Holder = ({ owner }: { owner: string }) => <Link href={holderUrl(owner)}>{owner.replace("/", " ")}</Link>;
 
 export const Hold = ({ hold }: { hold: Api<"NodeHold"> }) => (
-  <p className={`notice ${hold.parked ? "bad" : "warn"}`}>
-    Held by <Holder owner={hold.owner} /> since {time(hold.since)}.{hold.parked && " The node needs an operator."}
-    {hold.cordoned && " It is ineligible until it is released."}
-    {hold.overridden && " An operator has changed its drain or eligibility."}
-  </p>
+  <div className={`notice ${hold.parked ? "bad" : "warn"}`}>
+    <p>
+      Held by <Holder owner={hold.owner} /> since {time(hold.since)}.{hold.parked && " The node needs an operator."}
+      {hold.cordoned && " It is ineligible until it is released."}
+      {hold.overridden && " An operator has changed its drain or eligibility."}
+    </p>
+  </div>
 );
 
 function effectOf(c: Api<"NodeCondition">): string {
