@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/testkit/transittest"
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
@@ -42,6 +43,8 @@ type cluster struct {
 	address string   // their addresses, the initial BERTH_ADDR
 
 	asker *asker // nil unless the script sends requests
+
+	keyService *transittest.Service // nil unless the script has started one
 }
 
 // daemon is a long-running process. A name can be reused after it exits.

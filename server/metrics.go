@@ -35,6 +35,11 @@ func registerMetrics(s *Server) {
 	counter("plan_refused_total", "Placements rejected by the state machine in this term. Always 0 with the built-in scheduler.", func() float64 { return float64(s.leader.planStats().Refused) })
 	counter("plan_gang_restarts_total", "Attempts of gangs placed after the first, in this leader's term.", func() float64 { return float64(s.leader.planStats().GangRestarts) })
 	gauge("conductors_waiting", "Bare-metal conductors that are waiting for approval, on the leader.", func() float64 { return float64(len(s.trust.WaitingConductors())) })
+	if keys := s.cfg.Keys; keys != nil {
+		flag := map[bool]float64{true: 1}
+		gauge("key_file_wrapped", "1 if a key service wraps this server's key file.", func() float64 { return flag[keys.WrappingStatus().GetWrapped()] })
+		gauge("key_service_failing", "1 if this server's last check of its key file and the key service failed.", func() float64 { return flag[keys.WrappingStatus().GetError() != ""] })
+	}
 	gauge("raft_peers_unresponsive", "Servers that do not answer over Raft, on the leader.", func() float64 { return float64(s.cluster.unresponsivePeers()) })
 	counter("raft_log_bytes_total", "Bytes appended to the Raft log.", func() float64 { return float64(s.Stats().LogBytes) })
 	counter("raft_log_appends_total", "Appends to the Raft log, each synced once.", func() float64 { return float64(s.Stats().LogAppends) })

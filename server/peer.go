@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/trust"
 )
 
 // forgetTimeout limits the calls that remove a member from the other servers' lists.
@@ -48,6 +49,10 @@ func (p keyringPeer) ForgetMember(_ context.Context, q *berthv1.ForgetMemberRequ
 
 func (p keyringPeer) SyncOVN(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1.SyncOVNResponse, error) {
 	return p.server.ovn.Sync(ctx, q)
+}
+
+func (p keyringPeer) SyncKeyFile(ctx context.Context, q *berthv1.SyncKeyFileRequest) (*berthv1.KeyFileStatus, error) {
+	return trust.SyncKeyFile(ctx, p.server.cfg.Keys, q)
 }
 
 // localPeer calls this server's keyringPeer without a connection.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync"
 
 	"google.golang.org/grpc"
 
@@ -67,6 +68,9 @@ func (s *Server) runTrust(ctx context.Context) error {
 	if s.transport == nil {
 		return trust.RequireKeys(ctx, s.store)
 	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.transport.RunWrapping(ctx) })
 	return s.transport.Run(ctx)
 }
 

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -26,6 +27,9 @@ type ServerKeys struct {
 
 	mu   sync.Mutex // serializes changes
 	path string     // empty if the keys are held only in memory
+
+	wrapping sync.Mutex // serializes SyncWrapping, which holds mu only to save the file
+	checked  atomic.Pointer[wrapCheck]
 }
 
 // keySet is one immutable version of the keys.
@@ -35,6 +39,8 @@ type keySet struct {
 	secrets     [][]byte
 	active      int
 	established bool
+	// envelope encrypts the secrets in the file. If it is nil, they are stored in plain text.
+	envelope *envelope
 }
 
 // NewServerKeys creates the keys of a new cluster. If parent is not nil, it signs the cluster's CA.
@@ -68,7 +74,9 @@ func checkParent(cert *x509.Certificate) error {
 }
 
 // OpenServerKeys validates the keys and unseals the CA.
-func OpenServerKeys(m *berthv1.ServerKeys) (*ServerKeys, error) {
+func OpenServerKeys(m *berthv1.ServerKeys) (*ServerKeys, error) { return openServerKeys(m, nil) }
+
+func openServerKeys(m *berthv1.ServerKeys, e *envelope) (*ServerKeys, error) {
 	secrets := slices.Concat(m.GetRetiredSecrets(), [][]byte{m.GetSecret()}, m.GetStagedSecrets())
 	if slices.ContainsFunc(secrets, func(secret []byte) bool { return len(secret) != secretBytes }) {
 		return nil, errors.New("the cluster secret is missing or truncated")
@@ -82,26 +90,43 @@ func OpenServerKeys(m *berthv1.ServerKeys) (*ServerKeys, error) {
 		return nil, err
 	}
 	k := &ServerKeys{FirstToken: m.GetFirstToken()}
-	set := &keySet{ca: ca, secrets: secrets, active: len(m.GetRetiredSecrets()), established: m.GetEstablished()}
+	set := &keySet{ca: ca, secrets: secrets, active: len(m.GetRetiredSecrets()), established: m.GetEstablished(), envelope: e}
 	k.current.Store(set)
 	k.stored.Store(set)
 	return k, nil
 }
 
-// ParseServerKeys parses the result of Export.
-func ParseServerKeys(data []byte) (*ServerKeys, error) {
+func parseKeyFile(data []byte) (*berthv1.ServerKeys, error) {
 	m := &berthv1.ServerKeys{}
 	if (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, m) != nil {
 		return nil, errors.New("malformed key file") // the parser's error could quote the secret
 	}
-	return OpenServerKeys(m)
+	return m, nil
 }
 
-// LoadServerKeys reads a key file. Adopt keeps the file up to date.
+// ParseServerKeys parses the result of Export or File. For a wrapped file, it calls the key service.
+func ParseServerKeys(data []byte) (*ServerKeys, error) {
+	m, err := parseKeyFile(data)
+	if err != nil {
+		return nil, err
+	}
+	e, err := unwrap(context.Background(), m) // the request has its own timeout
+	if err != nil {
+		return nil, err
+	}
+	return openServerKeys(m, e)
+}
+
+// LoadServerKeys reads a key file. Adopt keeps the file up to date. The error has the kind
+// Unavailable if the key service does not unwrap the file.
 func LoadServerKeys(path string) (k *ServerKeys, err error) {
 	data, err := os.ReadFile(path)
 	if err == nil {
 		k, err = ParseServerKeys(data)
+	}
+	if problem.Is(err, problem.Unavailable) {
+		return nil, problem.New(problem.Unavailable, path, "cannot unwrap the server keys: %w", err).
+			WithRemedy("repair the key service or this host's token; see docs/security/key-service.md")
 	}
 	if err != nil {
 		return nil, problem.New(problem.Invalid, path, "cannot load the server keys: %w", err).
@@ -122,10 +147,29 @@ func (k *ServerKeys) Proto() *berthv1.ServerKeys {
 
 // Export returns the content of a key file, with the cluster secret unencrypted.
 func (k *ServerKeys) Export() []byte {
+	data, _ := k.encode(nil) // only wrapping can fail
+	return data
+}
+
+// File returns the content of a new key file. If the cluster has a key service, File calls it.
+func (k *ServerKeys) File(ctx context.Context) (_ []byte, err error) {
+	var e *envelope
+	if service := k.KeyService(); service != nil {
+		if e, err = newEnvelope(ctx, service); err != nil {
+			return nil, err
+		}
+	}
+	return k.encode(e)
+}
+
+func (k *ServerKeys) encode(e *envelope) ([]byte, error) {
 	m := k.Proto()
 	m.FirstToken = k.FirstToken
+	if err := e.wrap(m); err != nil {
+		return nil, err
+	}
 	data, _ := protojson.MarshalOptions{Multiline: true, UseProtoNames: true}.Marshal(m) // all fields are valid
-	return append(data, '\n')
+	return append(data, '\n'), nil
 }
 
 // CA returns the latest CA.
@@ -173,7 +217,11 @@ func (k *ServerKeys) Adopt(state *berthv1.Authority) error {
 func (k *ServerKeys) save() error {
 	current := k.current.Load()
 	if k.path != "" && current != k.stored.Load() {
-		if err := WriteFile(k.path, k.Export()); err != nil {
+		data, err := k.encode(current.envelope)
+		if err == nil {
+			err = WriteFile(k.path, data)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/trust"
 )
 
 // Routes for the verifiers of workload identities. They need no credentials.
@@ -32,7 +33,29 @@ func (c Config) keyring() *keyring.Keyring {
 }
 
 func (s keyringService) GetKeyring(ctx context.Context, _ *berthv1.GetKeyringRequest) (*berthv1.KeyringStatus, error) {
-	return s.a.keyring.Status(ctx), nil
+	status := s.a.keyring.Status(ctx)
+	if w, ok := s.a.cluster.(keyWrapper); ok {
+		status.KeyService, status.KeyFiles = w.KeyFiles(ctx)
+	}
+	return status, nil
+}
+
+// keyWrapper is the part of Config.Cluster that manages the wrapping of key files.
+type keyWrapper interface {
+	KeyFiles(context.Context) (*berthv1.KeyService, []*berthv1.KeyFileStatus)
+	SetKeyService(context.Context, *berthv1.SetKeyServiceRequest) (*berthv1.KeyService, []*berthv1.KeyFileStatus, error)
+}
+
+var _ keyWrapper = (*trust.Service)(nil)
+
+func (s keyringService) SetKeyService(ctx context.Context, q *berthv1.SetKeyServiceRequest) (_ *berthv1.KeyringStatus, err error) {
+	w, ok := s.a.cluster.(keyWrapper)
+	if !ok {
+		return nil, problem.New(problem.Conflict, "", "this API does not manage a cluster")
+	}
+	status := s.a.keyring.Status(ctx)
+	status.KeyService, status.KeyFiles, err = w.SetKeyService(ctx, q)
+	return status, err
 }
 
 func (s keyringService) RotateKeyring(ctx context.Context, q *berthv1.RotateKeyringRequest) (*berthv1.KeyringStatus, error) {

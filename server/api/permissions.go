@@ -240,6 +240,8 @@ var permissions = map[string]rule{
 	"KeyringService/ExportServerKeys":         inCluster(acl.Admin).strict(),
 	"KeyringPeerService/GetSecretFingerprint": peerOnly(identity.Server),
 	"KeyringPeerService/StageSecret":          peerOnly(identity.Server).audited().strict(),
+	"KeyringService/SetKeyService":            inCluster(acl.Admin).strict(),
+	"KeyringPeerService/SyncKeyFile":          peerOnly(identity.Server).strict(),
 	"KeyringPeerService/SyncOVN":              peerOnly(identity.Server),
 	"KeyringPeerService/ForgetMember":         peerOnly(identity.Server),
 

@@ -26,6 +26,7 @@ type initFlags struct {
 	hostFlags
 	parentCert, parentKey, keysFile string
 	backup, passphraseFile          string
+	unwrap                          bool
 }
 
 func (a *app) clusterInit() *cobra.Command {
@@ -33,25 +34,26 @@ func (a *app) clusterInit() *cobra.Command {
 	cmd := a.Leaf("init", "Create a secured cluster with this host as its first server",
 		"Creates the CA, the gossip key, the server's configuration and an admin login for the CLI, and prints the command for adding agents to the cluster. "+
 			"This command does not start the server.\nTo secure a running cluster, see docs/security/secure-cluster.md.",
-		func(context.Context, []string) error {
+		func(ctx context.Context, _ []string) error {
 			host, err := f.open(pki.RoleServer, a.Getenv)
 			if err != nil {
 				return err
 			}
-			if f.backup+f.passphraseFile != "" {
-				return a.initFromBackup(host, &f)
+			if f.backup+f.passphraseFile != "" || f.unwrap {
+				return a.initFromBackup(ctx, host, &f)
 			}
 			keys, err := f.keys()
 			if err != nil {
 				return err
 			}
-			return a.initCluster(host, keys, f.keysFile == "")
+			return a.initCluster(ctx, host, keys, f.keysFile == "")
 		})
 	f.register(cmd, pki.RoleServer)
 	cmd.Flags().StringVar(&f.parentCert, "parent-ca-cert", "", "PEM `file` with your own CA certificate, which signs the cluster's CA")
 	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with the private key of -parent-ca-cert; the key is used once and not stored")
 	cmd.Flags().StringVar(&f.keysFile, "keys", "", "use the key `file` of another server instead of creating keys")
 	cmd.Flags().StringVar(&f.backup, "from-backup", "", "restore the keys and state of a lost cluster from a backup `file`")
+	cmd.Flags().BoolVar(&f.unwrap, "unwrap", false, "with -from-backup: stop using the backup's key service, and store the key file in plain text")
 	operator.AddPassphraseFlag(cmd, &f.passphraseFile, "decrypt the backup's keys")
 	return cmd
 }
@@ -74,7 +76,7 @@ func (f *initFlags) keys() (*pki.ServerKeys, error) {
 
 // initCluster sets up a server with the given keys. An initial join token is added only to new
 // keys, because other servers may already have copies of existing keys.
-func (a *app) initCluster(host *enroll.Host, keys *pki.ServerKeys, newKeys bool) error {
+func (a *app) initCluster(ctx context.Context, host *enroll.Host, keys *pki.ServerKeys, newKeys bool) error {
 	address, err := prepareInit(host, keys, newKeys)
 	if err != nil {
 		return err
@@ -88,7 +90,7 @@ func (a *app) initCluster(host *enroll.Host, keys *pki.ServerKeys, newKeys bool)
 	if err := a.saveAdminLogin(host, address, keys.CA()); err != nil {
 		return err
 	}
-	if err := host.SaveServer(keys); err != nil {
+	if err := host.SaveServer(ctx, keys); err != nil {
 		return err
 	}
 	a.Printf("Initialized server %s at %s.\n  admin login    %s\n", host.Config.Name, address, cli.LoginPath(a.Getenv))

@@ -165,7 +165,7 @@ func (j *joiner) joinServer(ctx context.Context) error {
 	if err := setAuthMode(host, cmp.Or(resp.GetAuthMode(), host.Config.Auth.Mode) == "permissive"); err != nil {
 		return err
 	}
-	if err := host.SaveServer(keys); err != nil {
+	if err := host.SaveServer(ctx, keys); err != nil {
 		return err
 	}
 	j.Printf("Joined the cluster as server %s.\n", host.Config.Name)

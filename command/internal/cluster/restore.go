@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 
@@ -15,7 +16,7 @@ import (
 
 // initFromBackup sets up a server with the keys and the state of a backup. The state is in place
 // before the first start, so agents never see an empty cluster.
-func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
+func (a *app) initFromBackup(ctx context.Context, host *enroll.Host, f *initFlags) error {
 	if f.backup == "" || f.parentCert+f.parentKey != "" || f.keysFile != "" && f.passphraseFile != "" {
 		return problem.New(problem.Invalid, "", "use -from-backup with either -%s or -keys, and without a parent CA", operator.PassphraseFlag)
 	}
@@ -27,6 +28,9 @@ func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
 	if err != nil {
 		return err
 	}
+	if err := restoreWrapping(ctx, keys, f.unwrap); err != nil {
+		return err
+	}
 	address, err := prepareInit(host, keys, false)
 	if err != nil {
 		return err
@@ -34,7 +38,7 @@ func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
 	if err := a.saveAdminLogin(host, address, keys.CA()); err != nil {
 		return err
 	}
-	if err := host.SaveServer(keys); err != nil {
+	if err := host.SaveServer(ctx, keys); err != nil {
 		return err
 	}
 	if err := seedServer(host, f.backup); err != nil {
@@ -45,6 +49,19 @@ func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
 		ui.ShortID(content.ClusterID), content.Revision, host.Config.Name, address, cli.LoginPath(a.Getenv))
 	a.printNextStep(host, false)
 	a.Printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server.\n")
+	return nil
+}
+
+// restoreWrapping drops the backup's key service, or tests it before anything is written.
+func restoreWrapping(ctx context.Context, keys *pki.ServerKeys, unwrap bool) error {
+	if unwrap || keys.KeyService() == nil {
+		keys.DropKeyService()
+		return nil
+	}
+	if err := pki.TestKeyService(ctx, keys.KeyService()); err != nil {
+		return problem.New(problem.Conflict, "", "cannot wrap the server keys: %w", err).
+			WithRemedy("give this host access to the key service, or add -unwrap to restore the cluster without it")
+	}
 	return nil
 }
 

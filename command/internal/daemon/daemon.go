@@ -93,7 +93,9 @@ func Run(ctx context.Context, opts Options) error {
 	d := &daemon{opts: opts, cfg: cfg, level: new(slog.LevelVar)}
 	d.log = newLogger(io.MultiWriter(&d.recent, opts.Err), cfg, d.level)
 	defer d.close()
-	if err := d.assemble(); err != nil {
+	if err := d.assemble(ctx); errors.Is(err, context.Canceled) {
+		return nil // stopped while waiting for the key service
+	} else if err != nil {
 		return err
 	}
 	if d.server == nil {
@@ -126,7 +128,7 @@ func setLevel(level *slog.LevelVar, name string) {
 }
 
 // assemble creates the components without starting them.
-func (d *daemon) assemble() error {
+func (d *daemon) assemble(ctx context.Context) error {
 	if err := d.openDataDir(); err != nil {
 		return err
 	}
@@ -138,7 +140,7 @@ func (d *daemon) assemble() error {
 		d.cfg.Name = name
 	}
 	if d.cfg.Server.Enabled {
-		if err := d.newServer(); err != nil {
+		if err := d.newServer(ctx); err != nil {
 			return fmt.Errorf("starting the server: %w", err)
 		}
 	}

@@ -1,16 +1,21 @@
 package daemon
 
 import (
+	"context"
 	"crypto/tls"
+	"time"
 
 	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/command/internal/enroll"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
 )
 
 // serverKeys returns the keys from `cluster init` or `cluster join`, or nil if none are configured.
-func (d *daemon) serverKeys() (*pki.ServerKeys, error) {
+// It waits until the key service has unwrapped them.
+func (d *daemon) serverKeys(ctx context.Context) (*pki.ServerKeys, error) {
 	cfg := d.cfg
 	if cfg.Server.KeysFile == "" {
 		return nil, nil
@@ -24,7 +29,19 @@ func (d *daemon) serverKeys() (*pki.ServerKeys, error) {
 	if cfg.TLS.CertFile != "" && cfg.Auth.Mode == "enforce" {
 		d.log.Warn("the tls block is ignored because server.keys_file is set")
 	}
-	return pki.LoadServerKeys(cfg.Server.KeysFile)
+	for backoff := delay.Doubling(250*time.Millisecond, 10*time.Second); ; {
+		keys, err := pki.LoadServerKeys(cfg.Server.KeysFile)
+		if !problem.Is(err, problem.Unavailable) {
+			return keys, err
+		}
+		d.log.Warn("waiting for the key service", "error", err)
+		notifySystemd(d.opts.Getenv, "STATUS=Waiting for the key service\nEXTEND_TIMEOUT_USEC=60000000")
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(backoff.NextBackOff()):
+		}
+	}
 }
 
 // agentTLS returns the agent's TLS configuration, and its certificate if the cluster renews it.

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -20,7 +21,7 @@ import (
 )
 
 // newServer opens the server's ports and stores.
-func (d *daemon) newServer() error {
+func (d *daemon) newServer(ctx context.Context) error {
 	cfg := d.cfg
 	serverTLS, clientTLS, err := d.loadTLS()
 	if err != nil {
@@ -30,7 +31,7 @@ func (d *daemon) newServer() error {
 	if err != nil {
 		return err
 	}
-	keys, err := d.serverKeys()
+	keys, err := d.serverKeys(ctx)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package enroll
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"maps"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/berthd/berth/internal/atomicfile"
 	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
 )
 
 const header = "# Written by `berth cluster init` or `berth cluster join`. You may edit this file.\n\n"
@@ -68,12 +70,17 @@ func (h *Host) value(path string) cty.Value {
 // CAFile returns the path of the CA certificate for curl and browsers.
 func (h *Host) CAFile() string { return filepath.Join(h.ConfigDir, "cluster-ca.pem") }
 
-// SaveServer is like Save, and also writes CAFile.
-func (h *Host) SaveServer(keys *pki.ServerKeys) error {
+// SaveServer is like Save, and also writes CAFile. It writes nothing if the cluster's key service fails.
+func (h *Host) SaveServer(ctx context.Context, keys *pki.ServerKeys) error {
+	file, err := keys.File(ctx)
+	if err != nil {
+		return problem.New(problem.Conflict, h.KeysFile(), "cannot wrap the server keys: %w", err).
+			WithRemedy("give this host access to the cluster's key service, and run the command again")
+	}
 	if err := writePublic(h.CAFile(), keys.CA().PEM()); err != nil {
 		return err
 	}
-	return h.Save(keys.Export())
+	return h.Save(file)
 }
 
 func writePublic(path string, data []byte) error {

@@ -12,7 +12,8 @@ import (
 )
 
 func (a *app) keyringCommands() *cobra.Command {
-	return a.Group("keyring", "Manage the keys for variables and workload identities", "", cli.ListOf(a.keyringStatus(), "List the keys (same as status)"), a.keyringStatus(), a.keyringRotate())
+	return a.Group("keyring", "Manage the keys for variables and workload identities", "", cli.ListOf(a.keyringStatus(), "List the keys (same as status)"), a.keyringStatus(), a.keyringRotate(),
+		a.keyringWrap(), a.keyringUnwrap())
 }
 
 func (a *app) keyringStatus() *cobra.Command {
@@ -78,5 +79,9 @@ func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
 		}
 		t.Add(key.GetId(), state, key.GetVariables(), ui.Ago(key.GetCreateTime(), time.Now()), until)
 	}
-	return a.Table(t)
+	if err := a.Table(t); err != nil || status.GetKeyService() == nil {
+		return err
+	}
+	a.Printf("\n")
+	return a.printKeyFiles(status)
 }
