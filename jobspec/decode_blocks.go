@@ -72,6 +72,9 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 		d.fail(n.Pos, path, hint, "%s must be an object, not %s", f.Name, n.Kind)
 		return
 	}
+	if mark := n.Get("injected"); !d.hcl && f.Is("berth.v1.Group.tasks") && mark != nil && mark.Value.Kind == tree.Object {
+		return // the API's form of a job includes the tasks that admission adds again
+	}
 	m := f.Message()
 	list := msg.Mutable(f.Desc).List()
 	if list.Len() >= MaxElements {

@@ -217,6 +217,9 @@ func (d *decoder) document(doc *Document, m *tree.Member, kind DocumentKind) {
 	}
 	where := fmt.Sprintf("%s %q", m.Name, doc.Name)
 	d.message(doc.Spec.ProtoReflect(), &body, "", where)
+	if sidecar, ok := doc.Spec.(*berthv1.Sidecar); ok && m.Block {
+		rewriteScriptVariables(jobOf(sidecar.GetTasks()), "$${")
+	}
 	d.report(ValidateMessage(doc.Spec, where))
 	doc.emptyLists = d.emptyLists
 }

@@ -17,13 +17,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Marshal formats a job as a spec, omitting fields that servers set. Parsing the result returns an
-// equivalent job.
+// Marshal formats a job as a spec, omitting injected tasks and fields that servers set. Parsing the
+// result returns an equivalent job.
 func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 	if syntax == HCL || syntax == Auto {
 		return MarshalDocuments([]*Document{{Kind: "job", Name: job.GetName(), Spec: job}}, HCL)
 	}
-	return marshalObject(encode(job.ProtoReflect(), false), syntax)
+	return marshalObject(encode(job.WithoutInjected().ProtoReflect(), false), syntax)
 }
 
 // MarshalDocuments formats objects as one file for ParseDocuments.
@@ -63,13 +63,19 @@ func MarshalDocuments(docs []*Document, syntax Syntax) ([]byte, error) {
 func (d *Document) encode(hcl bool) *tree.Node {
 	job, isJob := d.Spec.(*berthv1.Job)
 	if !isJob {
-		body := encode(d.Spec.ProtoReflect(), hcl)
+		spec := d.Spec
+		if sidecar, ok := spec.(*berthv1.Sidecar); ok && hcl {
+			sidecar = proto.CloneOf(sidecar)
+			rewriteScriptVariables(jobOf(sidecar.GetTasks()), "${env.")
+			spec = sidecar
+		}
+		body := encode(spec.ProtoReflect(), hcl)
 		if d.Namespace != "" {
 			body.Members = append([]*tree.Member{{Name: "namespace", Value: tree.Str(d.Namespace)}}, body.Members...)
 		}
 		return body
 	}
-	job = proto.CloneOf(job)
+	job = proto.CloneOf(job.WithoutInjected())
 	if job.Name = ""; hcl {
 		rewriteScriptVariables(job, "${env.") // the only way in HCL to have the agent resolve these variables
 	}

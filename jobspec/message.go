@@ -13,11 +13,22 @@ import (
 func ValidateMessage(m proto.Message, name string) []*problem.Error {
 	c := &checker{}
 	c.message(schema.Of(m.ProtoReflect().Descriptor()), m.ProtoReflect(), "", name)
+	if s, ok := m.(*berthv1.Sidecar); ok {
+		c.injectedTasks(s)
+	}
 	return c.problems
 }
 
 // ApplyDefaults sets the unset fields of a valid message to the defaults in their (spec) options.
-func ApplyDefaults(m proto.Message) { fill(schema.Of(m.ProtoReflect().Descriptor()), m.ProtoReflect()) }
+// The tasks of a sidecar get their defaults when they are injected.
+func ApplyDefaults(m proto.Message) {
+	if s, ok := m.(*berthv1.Sidecar); ok {
+		tasks := s.Tasks
+		s.Tasks = nil
+		defer func() { s.Tasks = tasks }()
+	}
+	fill(schema.Of(m.ProtoReflect().Descriptor()), m.ProtoReflect())
+}
 
 // DiffMessages is like Diff for two messages of the same type. before may be nil.
 func DiffMessages(before, after proto.Message) []*berthv1.FieldDiff {

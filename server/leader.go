@@ -79,6 +79,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
 		"prefetch":            untilCancelled(s.api.RunPrefetches),
+		"sidecars":            untilCancelled(s.api.RunSidecars),
 		"vm-backups":          untilCancelled(s.api.RunBackups),
 		"volumes":             untilCancelled(s.api.RunVolumes),
 	} {

@@ -143,6 +143,7 @@ func wantsStop(a *berthv1.Alloc) bool {
 
 // update applies a newer version of the allocation and its job in place.
 func (a *alloc) update(p assignedAlloc) {
+	before := a.spec("").group
 	changed := a.setAssignment(p)
 	if wantsStop(p.alloc) {
 		// A lost allocation has already been replaced, so skip the shutdown delay.
@@ -152,6 +153,7 @@ func (a *alloc) update(p assignedAlloc) {
 	if changed {
 		for _, t := range a.tasks {
 			t.updateAndWake(func() { t.outdated, t.updateAt = true, time.Time{} })
+			t.interruptIfChanged(findTask(before, t.name))
 		}
 	}
 }

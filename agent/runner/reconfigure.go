@@ -41,6 +41,9 @@ func configDigest(t *berthv1.Task) string {
 	if !t.RestartsInPlace() {
 		return ""
 	}
+	if t.IsInjected() {
+		return berthv1.StableDigest(t.RestartFields())
+	}
 	parts := []any{t.GetConfig().AsMap()}
 	if len(t.GetEnv()) > 0 {
 		parts = append(parts, t.GetEnv())
@@ -62,8 +65,11 @@ func (t *task) reconfigure(ctx context.Context) {
 	if t.reconfiguring != nil && (!running || t.reconfiguring.version != version) {
 		t.cancelReconfigure()
 	}
+	t.provenAt = time.Time{}
 	switch {
-	case !running, t.rec.State.GetUpdate().GetAppliedVersion() == version:
+	case !running:
+		t.reconfigureWaiting(s)
+	case t.rec.State.GetUpdate().GetAppliedVersion() == version:
 	case t.reconfiguring != nil:
 		t.followReconfigure()
 	case t.rec.Config == "" || t.rec.Config == configDigest(s.task):
@@ -78,7 +84,7 @@ func (t *task) reconfigure(ctx context.Context) {
 
 // markApplied records that the task runs the config of s.
 func (t *task) markApplied(s *spec) {
-	if s.task.RestartsInPlace() {
+	if s.task.RestartsInPlace() && t.proven(s) {
 		t.rec.State.Update = &berthv1.TaskUpdate{AppliedVersion: s.alloc.GetJobVersion()}
 	}
 }

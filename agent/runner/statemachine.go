@@ -56,6 +56,8 @@ type stepInput struct {
 	renderAt time.Time
 	// pageOutAt is when to page out a task on standby, or zero.
 	pageOutAt time.Time
+	// provenAt is when the task will count as updated, or zero.
+	provenAt time.Time
 	// migrateOut is set if the task is to be migrated to another node.
 	migrateOut bool
 	now        time.Time
@@ -125,6 +127,7 @@ func (s stepInput) nextDeadline() time.Time {
 	if !s.stop && !s.stopped {
 		sooner(s.renderAt)
 		sooner(s.pageOutAt)
+		sooner(s.provenAt)
 	}
 	return at
 }

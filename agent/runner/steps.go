@@ -72,8 +72,10 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 	}
 	dt, err := t.build()
 	if err != nil {
-		t.rec.GiveUp = err.Error()
-		return nil
+		if t.giveUpStart(err.Error()) {
+			return nil
+		}
+		return t.failStart("prepare", err)
 	}
 	if t.isIncoming() {
 		return t.receive(ctx, wakes, d, dt)
@@ -195,7 +197,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 func (t *task) failStart(operation string, err error) error {
 	reason := fmt.Sprintf("the driver could not %s the task: %v", operation, err)
 	if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
-		t.rec.GiveUp = reason // not retryable
+		t.giveUpStart(reason)
 	}
 	t.recordExit(&drivers.Exit{Err: reason, At: time.Now()}, "driver error")
 	return t.commit("not started")

@@ -35,6 +35,7 @@ type task struct {
 	standby         standbyState
 	hooks           taskHooks
 	reconfiguring   *reconfiguration // nil unless a restart in place is being prepared
+	provenAt        time.Time        // when an injected task will have run long enough with a new config, or zero
 	receiveAttempts int              // attempts to receive the task from another node
 	arrived         *arrival         // nil unless the task has just migrated to this node
 	conditionWatch  *conditionWatch  // nil unless the task is running and its driver reports conditions
@@ -142,7 +143,7 @@ func (t *task) stepInput() stepInput {
 		rec: t.rec, hold: t.hold, stop: t.stop, stopAt: t.stopAt,
 		attached: t.attached, stopped: t.stopped, outdated: t.outdated, updateAt: t.updateAt,
 		changed: t.hooks.woken, renderAt: t.hooks.refreshAt, migrateOut: t.outgoing != nil, now: time.Now(),
-		pageOutAt: t.standby.pageOutAt,
+		pageOutAt: t.standby.pageOutAt, provenAt: t.provenAt,
 	}
 }
 

@@ -105,7 +105,7 @@ func (s *taskHooks) handleSetupError(ctx context.Context, h hook.Hook, err error
 	}
 	reason := h.Name() + ": " + err.Error()
 	if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
-		t.rec.GiveUp = reason
+		t.giveUpStart(reason)
 	}
 	t.recordExit(&drivers.Exit{Err: reason, At: time.Now()}, kind)
 	return t.commit("not started")

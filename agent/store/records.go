@@ -68,6 +68,8 @@ type Task struct {
 	Limits string `json:"limits,omitempty"`
 	// Config is the digest of the config that was prepared last, for a task that restarts in place.
 	Config string `json:"config,omitempty"`
+	// Proven is the latest Config with which an injected task has run for its min_healthy_time.
+	Proven string `json:"proven,omitempty"`
 	// Image is the image of the latest start, if the driver reported one.
 	Image *Image `json:"image,omitempty"`
 	// GroupStop and Stop are when the group and the task were ordered to stop, or zero. They

@@ -20,6 +20,10 @@ func CheckEmptyLists(spec proto.Message, fields []string) error {
 		switch spec.(type) {
 		case *berthv1.Limits:
 			return problem.New(problem.Invalid, field, "%s is empty, which would set no limit", field).WithRemedy(`omit it, or use ["none"] to allow nothing`)
+		case *berthv1.Sidecar, *berthv1.AdmissionWebhook:
+			if slices.Contains([]string{"namespaces", "jobs", "types", "drivers", "operations"}, field) {
+				return problem.New(problem.Invalid, field, "%s is empty, which would select all", field).WithRemedy("omit it to select all")
+			}
 		case *berthv1.SecurityGroup:
 			if all := map[string]string{".ports": "ports", ".from": "sources", ".to": "destinations"}[path.Ext(field)]; all != "" {
 				return problem.New(problem.Invalid, field, "%s is empty, which would allow all %s", field, all).WithRemedy("remove the rule, or omit the list to allow all")

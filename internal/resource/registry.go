@@ -20,6 +20,7 @@ func init() {
 	Register(
 		AddressPool,
 		ACMEIssuer,
+		AdmissionWebhook,
 		ApplySet,
 		BackupTarget,
 		DefaultLimits,
@@ -37,6 +38,7 @@ func init() {
 		Remediation,
 		Router,
 		SecurityGroup,
+		Sidecar,
 		StoragePool,
 		TrafficMirror,
 		VirtualIP,

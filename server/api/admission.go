@@ -54,6 +54,7 @@ var admission = []struct {
 	{opSubmit | opRevert, func(_ *API, _ context.Context, s *submission) error { return resourcerules.CheckUnowned(s.stored()) }},
 	{opSubmit | opRevert, func(_ *API, ctx context.Context, s *submission) error { return authorizeJob(ctx, s.job) }},
 	{opSubmit, applyClusterDefaults},
+	{opSubmit | opRevert, injectTasks},
 	{opSubmit | opRevert, refusing(checkResourceRefs)},
 	{opSubmit, refusing(checkMetricsSources)},
 	{opSubmit, refusing(checkAttachments)},
@@ -68,6 +69,8 @@ var admission = []struct {
 	{opSubmit, refusing(checkVolumeContents)},
 	{opAny, changing(applyLimits)},
 	{opSubmit | opRevert | opLaunch | opInject, (*API).checkImages},
+	{opSubmit | opRevert | opLaunch | opScale, (*API).callWebhooks},
+	{opSubmit, keepUnchangedRun},
 }
 
 // admit leaves in s.job the job as the cluster would store it.

@@ -34,6 +34,7 @@ import (
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/autoscale"
 	"github.com/berthd/berth/server/internal/imagepolicy"
+	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/registry"
@@ -42,6 +43,7 @@ import (
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/internal/usage"
 	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/webhook"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -135,6 +137,7 @@ type API struct {
 	repairs    *repair.Controller
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
+	webhooks   *webhook.Reviewer
 	exportKeys func() []byte
 	process    *Process
 	cluster    berthv1.ClusterServiceServer
@@ -193,6 +196,8 @@ func New(c Config) (*API, error) {
 	a.initRepairs()
 	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Propose: a.propose}
 	a.initImagePolicies()
+	a.webhooks = webhook.New(a.keyring.Decrypt, a.logger, a.registry)
+	a.registry.MustRegister(inject.Collector{Store: a.store})
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}

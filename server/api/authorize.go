@@ -107,13 +107,14 @@ func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.
 	return authorizeObject(c, allocs, req, needs)
 }
 
-// authorizeJob checks the capabilities that the content of a canonical job requires.
+// authorizeJob checks the capabilities that the content of a canonical job requires. Injected tasks
+// were authorized with their source.
 func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 	if permissionsOf(ctx).Allows(acl.Sensitive, job.GetNamespace()) {
 		return nil
 	}
 	c := callFrom(ctx)
-	for _, group := range job.GetGroups() {
+	for _, group := range job.WithoutInjected().GetGroups() {
 		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return err
 		}
@@ -126,7 +127,7 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 	if owner := current.GetOwner(); owner != "" {
 		return problem.New(problem.Conflict, "name", "job %q belongs to %s", job.GetName(), owner).WithRemedy("choose another name")
 	}
-	for _, group := range current.GetGroups() {
+	for _, group := range current.WithoutInjected().GetGroups() {
 		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return problem.From(err).WithRemedy("the job's current version needs this capability; stop the job first")
 		}

@@ -31,7 +31,7 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 		if err != nil {
 			return registration{}, err
 		}
-		r := registration{stored: stored, scaling: &berthv1.ScalingEvent{Group: q.GetGroup(), Count: q.GetCount(), Reason: q.GetReason()}}
+		r := registration{stored: stored, updatedBy: stored.GetUpdatedBy(), scaling: &berthv1.ScalingEvent{Group: q.GetGroup(), Count: q.GetCount(), Reason: q.GetReason()}}
 		if r.job, err = scale(stored, r.scaling); err == nil && r.scaling.GetCount() > r.scaling.GetPrevious() {
 			sub := &submission{op: opScale, view: view, job: r.job}
 			err = s.a.admit(ctx, sub)

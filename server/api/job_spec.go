@@ -93,12 +93,12 @@ func (s jobService) ParseJob(ctx context.Context, q *berthv1.ParseJobRequest) (*
 	return job, nil
 }
 
-// canonical returns a validated copy of a client's job with defaults applied.
+// canonical returns a validated copy of a client's job with defaults applied, and without injected tasks.
 func canonical(sent *berthv1.Job) (*berthv1.Job, error) {
 	if sent == nil {
 		return nil, problem.New(problem.Invalid, "job", "no job specified")
 	}
-	job := proto.CloneOf(sent)
+	job := proto.CloneOf(sent.WithoutInjected())
 	clearServerSet(job)
 	if err := invalid(jobspec.Validate(job)); err != nil {
 		return nil, err

@@ -60,6 +60,8 @@ type registration struct {
 	revertedTo uint64
 	// restore is set if an instance starts with disks from the recycle bin.
 	restore *berthv1.DiskRestore
+	// updatedBy is the source of injected tasks whose update the version rolls out, or "".
+	updatedBy string
 	// warnings are those of admission.
 	warnings []string
 }
@@ -115,7 +117,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 func (s jobService) proposeJob(ctx context.Context, r registration, check bool, checkRevision uint64) (*berthv1.RegisterJobResponse, error) {
 	job, now := proto.CloneOf(r.job), time.Now()
 	clearServerSet(job)
-	job.Source, job.Restore = r.job.GetSource(), r.restore
+	job.Source, job.Restore, job.UpdatedBy = r.job.GetSource(), r.restore, r.updatedBy
 	job.Version, job.RevertedTo = r.stored.GetVersion()+1, r.revertedTo
 	job.SubmitTime = timestamppb.New(now)
 	if job.GetSchedule() != nil {

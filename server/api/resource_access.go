@@ -65,6 +65,9 @@ func onResource(write bool) rule {
 
 // authorizeSpec checks the capabilities that the content of a spec requires.
 func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.ResourceRef, spec *structpb.Struct) error {
+	if kind == resource.Sidecar {
+		return authorizeSidecar(ctx, resource.Sidecar.Spec(&berthv1.Resource{Spec: spec}))
+	}
 	for _, need := range kind.Requires(spec) {
 		if c := acl.Named(need.Capability); kind.About().Scope == resource.Cluster {
 			if !permissionsOf(ctx).Holds(c, "") {

@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/volumerules"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
@@ -36,6 +37,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		Fences:      func(a *berthv1.Alloc) bool { return volumerules.Fences(view, a) },
 		Occupied:    occupied(view),
 		Passing:     func(id string) bool { return passing(view, id) },
+		Held:        func(source string) bool { return inject.Held(view, source) },
 		FitsInPlace: fitsInPlace(fleet, j, spec),
 		Now:         now,
 		NoRestarts:  view.FeatureLevel() < 2,

@@ -101,8 +101,9 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	namespace := ID{Kind: "namespace", Name: c.Namespace}
 	// The servers judge the job by objects that this plan has yet to write. They check it again then.
 	if problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
-		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil) || p.outdatesCount(c, err) {
-		c.Diff, c.Warnings, err = jobspec.Diff(live, admitted), jobspec.Warnings(job), h.validate(ctx, job)
+		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil || p.changesKind(resource.AdmissionWebhook.Name)) ||
+		problem.Is(err, problem.Invalid) && p.changesKind(resource.Sidecar.Name) || p.outdatesCount(c, err) {
+		c.Diff, c.Warnings, err = jobspec.Diff(live.WithoutInjected(), admitted), jobspec.Warnings(job), h.validate(ctx, job)
 	} else if newLimits && live != nil && len(c.Diff) == 0 {
 		c.Diff = limitedDiff(live, admitted)
 	}

@@ -88,6 +88,11 @@ func (p *Plan) pending(id ID) *Change {
 	return nil
 }
 
+// changesKind reports whether an earlier change writes an object of a kind.
+func (p *Plan) changesKind(kind string) bool {
+	return slices.ContainsFunc(p.Changes, func(c *Change) bool { return c.Kind == kind && p.pending(c.ID) != nil })
+}
+
 // creates reports whether an earlier change creates an object.
 func (p *Plan) creates(id ID) bool { return p.byID[id] != nil && p.byID[id].Live == nil }
 

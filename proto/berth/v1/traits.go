@@ -103,11 +103,14 @@ func (x *Task) MigratesLive() bool { return x.traits().migratesLive() }
 
 // RestartsInPlace reports whether a config change restarts the task within its allocation
 // instead of replacing the allocation.
-func (x *Task) RestartsInPlace() bool { return x.traits().restartsInPlace() }
+func (x *Task) RestartsInPlace() bool { return x.IsInjected() || x.traits().restartsInPlace() }
 
 // NeedsRestart reports whether a task that restarts in place differs from another version of
-// itself in config or environment.
+// itself in config or environment or, if it is injected, in any of its RestartFields.
 func (x *Task) NeedsRestart(other *Task) bool {
+	if x.IsInjected() {
+		return !proto.Equal(x.RestartFields(), other.RestartFields())
+	}
 	return x.RestartsInPlace() && !(proto.Equal(x.GetConfig(), other.GetConfig()) && maps.Equal(x.GetEnv(), other.GetEnv()))
 }
 

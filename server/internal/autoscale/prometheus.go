@@ -2,8 +2,6 @@ package autoscale
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -19,14 +17,11 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/outbound"
 	"github.com/berthd/berth/server/state"
 )
 
-const (
-	queryTimeout = 5 * time.Second
-	// maxResponse limits the bytes of a response's body, and separately of its header.
-	maxResponse = 64 << 10
-)
+const queryTimeout = 5 * time.Second
 
 // SourceFor returns a metrics source, or an error unless it exists and the namespace may query it.
 func SourceFor(view *state.View, namespace, name string) (*berthv1.MetricsSource, error) {
@@ -51,41 +46,14 @@ func (a *Autoscaler) credentials(view *state.View, source *berthv1.MetricsSource
 	return v.GetItems(), err
 }
 
-// sourceTransport authenticates requests and limits responses.
-type sourceTransport struct {
-	next        http.RoundTripper
-	credentials map[string]string
-}
-
-func (t sourceTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	r = r.Clone(r.Context())
-	if token := strings.TrimSpace(t.credentials["token"]); token != "" {
-		r.Header.Set("Authorization", "Bearer "+token)
-	} else if user := t.credentials["username"]; user != "" {
-		r.SetBasicAuth(user, t.credentials["password"])
-	}
-	resp, err := t.next.RoundTrip(r)
-	if err == nil {
-		resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponse)
-	}
-	return resp, err
-}
-
 // queryNumber runs an instant query. It returns an error unless the result is one finite number that
 // is not negative.
 func queryNumber(ctx context.Context, url string, credentials map[string]string, query string) (float64, error) {
-	transport := &http.Transport{MaxResponseHeaderBytes: maxResponse, DisableKeepAlives: true}
-	if ca := credentials["ca"]; ca != "" {
-		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
-		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(ca)) {
-			return 0, errors.New("the item ca of the source's credentials holds no PEM certificate")
-		}
+	httpClient, err := outbound.Client(credentials)
+	if err != nil {
+		return 0, err
 	}
-	client, err := promapi.NewClient(promapi.Config{Address: url, Client: &http.Client{
-		Transport: sourceTransport{transport, credentials},
-		// A redirect would send the credentials to a URL that no operator has declared.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}})
+	client, err := promapi.NewClient(promapi.Config{Address: url, Client: httpClient})
 	if err != nil {
 		return 0, err
 	}
@@ -94,7 +62,7 @@ func queryNumber(ctx context.Context, url string, credentials map[string]string,
 	result, warnings, _, err := promv1.NewAPI(client).Query(ctx, query, time.Time{}, promv1.WithTimeout(queryTimeout))
 	switch tooLarge := (*http.MaxBytesError)(nil); {
 	case errors.As(err, &tooLarge):
-		return 0, fmt.Errorf("the result exceeds %d KiB; aggregate it, as with sum()", maxResponse>>10)
+		return 0, fmt.Errorf("the result exceeds %d KiB; aggregate it, as with sum()", outbound.MaxResponse>>10)
 	case err != nil:
 		return 0, fmt.Errorf("the query failed: %w", err)
 	case len(warnings) > 0: // such as a partial response

@@ -17,12 +17,12 @@ const (
 	reasonNotCanary     = "not a canary of version %d"
 )
 
-// canariesFor returns the number of canaries that a version starts with. It is 0 for a revert, if
-// no old instance exists, or if an instance already matches the new version.
+// canariesFor returns the number of canaries that a version starts with. It is 0 for a revert or an
+// update of injected tasks, if no old instance exists, or if an instance already matches the new version.
 func (r *reconciler) canariesFor(g *group) int {
 	count := max(scheduler.GroupCount(g.spec), min(g.standby, 1)) // an idle service also gets a canary
 	n := scheduler.Share(g.spec.GetUpdate().GetCanary(), count, 0)
-	if n == 0 || r.Job.GetRevertedTo() != 0 || g.spec.GetStateful() != nil || r.perNode() {
+	if n == 0 || r.Job.GetRevertedTo() != 0 || r.Job.GetUpdatedBy() != "" || g.spec.GetStateful() != nil || r.perNode() {
 		return 0
 	}
 	hasOld := false

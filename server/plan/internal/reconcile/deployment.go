@@ -88,7 +88,7 @@ func (r *reconciler) deploy() {
 	r.updateDeploymentStatus()
 	r.eachRollout(func(g *group) {
 		ro := g.rollout
-		ro.frozen = r.deployment.GetStatus() != berthv1.Deployment_successful && (r.deployment.GetStatus() != berthv1.Deployment_running || ro.canaries() > 0)
+		ro.frozen = r.deployment.GetStatus() != berthv1.Deployment_successful && (r.deployment.GetStatus() != berthv1.Deployment_running || ro.canaries() > 0 || r.held(g))
 		if ro.frozen {
 			g.base = r.baseOf(g)
 		}
@@ -169,7 +169,7 @@ func (r *reconciler) countHealth(g *group) {
 		return
 	}
 	r.autoPromote(g, ready)
-	r.updateProgressDeadline(g, progress, ro.complete || ready && !state.GetPromoted() && !ro.analyzing)
+	r.updateProgressDeadline(g, progress, ro.complete || r.held(g) || ready && !state.GetPromoted() && !ro.analyzing)
 }
 
 // isHealthy reports whether an instance is running and healthy.
@@ -257,7 +257,9 @@ func (r *reconciler) updateDeploymentStatus() {
 		if reason := r.failure(g); reason != "" && d.GetStatus() == berthv1.Deployment_running {
 			d.Status, d.StatusReason = berthv1.Deployment_failed, reason
 		}
-		if !g.rollout.complete {
+		if r.held(g) {
+			waits = append(waits, fmt.Sprintf("%s: waiting for %s, whose update is paused or has failed", g.spec.GetName(), r.Job.GetUpdatedBy()))
+		} else if !g.rollout.complete {
 			waits = append(waits, describeProgress(g))
 		}
 	})
@@ -381,6 +383,6 @@ func Revert(newest, to *berthv1.Job) *berthv1.Job {
 	reverted := proto.CloneOf(to)
 	reverted.Version, reverted.RevertedTo = newest.GetVersion()+1, to.GetVersion()
 	reverted.Protected = reverted.GetProtected() || newest.GetProtected() // a revert never removes protection
-	reverted.Stable, reverted.Stopped, reverted.Purge, reverted.StatusReason = false, false, false, ""
+	reverted.Stable, reverted.Stopped, reverted.Purge, reverted.StatusReason, reverted.UpdatedBy = false, false, false, "", ""
 	return reverted
 }

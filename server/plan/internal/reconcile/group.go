@@ -39,6 +39,8 @@ type group struct {
 	canary bool
 	// wait caches the result of waitOf.
 	wait *groupWait
+	// held caches the result of reconciler.held.
+	held *bool
 	// standby is the number of standby instances, and standbyAsked the number of asks for them.
 	standby, standbyAsked int
 }

@@ -40,6 +40,8 @@ type Input struct {
 	Requests func(allocIDs []string, since time.Time) *berthv1.RequestCounts
 	// Told reports whether a log entry in flight stops an allocation. It may be nil.
 	Told func(allocID string) bool
+	// Held reports whether a source of injected tasks has paused its update. It may be nil.
+	Held func(source string) bool
 	// Passing reports whether all services of an allocation could take traffic. It may be nil.
 	Passing func(allocID string) bool
 	// FitsInPlace reports whether an ask's predecessor can be resized on its node. It may be nil.

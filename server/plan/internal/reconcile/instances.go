@@ -160,7 +160,7 @@ func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
 			if _, ok := r.position(g, a); r.perNode() && !ok {
 				continue // the node accepts no new allocations
 			}
-			if budget <= 0 {
+			if budget <= 0 || r.held(g) {
 				r.result.Rolling = true
 				continue
 			}

@@ -39,6 +39,9 @@ func ignoreRestarts(job *berthv1.Job, before, after *berthv1.Group) (changes []s
 		if len(next.GetArtifacts())+len(next.GetTemplates()) == 0 {
 			old.Env = next.GetEnv()
 		}
+		if next.IsInjected() {
+			old.CopyRestartFields(next)
+		}
 		changes = append(changes, fmt.Sprintf("task %s restarts", next.GetName()))
 	}
 	return changes
@@ -51,7 +54,7 @@ func (r *reconciler) restartObstacle(a *berthv1.Alloc, t *berthv1.Task) string {
 	switch {
 	case r.NoRestarts:
 		return "restarting in place needs all servers to be upgraded"
-	case !driverCan(node, t.GetDriver(), capabilityPrefetch):
+	case !t.IsInjected() && !driverCan(node, t.GetDriver(), capabilityPrefetch):
 		return fmt.Sprintf("driver %s on %s cannot restart a task in place", t.GetDriver(), node.GetName())
 	case !started:
 		return fmt.Sprintf("task %s has not started", t.GetName())

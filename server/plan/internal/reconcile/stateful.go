@@ -215,7 +215,7 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 // needsReplacement reports whether an instance must be replaced now to reach the job's version. It
 // records an in-place update where that is enough.
 func (r *reconciler) needsReplacement(g *group, a *berthv1.Alloc) bool {
-	if g.rollout != nil && g.rollout.frozen || g.base != nil {
+	if g.rollout != nil && g.rollout.frozen || g.base != nil || r.held(g) {
 		return false
 	}
 	if r.waitOf(g).on != nil {

@@ -167,6 +167,9 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	}
 	for _, t := range c.GetTasks() {
 		t.Constraints, t.Restart, t.KillSignal = nil, nil, ""
+		if t.IsInjected() {
+			t.Injected = &berthv1.Injection{}
+		}
 		if fence == nil {
 			t.KillTimeout = nil
 		}

@@ -1,0 +1,102 @@
+package resource
+
+import (
+	"cmp"
+	"regexp"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	maxSidecars     = 32
+	maxSidecarTasks = 8
+	// maxSidecarSize bounds the tasks in bytes, because the status holds two versions of them.
+	maxSidecarSize = 16 << 10
+	// maxSidecarMinHealthy is well below the default healthy_deadline of a job.
+	maxSidecarMinHealthy = 2 * time.Minute
+)
+
+// The values of SidecarStatus.state and SidecarJob.state.
+const (
+	SidecarCurrent  = "current"
+	SidecarUpdating = "updating"
+	SidecarQueued   = "queued"
+	SidecarBlocked  = "blocked"
+	SidecarPaused   = "paused"
+	SidecarFailed   = "failed"
+)
+
+// Sidecar is the kind "sidecar".
+var Sidecar = &Kind[*berthv1.Sidecar]{
+	Info: Info{
+		Name: "sidecar", Description: "Tasks, such as a log shipper, that are injected into matching groups.",
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"sidecar"},
+	},
+	Example: &berthv1.Sidecar{
+		MatchMeta: map[string]string{"logs": "ship"},
+		Tasks: []*berthv1.Task{{Name: "shipper", Driver: "container", Config: &structpb.Struct{Fields: map[string]*structpb.Value{
+			"image": structpb.NewStringValue("registry.example.com/shipper:1"),
+		}}}},
+	},
+	Validate: validateSidecar,
+	Admit:    func(a Admission, _ *berthv1.Sidecar) error { return a.checkTotal(maxSidecars) },
+	Columns: []Column[*berthv1.Sidecar]{
+		{"tasks", func(s *berthv1.Sidecar) string {
+			var names []string
+			for _, t := range s.GetTasks() {
+				names = append(names, t.GetName())
+			}
+			return join(names)
+		}},
+		{"namespaces", func(s *berthv1.Sidecar) string { return cmp.Or(join(s.GetNamespaces()), "all") }},
+	},
+	Details: []Detail{{"update", "state"}, {"jobs", "progress"}},
+}
+
+var (
+	jobPattern = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
+	driverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+)
+
+func validateSidecar(s *berthv1.Sidecar) error {
+	if size := proto.Size(Encode(&berthv1.Sidecar{Tasks: s.GetTasks()})); size > maxSidecarSize {
+		return invalid("tasks", "the tasks have %d KiB; the limit is %d KiB", (size+1023)>>10, maxSidecarSize>>10).WithRemedy("move large templates to artifacts")
+	}
+	healthy := s.GetMinHealthyTime().AsDuration()
+	if healthy > maxSidecarMinHealthy {
+		return invalid("min_healthy_time", "min_healthy_time is %s; the limit is %s", healthy, maxSidecarMinHealthy)
+	}
+	if d := s.GetProgressDeadline(); d != nil && d.AsDuration() <= healthy {
+		return invalid("progress_deadline", "progress_deadline must be longer than min_healthy_time")
+	}
+	return cmp.Or(checkLength("tasks", len(s.GetTasks()), maxSidecarTasks),
+		checkLength("match_meta", len(s.GetMatchMeta()), 16), checkLength("skip_meta", len(s.GetSkipMeta()), 16),
+		matchAll("namespaces", validName, "default", s.GetNamespaces()...), matchAll("jobs", jobPattern, "web-*", s.GetJobs()...),
+		matchAll("drivers", driverName, "container", s.GetDrivers()...))
+}
+
+// SidecarStatus returns the details of a sidecar's status. They are empty until its controller has run.
+func SidecarStatus(r *berthv1.Resource) *berthv1.SidecarStatus {
+	status := &berthv1.SidecarStatus{}
+	_ = decode(r.GetStatus().GetDetails(), status, true) // the controller encoded it
+	return status
+}
+
+// checkTotal refuses a new resource if the cluster already has limit resources of its kind.
+func (a Admission) checkTotal(limit int) error {
+	others := 0
+	for r := range a.Resources(a.Ref.GetKind(), "") {
+		if r.GetName() != a.Ref.GetName() {
+			others++
+		}
+	}
+	if others >= limit {
+		return problem.New(problem.Exhausted, "name", "a cluster can have at most %d resources of the kind %s", limit, a.Ref.GetKind()).WithRemedy("combine or delete some of them")
+	}
+	return nil
+}
