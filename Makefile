@@ -40,6 +40,7 @@ tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
 tool_cosign := github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
+tool_conformance := github.com/opencontainers/distribution-spec/conformance@v0.0.0-20260831232431-97274622c111
 tool_mock-driver := github.com/kubernetes-csi/csi-test/v4/cmd/mock-driver@v4.0.2
 tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 tool_protoc-gen-go := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
@@ -198,9 +199,10 @@ cosign:
 		ln -sf cosign-env/bin/cosign $(TOOLS)/cosign; } || $(MAKE) $(call tool,cosign)
 
 .PHONY: test-full
-test-full: $(call tool,mock-driver) cosign ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,conformance mock-driver) cosign ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
+	@hack/need skopeo skopeo
 	@hack/need mpicc openmpi-bin libopenmpi-dev
 	$(GO) run ./hack/guest -debian
 	@BERTH_TEST_FULL=1 PATH="$$PATH:$(abspath $(TOOLS))" $(MAKE) test

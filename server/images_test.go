@@ -197,6 +197,7 @@ func TestClusterImages(t *testing.T) {
 		}
 	}
 	c.jobs(ctx, t, one, two)
+	c.containers(ctx, t)
 }
 
 // jobs checks that a job is pinned to the image that its name resolved to at submission.

@@ -36,12 +36,13 @@ func (a *archive) openDocker(tag string) (string, error) {
 	if len(all) != 1 {
 		return "", errSeveralImages(n, tag)
 	}
-	var config json.RawMessage
-	var image ocispec.Image
-	if err := a.readJSON(all[0].Config, &config); err != nil {
+	f, err := a.open(all[0].Config)
+	if err != nil {
 		return "", err
 	}
-	if err := json.Unmarshal(config, &image); err != nil || len(image.RootFS.DiffIDs) != len(all[0].Layers) || len(all[0].Layers) > maxDescriptors {
+	var image ocispec.Image
+	config, err := io.ReadAll(io.LimitReader(f, MaxManifest)) // its exact bytes are the image's ID
+	if err != nil || json.Unmarshal(config, &image) != nil || len(image.RootFS.DiffIDs) != len(all[0].Layers) || len(all[0].Layers) > maxDescriptors {
 		return "", badArchive("the image's config does not describe its %d layers", len(all[0].Layers))
 	}
 	manifest := ocispec.Manifest{

@@ -217,7 +217,7 @@ function Content() {
         <Route path="/policies" component={Policies} />
         <Route path="/queue" component={Queue} />
         <Route path="/quotas" component={Quotas} />
-        <Route path="/images" component={Images} />
+        <Route path="/images/:tab?">{({ tab }) => <Images tab={tab} />}</Route>
         <Route path="/volumes" component={Volumes} />
         <Route path="/volumes/:namespace/:name">
           {({ namespace, name }) => <Volume namespace={namespace} name={name} />}

@@ -1,13 +1,23 @@
 import { api, useQuery } from "../api/client";
 import { Action } from "../components/Action";
-import { Badge, Page } from "../components/layout";
+import { Badge, Page, Tabs } from "../components/layout";
 import { listOptions, Pager, Search, useList } from "../components/lists";
 import { Load } from "../components/Load";
 import { Table } from "../components/Table";
 import { bytes, instant, num, time } from "../format";
+import { ContainerImages, ImageUses } from "./ContainerImages";
 import { UploadImage } from "./UploadImage";
 
-export function Images() {
+export function Images({ tab }: { tab?: string }) {
+  return (
+    <Page title="Images" actions={!tab && <UploadImage />}>
+      <Tabs base="/images" names={["VMs", "Containers", "Running"]} current={tab} />
+      {tab === "containers" ? <ContainerImages /> : tab === "running" ? <ImageUses /> : <VMImages />}
+    </Page>
+  );
+}
+
+function VMImages() {
   const images = useQuery(
     "get",
     "/v1/images",
@@ -15,15 +25,10 @@ export function Images() {
     listOptions,
   );
   return (
-    <Page
-      title="Images"
-      actions={
-        <>
-          <Search label="Search images" />
-          <UploadImage />
-        </>
-      }
-    >
+    <>
+      <div className="row">
+        <Search label="Search images" />
+      </div>
       <Load query={images}>
         {(page) => (
           <div className="card stack">
@@ -64,6 +69,6 @@ export function Images() {
           </div>
         )}
       </Load>
-    </Page>
+    </>
   );
 }
