@@ -60,6 +60,7 @@ func (c *imageCluster) containers(ctx context.Context, t *testing.T) {
 	send("PUT", repo+"/manifests/1", manifest, 201, "", asManifest)
 	send("GET", repo+"/manifests/1", "", 200, manifest)
 	send("GET", repo+"/blobs/"+digest, "", 206, "linux", "Range: bytes=7-11")
+	send("GET", repo+"/blobs/"+digest, "", 206, `arm64"}`, "Range: bytes=-7")
 	send("GET", repo+"/tags/list", "", 200, `"tags":["1"]`)
 	send("GET", repo+"/referrers/"+digest, "", 200, `"manifests":[]`)
 	send("GET", "/v2/_catalog", "", 200, `["a/tools/app"]`)

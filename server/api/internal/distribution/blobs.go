@@ -5,7 +5,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"path"
+	"strconv"
 	"strings"
 
 	"cuelabs.dev/go/oci/ociregistry"
@@ -198,3 +201,16 @@ func (u *upload) ChunkSize() int { return 1 } // the minimum
 
 // Cancel is never called by the library's server.
 func (u *upload) Cancel() error { return ociregistry.ErrUnsupported }
+
+// rewriteSuffixRange turns a request for a blob's last bytes, which the library refuses, into an ordinary range.
+func (b *backend) rewriteSuffixRange() {
+	r := b.request
+	text, isSuffix := strings.CutPrefix(r.Header.Get("Range"), "bytes=-")
+	name, isBlob := strings.CutSuffix(strings.TrimPrefix(path.Dir(r.URL.Path), "/v2/"), "/blobs")
+	n, err := strconv.ParseUint(text, 10, 63)
+	if !isSuffix || !isBlob || err != nil {
+		return
+	}
+	d, _ := b.ResolveBlob(r.Context(), name, ociregistry.Digest(path.Base(r.URL.Path))) // the download reports the error
+	r.Header.Set("Range", fmt.Sprintf("bytes=%d-", max(d.Size-int64(n), 0)))
+}

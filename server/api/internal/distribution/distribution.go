@@ -139,5 +139,6 @@ func (b *backend) serve() {
 		b.response.WriteHeader(http.StatusNoContent)
 		return
 	}
+	b.rewriteSuffixRange()
 	ociserver.New(b, &ociserver.Options{WriteError: b.fail, DebugID: "berth"}).ServeHTTP(b.response, r)
 }
