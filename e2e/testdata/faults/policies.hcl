@@ -61,9 +61,10 @@ remediation "faults" {
 
 # Its budgets would let every node be drained, so only the pause protects them.
 remediation "alarm" {
-  after      = "30s"
-  stable_for = "10s"
-  max_nodes  = 100
+  after       = "30s"
+  stable_for  = "10s"
+  max_nodes   = 100
+  max_repairs = 100
 
   rule {
     conditions = ["false-alarm"]
