@@ -2,10 +2,12 @@ package api
 
 import (
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/acl"
 )
 
 func TestServices(t *testing.T) {
@@ -49,6 +51,17 @@ func TestServices(t *testing.T) {
 			t.Errorf("%s: %s, want %s", query, got, want)
 		}
 	}
+	// Prometheus gets the instances with a port, in the namespaces that its token may read.
+	for _, tc := range []struct {
+		binding string
+		query   url.Values
+		want    int
+	}{{"viewer", nil, 2}, {"viewer", url.Values{"tag": {"t", "shop"}}, 1}, {"viewer", url.Values{"service": {"site"}}, 0}, {"developer:other", nil, 0}} {
+		if got := serviceTargets(m.api.store.View(), tc.query, acl.Compile([]string{tc.binding}, nil)); len(got) != tc.want {
+			t.Errorf("targets for %s, %v: %v", tc.binding, tc.query, got)
+		}
+	}
+	m.call(t, "GET", "/v1/prometheus/services?tags=t", "").contains(t, 400, "unknown parameter")
 	count := func(path string, want int) {
 		t.Helper()
 		if got := m.call(t, "GET", path, "").want(t, 200)["instances"].([]any); len(got) != want {
