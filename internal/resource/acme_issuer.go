@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/pem"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -29,8 +28,8 @@ var ACMEIssuer = &Kind[*berthv1.ACMEIssuer]{
 func init() { ACMEIssuer.Admit = admitIssuer }
 
 var (
-	directoryURL = regexp.MustCompile(`^https://` + hostPattern + portPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
-	emailAddress = regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
+	directoryURL = newPattern(`^https://` + hostPattern + portPattern + `(/[A-Za-z0-9._~%/-]{0,512})?$`)
+	emailAddress = newPattern(`^[A-Za-z0-9._+-]{1,64}@[A-Za-z0-9.-]{1,253}$`)
 )
 
 func validateIssuer(i *berthv1.ACMEIssuer) error {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -32,7 +31,7 @@ var AddressPool = &Kind[*berthv1.AddressPool]{
 	},
 }
 
-var interfaceName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,14}$`)
+var interfaceName = newPattern(`^[A-Za-z0-9][\w.-]{0,14}$`)
 
 func validateAddressPool(p *berthv1.AddressPool) error {
 	if p.GetInterface() != "" && !interfaceName.MatchString(p.GetInterface()) {

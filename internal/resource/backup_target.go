@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/problem"
@@ -20,7 +19,7 @@ var BackupTarget = &Kind[*berthv1.BackupTarget]{
 	Columns:  []Column[*berthv1.BackupTarget]{{"location", (*berthv1.BackupTarget).GetLocation}},
 }
 
-var s3Location = regexp.MustCompile(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
+var s3Location = newPattern(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)
 
 func validateTarget(t *berthv1.BackupTarget) error {
 	var err error

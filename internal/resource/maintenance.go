@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -60,8 +59,8 @@ func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
 }
 
 var (
-	anyNodeName = regexp.MustCompile(`^\S{1,253}$`)
-	jobRef      = regexp.MustCompile(`^[a-z0-9-]{1,64}/[^\s/]{1,128}$`)
+	anyNodeName = newPattern(`^\S{1,253}$`)
+	jobRef      = newPattern(`^[a-z0-9-]{1,64}/[^\s/]{1,128}$`)
 )
 
 func validateMaintenance(s *berthv1.Maintenance) error {

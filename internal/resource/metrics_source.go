@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/problem"
@@ -23,7 +22,7 @@ var MetricsSource = &Kind[*berthv1.MetricsSource]{
 	},
 }
 
-var metricsURL = regexp.MustCompile(`^https?://` + hostPattern + portPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)
+var metricsURL = newPattern(`^https?://` + hostPattern + portPattern + `(/[A-Za-z0-9._~-]{1,128})*/?$`)
 
 func validateMetricsSource(s *berthv1.MetricsSource) error {
 	if strings.ContainsAny(s.GetUrl(), "@?") { // the error must not repeat a password or a token

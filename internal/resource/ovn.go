@@ -3,7 +3,6 @@ package resource
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
@@ -29,7 +28,7 @@ var OVN = &Kind[*berthv1.OVN]{
 // needsOVN keeps tenant networks enabled while a resource exists.
 var needsOVN = Ref{"ovn", "default"}
 
-var databaseAddress = regexp.MustCompile(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
+var databaseAddress = newPattern(`^((ssl|tcp):([A-Za-z0-9][A-Za-z0-9.-]{0,252}|\[[0-9A-Fa-f:.]{2,45}\]):[1-9][0-9]{0,4}|unix:/[^\x00-\x20,]{1,255})$`)
 
 func validateOVN(o *berthv1.OVN) error {
 	external := o.GetExternal()

@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -85,7 +84,7 @@ func (k *Info) Ref(namespace, name string) *berthv1.ResourceRef {
 	return &berthv1.ResourceRef{Kind: k.Name, Namespace: namespace, Name: name}
 }
 
-var validName = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
+var validName = newPattern(`^[a-z0-9-]{1,64}$`)
 
 // CheckName validates the name of a new resource.
 func (k *Info) CheckName(name string) error {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,13 +14,13 @@ import (
 // Names contain no character that has a meaning in HAProxy's configuration. Paths, tags and header
 // values may contain some, so the renderer encodes them.
 var (
-	hostName     = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
-	headerName   = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
-	headerValue  = regexp.MustCompile(`^([!-~]([ -~]*[!-~])?)?$`)
-	cookieName   = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
-	serviceTag   = regexp.MustCompile(`^[!-~]{1,255}$`)
-	urlPath      = regexp.MustCompile(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
-	variableName = regexp.MustCompile(`^[\w.-]+(/[\w.-]+)*$`)
+	hostName     = newPattern(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	headerName   = newPattern(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
+	headerValue  = newPattern(`^([!-~]([ -~]*[!-~])?)?$`)
+	cookieName   = newPattern(`^[A-Za-z0-9_][A-Za-z0-9_-]{0,63}$`)
+	serviceTag   = newPattern(`^[!-~]{1,255}$`)
+	urlPath      = newPattern(`^(/([A-Za-z0-9._~!$&'()*+,;=:@-]|%[0-9A-Fa-f]{2})+)*/?$`)
+	variableName = newPattern(`^[\w.-]+(/[\w.-]+)*$`)
 )
 
 // framingHeaders determine how a message is delimited, so changing them would corrupt connections.

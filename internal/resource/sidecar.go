@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -59,8 +58,8 @@ var Sidecar = &Kind[*berthv1.Sidecar]{
 }
 
 var (
-	jobPattern = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
-	driverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	jobPattern = newPattern(`^[A-Za-z0-9*][A-Za-z0-9._*-]*$`)
+	driverName = newPattern(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 )
 
 func validateSidecar(s *berthv1.Sidecar) error {

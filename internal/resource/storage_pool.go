@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,22 +39,22 @@ const (
 )
 
 var (
-	storagePath  = regexp.MustCompile(`^` + pathPattern + `$`)
-	objectRef    = regexp.MustCompile(`^[a-z0-9-]{1,64}/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
-	cephMonitor  = regexp.MustCompile(`^` + hostPattern + portPattern + `$`)
-	cephName     = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
-	mountOption  = regexp.MustCompile(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
-	lunWWID      = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
-	lunTarget    = regexp.MustCompile(`^(iscsi|nvme\+tcp)://` + hostPattern + portPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
-	csiParameter = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
+	storagePath  = newPattern(`^` + pathPattern + `$`)
+	objectRef    = newPattern(`^[a-z0-9-]{1,64}/[A-Za-z0-9][A-Za-z0-9._/-]{0,255}$`)
+	cephMonitor  = newPattern(`^` + hostPattern + portPattern + `$`)
+	cephName     = newPattern(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,63}$`)
+	mountOption  = newPattern(`^[a-z][a-z0-9_]{0,31}(=[A-Za-z0-9._:@+-]{1,128})?$`)
+	lunWWID      = newPattern(`^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$`)
+	lunTarget    = newPattern(`^(iscsi|nvme\+tcp)://` + hostPattern + portPattern + `/[A-Za-z0-9][A-Za-z0-9._:-]{0,222}$`)
+	csiParameter = newPattern(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$`)
 	// mountSources has the pattern and an example for each type of filesystem.
 	mountSources = map[string]struct {
-		pattern *regexp.Regexp
+		pattern pattern
 		example string
 	}{
-		"nfs":     {regexp.MustCompile(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
-		"cephfs":  {regexp.MustCompile(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
-		"cifs":    {regexp.MustCompile(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
+		"nfs":     {newPattern(`^` + hostPattern + `:` + pathPattern + `$`), "files.example.com:/export"},
+		"cephfs":  {newPattern(`^` + hostPattern + portPattern + `(,` + hostPattern + portPattern + `)*:` + pathPattern + `$`), "192.0.2.11:6789:/volumes"},
+		"cifs":    {newPattern(`^//` + hostPattern + pathPattern + `$`), "//files.example.com/share"},
 		"mounted": {storagePath, "/mnt/shared"},
 	}
 	// secretOptions would show a secret in the API, and unsafeOptions change what is mounted, or let
@@ -80,7 +79,7 @@ func poolTypes(p *berthv1.StoragePool) (types []string) {
 }
 
 // matchAll returns an error unless the values match a pattern and differ from each other.
-func matchAll(field string, pattern *regexp.Regexp, example string, values ...string) error {
+func matchAll(field string, pattern pattern, example string, values ...string) error {
 	if len(values) > maxPoolItems {
 		return problem.New(problem.Invalid, field, "the list has %d items; the limit is %d", len(values), maxPoolItems)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 
 	"github.com/berthd/berth/internal/tenantnet"
@@ -89,7 +88,7 @@ func checkRanges(subnets []netip.Prefix, ranges []string) error {
 	})
 }
 
-var physicalName = regexp.MustCompile(`^[A-Za-z0-9][\w-]{0,62}$`)
+var physicalName = newPattern(`^[A-Za-z0-9][\w-]{0,62}$`)
 
 func checkPhysical(p *berthv1.PhysicalNetwork) error {
 	if p != nil && !physicalName.MatchString(p.GetName()) {

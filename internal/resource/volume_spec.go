@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/berthd/berth/problem"
@@ -15,10 +14,10 @@ const (
 
 var (
 	// poolName also matches the names of storage in an agent's configuration.
-	poolName    = regexp.MustCompile(`^[A-Za-z0-9_-]{0,64}$`)
-	volumeOwner = regexp.MustCompile(`^(\d{1,9}:\d{1,9})?$`)
-	volumeMode  = regexp.MustCompile(`^0?[0-7]{0,4}$`)
-	volumeImage = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
+	poolName    = newPattern(`^[A-Za-z0-9_-]{0,64}$`)
+	volumeOwner = newPattern(`^(\d{1,9}:\d{1,9})?$`)
+	volumeMode  = newPattern(`^0?[0-7]{0,4}$`)
+	volumeImage = newPattern(`^([A-Za-z0-9][A-Za-z0-9._:@/-]{0,255})?$`)
 )
 
 // CheckVolumeSpec checks what the options of a volume's settings cannot express, except for the
@@ -60,4 +59,4 @@ func CheckVolumeSpec(s *berthv1.VolumeSpec) *problem.Error {
 	return nil
 }
 
-var backupID = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
+var backupID = newPattern(`^[0-9a-f]{1,64}$`)
