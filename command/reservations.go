@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
@@ -42,7 +43,11 @@ func (a *app) reservationList() *cobra.Command {
 			}
 			t := ui.NewTable(ui.Column{Title: "RESERVATION"}, ui.Column{Title: "ACTIVE"}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "FOR", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 11, Drop: 1})
 			for _, r := range list {
-				t.Add(r.GetName(), formatPeriod(r, time.Now()), len(r.GetNodeIds()), usersOf(r), r.GetDescription())
+				active := formatPeriod(r, time.Now())
+				if r.GetSchedule() != nil {
+					active += " (recurs)"
+				}
+				t.Add(r.GetName(), active, len(r.GetNodeIds()), usersOf(r), r.GetDescription())
 			}
 			return a.Table(t)
 		})
@@ -53,17 +58,46 @@ func (a *app) reservationList() *cobra.Command {
 
 // formatPeriod describes when a reservation is active.
 func formatPeriod(r *berthv1.Reservation, now time.Time) string {
-	const layout = "2006-01-02 15:04"
-	start, end := r.GetStartTime(), r.GetEndTime()
-	switch {
-	case end != nil && !now.Before(end.AsTime()):
-		return "ended " + end.AsTime().Local().Format(layout)
-	case start != nil && now.Before(start.AsTime()):
-		return "from " + start.AsTime().Local().Format(layout)
-	case end != nil:
-		return "until " + end.AsTime().Local().Format(layout)
+	switch p := r.PeriodAt(now); {
+	case p == nil && r.GetEndTime() != nil:
+		return "ended " + formatLocal(r.GetEndTime())
+	case p == nil && r.GetUpcoming().GetFinal():
+		return "ended"
+	case p == nil:
+	case !p.Contains(now):
+		return "from " + formatLocal(p.GetStartTime())
+	case p.GetEndTime() != nil:
+		return "until " + formatLocal(p.GetEndTime())
 	}
 	return "now"
+}
+
+func formatLocal(t *timestamppb.Timestamp) string {
+	return t.AsTime().Local().Format("2006-01-02 15:04")
+}
+
+// shownPeriods is the number of periods that the status of a recurring reservation lists.
+const shownPeriods = 3
+
+// printSchedule prints a recurring reservation's schedule, and its next periods in the schedule's time zone.
+func (a *app) printSchedule(r *berthv1.Reservation) {
+	s, shown := r.GetSchedule(), 0
+	zone, err := time.LoadLocation(s.GetTimeZone())
+	if err != nil {
+		zone = time.UTC
+	}
+	atEnd := "allocations are stopped at the end of each period"
+	if s.GetKeepRunning() {
+		atEnd = "allocations keep running between periods"
+	}
+	a.Printf("recurs from %q to %q (%s); %s\n", s.GetBegin(), s.GetEnd(), cmp.Or(s.GetTimeZone(), "UTC"), atEnd)
+	const layout = "Mon 2006-01-02 15:04:05 MST"
+	for _, p := range r.Periods() {
+		if !p.EndedBy(time.Now()) && shown < shownPeriods {
+			shown++
+			a.Printf("  %s to %s\n", p.GetStartTime().AsTime().In(zone).Format(layout), p.GetEndTime().AsTime().In(zone).Format(layout))
+		}
+	}
 }
 
 func usersOf(r *berthv1.Reservation) string {
@@ -97,7 +131,11 @@ func (a *app) printReservation(ctx context.Context, c *client.Client, r *berthv1
 	if r.GetDescription() != "" {
 		a.Printf("  %s", ui.OneLine(r.GetDescription()))
 	}
-	a.Printf("\nfor %s; use it in a job with reservation = %q\n\n", usersOf(r), r.GetName())
+	a.Printf("\nfor %s; use it in a job with reservation = %q\n", usersOf(r), r.GetName())
+	if r.GetSchedule() != nil {
+		a.printSchedule(r)
+	}
+	a.Printf("\n")
 	t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"})
 	for _, id := range r.GetNodeIds() {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: id})
@@ -115,13 +153,15 @@ func (a *app) printReservation(ctx context.Context, c *client.Client, r *berthv1
 
 const reservationHelp = "While the reservation is active, only permitted jobs that set reservation = \"NAME\" are placed on its nodes. " +
 	"Running allocations are not affected. NODE is a name, an ID or a unique ID prefix. With -count, the servers choose the emptiest nodes that meet the constraints. " +
-	"A constraint is attribute=value, or \"attribute OPERATOR value\". A time is in RFC 3339 format (2026-12-24T08:00:00Z) or a duration from now (2h)."
+	"A constraint is attribute=value, or \"attribute OPERATOR value\". A time is in RFC 3339 format (2026-12-24T08:00:00Z) or a duration from now (2h).\n" +
+	"With -cron-begin and -cron-end, the reservation recurs. Its jobs are stopped at the end of each period and start again in the next."
 
 func (a *app) reservationCreate() *cobra.Command {
 	var o cli.Output
 	var description, pool, start, end string
 	var jobs, namespaces, constraints []string
 	var count uint32
+	schedule := &berthv1.ReservationSchedule{}
 	cmd := a.Leaf("create NAME [NODE...]", "Create a reservation", reservationHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q := &berthv1.CreateReservationRequest{Count: count, NodePool: pool, Reservation: &berthv1.Reservation{
@@ -134,6 +174,11 @@ func (a *app) reservationCreate() *cobra.Command {
 		}
 		for _, text := range constraints {
 			q.Constraints = append(q.Constraints, parseConstraint(text))
+		}
+		if proto.Size(schedule) > 0 {
+			if q.Reservation.Schedule = schedule; schedule.GetBegin() == "" || schedule.GetEnd() == "" {
+				return cli.UsageError(cmd, "a recurring reservation needs both -cron-begin and -cron-end")
+			}
 		}
 		var err error
 		if q.Reservation.StartTime, err = parseTime("-start", start, time.Now()); err != nil {
@@ -160,6 +205,10 @@ func (a *app) reservationCreate() *cobra.Command {
 	cmd.Flags().StringVar(&pool, "pool", "", "node `pool` to choose from, or \"all\" (default \"default\")")
 	cmd.Flags().StringVar(&start, "start", "", "start `time` (default: now)")
 	cmd.Flags().StringVar(&end, "end", "", "end `time` (default: never)")
+	cmd.Flags().StringVar(&schedule.Begin, "cron-begin", "", "cron `expression` for the beginning of each period")
+	cmd.Flags().StringVar(&schedule.End, "cron-end", "", "cron `expression` for the end of each period")
+	cmd.Flags().StringVar(&schedule.TimeZone, "time-zone", "", "time `zone` of the cron expressions, such as Europe/Berlin (default UTC)")
+	cmd.Flags().BoolVar(&schedule.KeepRunning, "keep-running", false, "let allocations run past the end of a period")
 	o.Register(cmd)
 	return cmd
 }

@@ -7,9 +7,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ReservationHolds reports whether a reservation is active at a time.
+// ReservationHolds reports whether a reservation is active at a time. A recurring reservation whose
+// stored periods have run out counts as active, so that no work is stopped and no other job takes its
+// nodes before the leader has added periods.
 func ReservationHolds(r *berthv1.Reservation, now time.Time) bool {
-	return !(r.GetStartTime() != nil && now.Before(r.GetStartTime().AsTime())) && !ReservationOver(r, now)
+	if ReservationOver(r, now) {
+		return false
+	}
+	if p := r.PeriodAt(now); p != nil {
+		return p.Contains(now)
+	}
+	return !r.GetUpcoming().GetFinal()
 }
 
 // ReservationOver reports whether a reservation has expired.
@@ -17,14 +25,17 @@ func ReservationOver(r *berthv1.Reservation, now time.Time) bool {
 	return r.GetEndTime() != nil && !now.Before(r.GetEndTime().AsTime())
 }
 
-// ReservationChange returns the next time at which a reservation starts or expires, or zero if
-// there is none.
+// ReservationChange returns the next time at which a reservation may become active or inactive, or
+// zero if there is none.
 func ReservationChange(r *berthv1.Reservation, now time.Time) time.Time {
-	if start := r.GetStartTime(); start != nil && now.Before(start.AsTime()) {
-		return start.AsTime()
-	}
-	if end := r.GetEndTime(); end != nil && now.Before(end.AsTime()) {
-		return end.AsTime()
+	switch p := r.PeriodAt(now); {
+	case p == nil && ReservationHolds(r, now):
+		return now.Add(time.Second) // the next periods are due
+	case p == nil:
+	case !p.Contains(now):
+		return p.GetStartTime().AsTime()
+	case p.GetEndTime() != nil:
+		return p.GetEndTime().AsTime()
 	}
 	return time.Time{}
 }
@@ -34,12 +45,10 @@ func ReservationAllows(r *berthv1.Reservation, namespace, job string) bool {
 	return slices.Contains(r.GetNamespaces(), namespace) || slices.Contains(r.GetJobs(), namespace+"/"+job)
 }
 
-// ReservationsOverlap returns a node that two reservations claim at the same time, if any.
+// ReservationsOverlap returns a node that two reservations claim at the same time, if any. Of a
+// recurring reservation, it considers only the stored periods.
 func ReservationsOverlap(a, b *berthv1.Reservation) (nodeID string, overlap bool) {
-	before := func(x, y *berthv1.Reservation) bool { // x ends before y begins
-		return x.GetEndTime() != nil && y.GetStartTime() != nil && !x.GetEndTime().AsTime().After(y.GetStartTime().AsTime())
-	}
-	if before(a, b) || before(b, a) {
+	if _, overlap := berthv1.FirstOverlap(a.Periods(), b.Periods()); !overlap {
 		return "", false
 	}
 	for _, id := range a.GetNodeIds() {

@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/recurring"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -56,19 +57,25 @@ func (s reservationService) CreateReservation(ctx context.Context, q *berthv1.Cr
 	view := s.a.store.View()
 	r := proto.CloneOf(q.GetReservation())
 	r.CreateRevision, r.ModifyRevision = 0, 0
-	var err error
+	calendar, err := recurring.Prepare(r, time.Now())
+	if err != nil {
+		return nil, err
+	}
 	switch {
 	case q.GetCount() == 0 && len(r.GetNodeIds()) == 0:
 		return nil, problem.New(problem.Invalid, "reservation.node_ids", "the reservation has no nodes").WithRemedy("specify nodes or a count")
 	case q.GetCount() > 0 && len(r.GetNodeIds()) > 0:
 		return nil, problem.New(problem.Invalid, "count", "both nodes and a count were specified").WithRemedy("omit one of them")
 	case q.GetCount() > 0:
-		r.NodeIds, err = s.choose(view, q)
+		r.NodeIds, err = s.choose(view, q, calendar)
 	default:
 		r.NodeIds, err = nodeIDs(view, r.GetNodeIds())
 	}
 	if err != nil || q.GetDryRun() {
 		return r, err
+	}
+	if err := calendar.CheckOverlaps(view, r); err != nil {
+		return nil, err
 	}
 	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ReservationSet{ReservationSet: r} })
 	if err != nil {
@@ -113,12 +120,11 @@ func nodeIDs(view *state.View, namesOrIDs []string) ([]string, error) {
 }
 
 // choose returns the emptiest nodes that satisfy the request and are unreserved during its period.
-func (s reservationService) choose(view *state.View, q *berthv1.CreateReservationRequest) ([]string, error) {
+func (s reservationService) choose(view *state.View, q *berthv1.CreateReservationRequest, calendar *recurring.Calendar) ([]string, error) {
 	taken := map[string]bool{}
 	for other := range view.Reservations() {
-		for _, id := range other.GetNodeIds() {
-			one := &berthv1.Reservation{NodeIds: []string{id}, StartTime: q.GetReservation().GetStartTime(), EndTime: q.GetReservation().GetEndTime()}
-			if _, overlap := scheduler.ReservationsOverlap(one, other); overlap && !scheduler.ReservationOver(other, time.Now()) {
+		if _, overlap := calendar.Overlap(other); overlap {
+			for _, id := range other.GetNodeIds() {
 				taken[id] = true
 			}
 		}

@@ -216,6 +216,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return nil
 	case *berthv1.LogEntry_ReservationSet:
 		return a.createReservation(f.ReservationSet)
+	case *berthv1.LogEntry_ReservationAdvanced:
+		return a.advanceReservation(f.ReservationAdvanced)
 	case *berthv1.LogEntry_ReservationDeleted:
 		return a.deleteReservation(f.ReservationDeleted)
 	case *berthv1.LogEntry_Collected:

@@ -1,12 +1,14 @@
 package fsm
 
 import (
+	"cmp"
+
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 )
 
-// createReservation stores a new reservation. Reservations are immutable.
+// createReservation stores a new reservation. Only its upcoming periods change afterwards.
 func (a *applier) createReservation(r *berthv1.Reservation) error {
 	switch {
 	case r.GetName() == "" || len(r.GetNodeIds()) == 0:
@@ -35,6 +37,15 @@ func (a *applier) createReservation(r *berthv1.Reservation) error {
 	return nil
 }
 
+func (a *applier) advanceReservation(cmd *berthv1.ReservationAdvanced) error {
+	r := a.Reservation(cmd.GetName())
+	if r.GetSchedule() == nil || r.GetCreateRevision() != cmd.GetCreateRevision() {
+		return problem.New(problem.Conflict, "reservation", "reservation %q was deleted or replaced", cmd.GetName())
+	}
+	a.PutReservation(cloneWith(r, func(n *berthv1.Reservation) { n.Upcoming, n.ModifyRevision = cmd.GetUpcoming(), a.Revision() }))
+	return nil
+}
+
 func (a *applier) deleteReservation(cmd *berthv1.ReservationDeleted) error {
 	if a.Reservation(cmd.GetName()) == nil {
 		return problem.New(problem.NotFound, "reservation", "reservation %q not found", cmd.GetName())
@@ -51,7 +62,7 @@ func (a *applier) checkReservation(job *berthv1.Job, nodeID, node string) error 
 		for r := range a.Reservations() {
 			if scheduler.ReservationHolds(r, a.Time()) {
 				for _, id := range r.GetNodeIds() {
-					a.reserved[id] = r
+					a.reserved[id] = cmp.Or(a.reserved[id], r) // the first by name, as in the scheduler
 				}
 			}
 		}

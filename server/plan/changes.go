@@ -136,7 +136,7 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 	case state.TableNamespaces:
 		l.quotas.changed[c.Key()] = true
 	case state.TableReservations:
-		l.reserve(now)
+		l.applyReservationChange(c, now)
 	case state.TableConfig:
 		l.configure(l.view.SchedulerConfig())
 		l.quotas.changed[fsm.DefaultNamespace] = true // fair share may have been switched

@@ -36,3 +36,30 @@ func (l *Loop) reserve(now time.Time) {
 		}
 	}
 }
+
+// applyReservationChange applies a change to a reservation. Jobs may still name a new recurring
+// reservation from an earlier one with its name, and are evaluated against its periods.
+func (l *Loop) applyReservationChange(c *state.Change, now time.Time) {
+	l.reserve(now)
+	before, _ := c.Before().(*berthv1.Reservation)
+	after, _ := c.Item().(*berthv1.Reservation)
+	if before != nil || after.GetSchedule() == nil {
+		return
+	}
+	for spec := range l.view.Jobs("", "") {
+		if j := l.jobs[jobKey{spec.GetNamespace(), spec.GetName()}]; j != nil && spec.GetReservation() == after.GetName() {
+			l.schedule(j, now, berthv1.Evaluation_node_changed)
+		}
+	}
+}
+
+// recurringReservation returns a job's reservation if it has a schedule, or nil.
+func recurringReservation(view *state.View, spec *berthv1.Job) *berthv1.Reservation {
+	if spec.GetReservation() == "" {
+		return nil
+	}
+	if r := view.Reservation(spec.GetReservation()); r.GetSchedule() != nil {
+		return r
+	}
+	return nil
+}

@@ -45,6 +45,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		GangAttempts: view.FeatureLevel() >= 3,
 		OtherJob:     func(name string) *berthv1.Job { return view.Job(key.namespace, name) },
 		Reinstates:   view.FeatureLevel() >= 3,
+		Reservation:  recurringReservation(view, spec),
 	}
 }
 

@@ -24,6 +24,7 @@ func (h reservations) object(ctx context.Context, r *berthv1.Reservation) *Objec
 	}
 	spec := &berthv1.ReservationManifest{
 		Description: r.GetDescription(), Namespaces: r.GetNamespaces(), Jobs: r.GetJobs(), Start: format(r.GetStartTime()), End: format(r.GetEndTime()),
+		Schedule: r.GetSchedule(),
 	}
 	for _, id := range r.GetNodeIds() {
 		node, _ := h.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: id}) // it may have been removed
@@ -53,6 +54,7 @@ func (h reservations) create(ctx context.Context, c *Change, dryRun bool) (*bert
 	}
 	return h.Reservations.CreateReservation(ctx, &berthv1.CreateReservationRequest{DryRun: dryRun, Reservation: &berthv1.Reservation{
 		Name: c.Name, Description: m.GetDescription(), Namespaces: m.GetNamespaces(), Jobs: m.GetJobs(), NodeIds: m.GetNodes(), StartTime: start, EndTime: end,
+		Schedule: m.GetSchedule(),
 	}})
 }
 

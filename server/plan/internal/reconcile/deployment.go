@@ -169,7 +169,7 @@ func (r *reconciler) countHealth(g *group) {
 		return
 	}
 	r.autoPromote(g, ready)
-	r.updateProgressDeadline(g, progress, ro.complete || r.held(g) || ready && !state.GetPromoted() && !ro.analyzing)
+	r.updateProgressDeadline(g, progress, ro.complete || r.held(g) || r.betweenPeriods() || ready && !state.GetPromoted() && !ro.analyzing)
 }
 
 // isHealthy reports whether an instance is running and healthy.
@@ -221,7 +221,7 @@ func (r *reconciler) autoPromote(g *group, ready bool) {
 }
 
 // updateProgressDeadline updates the progress deadline. A rollout that is only waiting for an
-// operator has no deadline.
+// operator, or for the next period of its reservation, has no deadline.
 func (r *reconciler) updateProgressDeadline(g *group, progress, idle bool) {
 	state := g.rollout.state
 	timeout := durationOr(g.rollout.strategy.GetProgressDeadline(), defaultProgressDeadline)

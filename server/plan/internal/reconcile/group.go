@@ -52,7 +52,7 @@ func (r *reconciler) classify(a *berthv1.Alloc) {
 		g = &group{outcome: &berthv1.GroupOutcome{Group: a.GetGroup()}}
 		r.groups[a.GetGroup()] = g
 	}
-	a = r.enforceDeadline(g, a)
+	a = r.enforcePeriod(g, r.enforceDeadline(g, a))
 	g.canary = g.canary || a.GetCanary()
 	if g.keepsDisks() {
 		g.heads[a.GetIndex()] = lineage.Later(g.heads[a.GetIndex()], a)

@@ -55,6 +55,8 @@ type Input struct {
 	GangAttempts bool
 	// OtherJob returns a job in the same namespace, or nil. It is called for depends_on.
 	OtherJob func(name string) *berthv1.Job
+	// Reservation is the job's reservation if it has a schedule, or nil.
+	Reservation *berthv1.Reservation
 	// Reinstates is set if all servers apply AllocChange.Reinstate.
 	Reinstates bool
 

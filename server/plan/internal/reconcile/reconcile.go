@@ -42,6 +42,7 @@ func Reconcile(in Input) Result {
 		result.Status = status
 		return result
 	}
+	r.wakeAtPeriodEnd()
 	r.deploy()
 	deferred := r.requeueGangs()
 	for _, spec := range r.groupOrder() {
