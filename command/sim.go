@@ -93,7 +93,8 @@ const replayHelp = "Replays a trace in the format given by -trace. Files may be 
 	"openb (Alibaba's 2023 GPU trace): places the pods in -pods on the nodes in -nodes, one at a time. Pods never exit, and those that do not fit are dropped. The order comes from -arrivals, or pods are sampled at random until their GPU demand reaches -tune times the cluster's capacity. The berth policy knows only the pods that have arrived so far. The other policies reproduce the FGD paper (USENIX ATC '23). The result shows the allocated and the fragmented share of GPUs as requests grow from 0 to 130 %.\n" +
 	"huawei (mdl1104's VM placement dataset): places the VMs in -pods on the hosts in -nodes, which have two NUMA cells each, with racks from -racks. VMs never exit. An affinity group shares a rack or host, an anti-affinity group uses distinct hosts, and fault domains use distinct racks. Fragmentation is the share of free CPUs on hosts where the next VM is not expected to fit.\n" +
 	"azure (Azure's 2017 VM trace): places the VMs in -pods on -hosts identical hosts, each VM in one NUMA cell, and releases them after the lifetimes in -durations. -flavors and -intervals map the codes in those two files to VM sizes and lifetimes.\n" +
-	"events (the output of /v1/events, one JSON object per line): places and releases the allocations in -pods at their recorded times. -nodes optionally names a snapshot with the initial state. Quotas and reservations are ignored."
+	"events (the output of /v1/events, one JSON object per line): places and releases the allocations in -pods at their recorded times. -nodes optionally names a snapshot with the initial state. Quotas and reservations are ignored.\n" +
+	"With -rebalance, a VM trace is replayed with and without a rebalancing policy, and the result compares the gain with the moves. A round follows each arrival time of azure, and each VM of huawei that does not fit."
 
 func (a *app) simReplay() *cobra.Command {
 	o := sim.Replay{ReadSnapshot: readSnapshotView}
@@ -118,6 +119,12 @@ func (a *app) simReplay() *cobra.Command {
 	f.IntVar(&o.HostCells, "host-cells", 2, "azure: `number` of NUMA cells per host")
 	f.IntVar(&o.HostCPUs, "host-cpus", 64, "azure: `number` of vCPUs per host")
 	f.IntVar(&o.HostMemoryGiB, "host-memory", 256, "azure: memory per host in `GiB`")
+	defaults := sim.DefaultRebalance()
+	f.StringSliceVar(&o.Rebalance.Goals, "rebalance", nil, "VM traces: comma-separated `goals` of a rebalancing policy: waiting, consolidate")
+	f.Uint32Var(&o.Rebalance.MaxMoves, "max-moves", defaults.MaxMoves, "with -rebalance: `number` of moves per period")
+	f.Uint32Var(&o.Rebalance.MaxNodes, "max-nodes", defaults.MaxNodes, "with -rebalance: `number` of source nodes per round")
+	f.DurationVar(&o.Rebalance.Period, "period", defaults.Period, "with -rebalance: `duration` to which -max-moves applies")
+	f.DurationVar(&o.Rebalance.Cooldown, "cooldown", defaults.Cooldown, "with -rebalance: `duration` for which a VM stays after its placement or move")
 	return cmd
 }
 

@@ -15,5 +15,5 @@
 //	gpu        the GPU capacity that a placement strands
 //	victim     the cheapest set of allocations to preempt
 //	explain    why an instance does not fit
-//	rebalance  moves that free whole nodes
+//	rebalance  moves that free nodes, relieve them or let waiting jobs fit
 package scheduler

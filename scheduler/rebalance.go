@@ -12,6 +12,10 @@ type Mover struct {
 	Group *Group
 	// Stays is the reason why the allocation cannot move, or empty if it can.
 	Stays string
+	// Live is set if the allocation migrates live.
+	Live bool
+	// Used is the allocation's measured load.
+	Used Load
 }
 
 // Rebalance plans moves that free the GPUs of nodes, and then whole nodes, and applies them to the
@@ -19,39 +23,41 @@ type Mover struct {
 // allocation still holds its old grant. moversOn returns the allocations that hold grants on a
 // node. Only nodes in pool are freed, unless pool is empty or AllPools.
 func Rebalance(f *Fleet, moversOn func(nodeID string) []Mover, pool string, maxMoves int) *berthv1.RebalancePlan {
-	var nodes []*rebalance.Node
+	nodes, place := f.movable(moversOn, pool)
+	return rebalance.Plan(nodes, place, maxMoves)
+}
+
+// movable returns the planner's view of the fleet, and the function that moves its allocations.
+func (f *Fleet) movable(moversOn func(nodeID string) []Mover, pool string) (nodes []*rebalance.Node, place rebalance.Placer) {
 	groups := map[*berthv1.Alloc]*Group{}
 	for _, n := range f.nodes {
 		if n.node == nil {
 			continue
 		}
-		node := &rebalance.Node{Node: n.node, Selected: pool == "" || pool == AllPools || poolOf(n.node) == pool}
-		for _, m := range moversOn(n.node.GetId()) {
-			a := rebalance.Alloc{Alloc: m.Alloc, Priority: maxPriority + 1, CPUMilli: UseOf(m.Alloc.GetAssignment()).CPUMilli, Pinned: m.Stays}
+		movers := moversOn(n.node.GetId())
+		node := &rebalance.Node{Node: n.node, Selected: pool == "" || pool == AllPools || poolOf(n.node) == pool, Allocs: make([]rebalance.Alloc, 0, len(movers))}
+		for _, m := range movers {
+			a := rebalance.Alloc{Alloc: m.Alloc, Priority: maxPriority + 1, CPUMilli: UseOf(m.Alloc.GetAssignment()).CPUMilli, Pinned: m.Stays, Live: m.Live, Used: m.Used}
 			if m.Group != nil {
-				a.Priority, groups[m.Alloc] = m.Group.Priority, m.Group
+				a.Priority, a.Spreads, groups[m.Alloc] = m.Group.Priority, m.Group.avoidSelf, m.Group
 			}
 			node.Allocs = append(node.Allocs, a)
 		}
 		nodes = append(nodes, node)
 	}
-	return rebalance.Plan(nodes, func(a *berthv1.Alloc, excluded []string) (*berthv1.Alloc, func()) {
+	return nodes, func(a *berthv1.Alloc, excluded []string) (*berthv1.Alloc, func()) {
 		return f.move(groups[a], a, excluded)
-	}, maxMoves)
+	}
 }
 
 // move implements rebalance.Placer for an allocation of g.
 func (f *Fleet) move(g *Group, a *berthv1.Alloc, excluded []string) (*berthv1.Alloc, func()) {
-	// Until the new instance is placed, the old one keeps its grant but does not count as an instance.
-	stopping := &berthv1.Alloc{NodeId: a.GetNodeId(), Desired: berthv1.Alloc_stop, Assignment: a.GetAssignment()}
-	f.ChangeAlloc(a, nil)
-	f.ChangeAlloc(nil, stopping)
-	placed, _ := Place(f, []*Ask{{Group: g, Count: 1, Excluded: excluded, Silent: true}})
-	f.ChangeAlloc(stopping, nil)
+	// As in a real move, the old instance keeps its grant and its quota until the new one is placed.
+	placed, _ := Place(f, []*Ask{{Group: g, Count: 1, Excluded: excluded, Leaving: []string{a.GetNodeId()}, Silent: true}})
 	if len(placed) == 0 {
-		f.ChangeAlloc(nil, a)
 		return nil, nil
 	}
+	f.ChangeAlloc(a, nil)
 	moved := a.ShallowCopy()
 	moved.NodeId, moved.NodeName, moved.Assignment = placed[0].NodeID, placed[0].NodeName, placed[0].Assignment
 	return moved, func() {

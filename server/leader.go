@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/server/internal/dnszone"
 	"github.com/berthd/berth/server/internal/nodepool"
 	"github.com/berthd/berth/server/internal/northbound"
+	"github.com/berthd/berth/server/internal/recurring"
 	"github.com/berthd/berth/server/internal/share"
 	"github.com/berthd/berth/server/internal/tracing"
 	"github.com/berthd/berth/server/plan"
@@ -73,6 +74,8 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedules.Run,
 		"image-policies":      untilCancelled(s.api.RunImagePolicies),
+		"rebalancing":         untilCancelled(func(ctx context.Context) { s.api.RunRebalancing(ctx, loop) }),
+		"reservations":        untilCancelled(recurring.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"node-pools":          untilCancelled(l.runNodePools),

@@ -58,6 +58,9 @@ type Info struct {
 	// SharedWith names a list of namespaces in the spec of a kind with the scope Cluster. Callers that
 	// can read one of them see the resource. An empty list means all namespaces.
 	SharedWith string
+	// SpansNamespaces is set if a resource with the scope Cluster names jobs of any namespace. Access
+	// to it then also requires the capability read in all namespaces.
+	SpansNamespaces bool
 	// Feature is what a kind with a FixedName enables, in the plural, and EnabledBy is the command
 	// that creates the resource.
 	Feature, EnabledBy string

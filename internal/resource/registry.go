@@ -34,6 +34,7 @@ func init() {
 		Network,
 		NodePool,
 		OVN,
+		RebalancePolicy,
 		Remediation,
 		Router,
 		SecurityGroup,

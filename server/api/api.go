@@ -37,6 +37,7 @@ import (
 	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/rebalancer"
 	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/internal/repair"
 	"github.com/berthd/berth/server/internal/telemetry"
@@ -134,6 +135,7 @@ type API struct {
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
 	incidents  *repair.Records
+	rebalancer *rebalancer.Controller
 	repairs    *repair.Controller
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
@@ -193,6 +195,7 @@ func New(c Config) (*API, error) {
 	}
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	a.initAutoscaler(c.Telemetry)
+	a.initBalance()
 	a.initRepairs()
 	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Propose: a.propose}
 	a.initImagePolicies()

@@ -57,6 +57,9 @@ func onResource(write bool) rule {
 		}
 		_, list := req.(*berthv1.ListResourcesRequest)
 		if c.permissions.Holds(needs, ref.GetNamespace()) || list && ref.GetNamespace() == anyNamespace && c.permissions.Missing(needs) == 0 {
+			if kind.About().SpansNamespaces {
+				return c.require(acl.Read, anyNamespace, "")
+			}
 			return nil
 		}
 		return c.errDenied("", needs, where)
@@ -89,6 +92,9 @@ func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 		needs = acl.Named(kind.About().Read)
 		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, anyNamespace) {
 			return false // the spec names other tenants; see asShared
+		}
+		if kind.About().SpansNamespaces && !p.Allows(acl.Read, anyNamespace) {
+			return false
 		}
 	}
 	return p.Holds(needs, ref.GetNamespace())

@@ -43,7 +43,7 @@ type Config struct {
 	// Listening returns the time since which this server has been able to receive heartbeats
 	// without interruption. It may be nil.
 	Listening func() time.Time
-	// Telemetry provides the traffic of canaries. It may be nil.
+	// Telemetry provides the traffic of canaries and the load of nodes. It may be nil.
 	Telemetry *telemetry.Store
 	// AdmitRevert returns the version of an automatic revert as it may be stored, or refuses it. It
 	// must not block, and returns nil, nil while the result is pending. It may be nil.

@@ -89,7 +89,7 @@ func (m *movers) groupOf(a *berthv1.Alloc) *movableGroup {
 		return info
 	}
 	var err error
-	if info.group, err = scheduler.Compile(job, g); err != nil && info.pinnedReason == "" {
+	if info.group, err = compileGroup(m.view, job, g, false); err != nil && info.pinnedReason == "" {
 		info.pinnedReason = "a job on the node has an invalid spec"
 	}
 	return info

@@ -21,17 +21,23 @@ import (
 const rebalanceHelp = "Finds moves of service allocations that would free whole nodes. The plan first frees all GPUs of lightly used GPU nodes, and then empties entire nodes. " +
 	"Each move depends on the ones before it. System and batch jobs, gangs, whole-node allocations and allocations protected by a disruption budget are not moved.\n" +
 	"-plan only prints the moves. -apply performs them in order: VMs are live-migrated where possible, " +
-	"and other allocations are stopped once their replacement is placed. The command stops at the first failure and does not undo completed moves."
+	"and other allocations are stopped once their replacement is placed. The command stops at the first failure and does not undo completed moves.\n" +
+	"-status shows the rebalance_policy resources, which rebalance continuously, with their moves and the reason for each."
 
 func (a *app) operatorRebalance() *cobra.Command {
 	var o cli.Output
-	var plan, apply bool
+	var plan, apply, status bool
 	var pool string
 	var maxMoves uint32
 	cmd := a.Leaf("rebalance", "Plan or apply moves that free whole nodes", rebalanceHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if plan == apply {
-			return cli.UsageError(cmd, "specify either -plan or -apply")
+		switch {
+		case status && (plan || apply || pool != "" || maxMoves > 0):
+			return cli.UsageError(cmd, "-status cannot be combined with -plan, -apply, -pool or -max-moves")
+		case status:
+			return a.rebalanceStatus(cmd.Context(), &o)
+		case plan == apply:
+			return cli.UsageError(cmd, "specify either -plan or -apply, or -status")
 		}
 		c, err := a.API()
 		if err != nil {
@@ -48,6 +54,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&plan, "plan", false, "print the moves")
 	cmd.Flags().BoolVar(&apply, "apply", false, "perform the moves")
+	cmd.Flags().BoolVar(&status, "status", false, "show the rebalancing policies and their moves")
 	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default: all pools)")
 	cmd.Flags().Uint32Var(&maxMoves, "max-moves", 0, "maximum `number` of moves (default 1000)")
 	o.Register(cmd)
@@ -107,7 +114,7 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 			a.Printf(", %s all GPUs free", nodesHave(p.GetFreeGpuNodesBefore()))
 		}
 		a.Printf(".\n")
-		a.printKept(p)
+		a.printKept(p.GetKept())
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8}, ui.Column{Title: "FROM"}, ui.Column{Title: "TO"})
@@ -128,13 +135,13 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 	if len(p.GetGpuNodesFreed()) > 0 {
 		a.Printf("GPUs freed: %s\n", strings.Join(p.GetGpuNodesFreed(), " "))
 	}
-	a.printKept(p)
+	a.printKept(p.GetKept())
 	return nil
 }
 
-func (a *app) printKept(p *berthv1.RebalancePlan) {
-	for _, reason := range cli.SortedKeys(p.GetKept()) {
-		a.Printf("kept %s: %s\n", ui.Count(p.GetKept()[reason], "node"), reason)
+func (a *app) printKept(kept map[string]uint32) {
+	for _, reason := range cli.SortedKeys(kept) {
+		a.Printf("kept %s: %s\n", ui.Count(kept[reason], "node"), reason)
 	}
 }
 

@@ -31,6 +31,8 @@ type Replay struct {
 	Durations, Flavors, Intervals             string
 	Hosts, HostCells, HostCPUs, HostMemoryGiB int
 
+	Rebalance Rebalance
+
 	// ReadSnapshot decodes a snapshot. name appears in errors.
 	ReadSnapshot func(r io.Reader, name string) (*state.View, error)
 }
@@ -47,6 +49,9 @@ func (o *Replay) Run(out Output) error {
 	run := replayers[o.Trace]
 	if run == nil {
 		return problem.New(problem.Invalid, "trace", "unknown trace format %q", o.Trace).WithRemedy("use one of %s", Traces())
+	}
+	if err := o.checkRebalance(); err != nil {
+		return err
 	}
 	return run(o, out)
 }
@@ -105,6 +110,10 @@ func (o *Replay) huawei(out Output) error {
 	if err != nil {
 		return err
 	}
+	if len(o.Rebalance.Goals) > 0 {
+		gain, err := vm.PlaceRebalanced(hosts, vms, vm.Rules{SameHost: o.Affinity == "host"}, o.Rebalance.policy())
+		return printGain(out, gain, err)
+	}
 	r, err := vm.Place(hosts, vms, o.Policy, vm.Rules{SameHost: o.Affinity == "host"})
 	if err != nil {
 		return err
@@ -141,6 +150,10 @@ func (o *Replay) azure(out Output) error {
 	hosts, err := vm.UniformHosts(o.Hosts, o.HostCells, vm.Room{CPU: int64(o.HostCPUs), Memory: int64(o.HostMemoryGiB) * 1024})
 	if err != nil {
 		return err
+	}
+	if len(o.Rebalance.Goals) > 0 {
+		gain, err := vm.ChurnRebalanced(hosts, vms, o.Rebalance.policy())
+		return printGain(out, gain, err)
 	}
 	r, err := vm.Churn(hosts, vms, o.Policy)
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package rebalance plans how to move allocations in order to free whole nodes. It decides which
-// nodes to empty and in what order. The caller places each moved allocation.
+// Package rebalance plans how to move allocations in order to free whole nodes, relieve overloaded
+// nodes or free capacity for waiting jobs. It decides what to move and in what order. The caller
+// places each moved allocation.
 package rebalance
 
 import (
@@ -13,8 +14,17 @@ import (
 type Node struct {
 	Node   *berthv1.Node
 	Allocs []Alloc
-	// Selected marks a node that may be emptied. Any node may receive allocations.
-	Selected bool
+	// Selected marks a node that allocations may leave, and Closed one that receives none.
+	Selected, Closed bool
+	// Load is the node's measured load, or nil if it is unknown.
+	Load *NodeLoad
+
+	// gives is set once the node is the source of a move. awaited is set if a waiting job will use it.
+	gives, awaited bool
+	// arrivals counts the allocations that move to the node, and added is their load.
+	arrivals int
+	added    Load
+	hash     uint32 // of the ID, as in the journal
 }
 
 // Alloc is an allocation that holds its grant.
@@ -24,6 +34,12 @@ type Alloc struct {
 	CPUMilli uint64
 	// Pinned is the reason why the allocation cannot move, or empty if it can.
 	Pinned string
+	// Live is set if the allocation migrates live.
+	Live bool
+	// Spreads is set if the instances of its group prefer distinct nodes.
+	Spreads bool
+	// Used is its measured load.
+	Used Load
 }
 
 // Placer moves an allocation to a node that is not excluded. It returns the allocation as it
@@ -35,28 +51,44 @@ type Placer func(a *berthv1.Alloc, excluded []string) (moved *berthv1.Alloc, und
 // count, then the least CPU. No allocation moves to a node that is already free, and a node that
 // cannot be freed keeps all its allocations. Plan modifies nodes.
 func Plan(nodes []*Node, place Placer, maxMoves int) *berthv1.RebalancePlan {
-	p := planner{nodes: map[string]*Node{}, place: place, movesLeft: maxMoves, plan: &berthv1.RebalancePlan{Kept: map[string]uint32{}}}
+	p := newPlanner(nodes, place, maxMoves)
+	p.consolidate()
+	return p.finish()
+}
+
+type planner struct {
+	nodes     []*Node
+	byID      map[string]*Node
+	place     Placer
+	movesLeft int
+	plan      *berthv1.RebalancePlan
+	// round holds the limits of a policy. It is nil for Plan.
+	round *round
+}
+
+func newPlanner(nodes []*Node, place Placer, maxMoves int) *planner {
+	p := &planner{nodes: nodes, byID: make(map[string]*Node, len(nodes)), place: place, movesLeft: maxMoves, plan: &berthv1.RebalancePlan{Kept: map[string]uint32{}}}
 	for _, n := range nodes {
-		p.nodes[n.Node.GetId()] = n
+		p.byID[n.Node.GetId()] = n
 		slices.SortFunc(n.Allocs, func(a, b Alloc) int {
 			return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.GetId(), b.GetId()))
 		})
 	}
 	p.plan.EmptyBefore, p.plan.FreeGpuNodesBefore = p.countFree()
-	for _, gpusOnly := range []bool{true, false} {
-		for _, n := range candidates(nodes, gpusOnly) {
-			p.free(n, gpusOnly)
-		}
-	}
+	return p
+}
+
+func (p *planner) finish() *berthv1.RebalancePlan {
 	p.plan.EmptyAfter, p.plan.FreeGpuNodesAfter = p.countFree()
 	return p.plan
 }
 
-type planner struct {
-	nodes     map[string]*Node // by ID
-	place     Placer
-	movesLeft int
-	plan      *berthv1.RebalancePlan
+func (p *planner) consolidate() {
+	for _, gpusOnly := range []bool{true, false} {
+		for _, n := range candidates(p.nodes, gpusOnly) {
+			p.free(n, gpusOnly)
+		}
+	}
 }
 
 const gpuKind = "gpu"
@@ -69,8 +101,8 @@ func holdsGPU(a Alloc) bool {
 
 // gpusFree reports whether the node has GPUs and none is in use.
 func (n *Node) gpusFree() bool {
-	return !slices.ContainsFunc(n.Allocs, holdsGPU) &&
-		slices.ContainsFunc(n.Node.GetHardware().GetDevices(), func(d *berthv1.Device) bool { return d.GetKind() == gpuKind })
+	return slices.ContainsFunc(n.Node.GetHardware().GetDevices(), func(d *berthv1.Device) bool { return d.GetKind() == gpuKind }) &&
+		!slices.ContainsFunc(n.Allocs, holdsGPU)
 }
 
 // toMove returns the allocations that must leave the node.
@@ -100,8 +132,10 @@ func candidates(nodes []*Node, gpusOnly bool) (sorted []*Node) {
 	efforts := map[*Node]effort{}
 	for _, n := range nodes {
 		var e effort
-		for _, a := range n.toMove(gpusOnly) {
-			e = effort{max(e.priority, a.Priority), e.moves + 1, e.milli + a.CPUMilli}
+		for _, a := range n.Allocs {
+			if !gpusOnly || holdsGPU(a) {
+				e = effort{max(e.priority, a.Priority), e.moves + 1, e.milli + a.CPUMilli}
+			}
 		}
 		if n.Selected && e.moves > 0 {
 			sorted, efforts[n] = append(sorted, n), e
@@ -118,66 +152,29 @@ func candidates(nodes []*Node, gpusOnly bool) (sorted []*Node) {
 // free moves all allocations that must leave the node. If any of them cannot move, it moves none.
 func (p *planner) free(n *Node, gpusOnly bool) {
 	allocs := n.toMove(gpusOnly)
-	if len(allocs) == 0 || len(allocs) > p.movesLeft {
+	if len(allocs) == 0 || len(allocs) > p.movesLeft || !p.round.mayLeave(n) || n.awaited {
 		return
 	}
 	if i := slices.IndexFunc(allocs, func(a Alloc) bool { return a.Pinned != "" }); i >= 0 {
 		p.plan.Kept[allocs[i].Pinned]++
 		return
 	}
-	moved := p.moveAll(allocs, p.excluded(n))
-	if moved == nil {
-		p.plan.Kept["no room elsewhere"]++
+	t := p.try(allocs, func(to *Node, a Alloc) bool {
+		return to == n || len(to.Allocs) == 0 || to.gpusFree() || p.round.hasSibling(to, a)
+	})
+	if t.failed != nil {
+		p.plan.Kept[keptNoCapacity]++
 		return
 	}
-	for i, a := range allocs {
-		p.record(n, a, moved[i])
+	reason := "empties " + n.Node.GetName()
+	if len(allocs) < len(n.Allocs) {
+		reason = "frees the GPUs of " + n.Node.GetName()
 	}
-	p.movesLeft -= len(allocs)
+	t.commit(berthv1.GoalConsolidate, reason)
 	if name := n.Node.GetName(); slices.ContainsFunc(allocs, holdsGPU) && !slices.Contains(p.plan.GpuNodesFreed, name) {
 		p.plan.GpuNodesFreed = append(p.plan.GpuNodesFreed, name)
 	}
 	if len(n.Allocs) == 0 {
 		p.plan.Emptied = append(p.plan.Emptied, n.Node.GetName())
 	}
-}
-
-// excluded returns the nodes that must not receive allocations from source: source itself, empty
-// nodes, and nodes whose GPUs are all free.
-func (p *planner) excluded(source *Node) (ids []string) {
-	for id, n := range p.nodes {
-		if n == source || len(n.Allocs) == 0 || n.gpusFree() {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// moveAll returns the moved allocations. If one does not fit, it reverts the others and returns nil.
-func (p *planner) moveAll(allocs []Alloc, excluded []string) (moved []*berthv1.Alloc) {
-	var undos []func()
-	for _, a := range allocs {
-		to, undo := p.place(a.Alloc, excluded)
-		if to == nil {
-			for _, undo := range slices.Backward(undos) {
-				undo()
-			}
-			return nil
-		}
-		moved, undos = append(moved, to), append(undos, undo)
-	}
-	return moved
-}
-
-func (p *planner) record(source *Node, a Alloc, moved *berthv1.Alloc) {
-	p.plan.Moves = append(p.plan.Moves, &berthv1.Move{
-		AllocId: a.GetId(), Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex(),
-		FromNodeId: a.GetNodeId(), FromNode: source.Node.GetName(),
-		ToNodeId: moved.GetNodeId(), ToNode: moved.GetNodeName(), Assignment: moved.GetAssignment(),
-	})
-	source.Allocs = slices.DeleteFunc(source.Allocs, func(o Alloc) bool { return o.Alloc == a.Alloc })
-	a.Alloc, a.Pinned = moved, "moved once already"
-	target := p.nodes[moved.GetNodeId()]
-	target.Allocs = append(target.Allocs, a)
 }

@@ -151,14 +151,19 @@ func (b *berth) place(i int) (location, bool) {
 	if len(placed) == 0 {
 		return location{}, false
 	}
-	p := location{host: b.index[placed[0].NodeID]}
-	for _, t := range placed[0].Assignment.GetTasks() {
+	return b.record(i, placed[0]), true
+}
+
+// record stores a VM's placement and returns its location.
+func (b *berth) record(i int, placed scheduler.Placement) location {
+	p := location{host: b.index[placed.NodeID]}
+	for _, t := range placed.Assignment.GetTasks() {
 		for _, c := range t.GetCells() {
 			p.cells = append(p.cells, int(c.GetCell()))
 		}
 	}
-	b.placed[i] = placed[0]
-	return p, true
+	b.placed[i] = placed
+	return p
 }
 
 func (b *berth) release(i int, _ location) {

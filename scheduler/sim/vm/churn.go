@@ -2,6 +2,7 @@ package vm
 
 import (
 	"container/heap"
+	"slices"
 
 	"github.com/berthd/berth/problem"
 )
@@ -13,8 +14,9 @@ type Churned struct {
 	Machines int    `json:"machines"`
 	Placed   int    `json:"placed"`
 	// Unplaced counts the VMs that did not fit on arrival and were dropped.
-	Unplaced   int `json:"unplaced"`
-	Violations int `json:"violations"`
+	Unplaced     int   `json:"unplaced"`
+	UnplacedCPUs int64 `json:"unplaced_cpus"`
+	Violations   int   `json:"violations"`
 	// The means exclude the first tenth of the trace, in which the fleet fills up.
 	MeanEmptyHosts     float64 `json:"mean_empty_hosts"`
 	MeanCPUPercent     float64 `json:"mean_cpu_percent"`
@@ -44,24 +46,34 @@ func Churn(hosts []Host, vms []Machine, name string) (*Churned, error) {
 	if err != nil {
 		return nil, err
 	}
+	return churnWith(hosts, vms, name, p, nil)
+}
+
+// churnWith replays the trace. r may be nil.
+func churnWith(hosts []Host, vms []Machine, name string, p policy, r *rebalancer) (*Churned, error) {
 	if len(vms) == 0 {
 		return nil, problem.New(problem.Invalid, "machines", "the trace has no VMs")
 	}
 	c := &churn{out: &Churned{Policy: name, Hosts: len(hosts), Machines: len(vms)}, ledger: newLedger(hosts), vms: vms, policy: p}
 	c.start = vms[0].From
 	c.next = c.start
+	var waiting []int
 	for i := range vms {
 		c.advanceTo(vms[i].From)
-		at, ok := p.place(i)
-		if !ok {
-			c.out.Unplaced++
+		if !c.admit(i) {
+			waiting = append(waiting, i)
+		}
+		if i+1 < len(vms) && vms[i+1].From == vms[i].From {
 			continue
 		}
-		c.out.Placed++
-		c.ledger.record(i, &vms[i], at)
-		if vms[i].Until > 0 {
-			heap.Push(&c.exits, exit{vms[i].Until, i})
+		if r.round(c.ledger, vms[i].From, waiting) {
+			waiting = slices.DeleteFunc(waiting, c.admit)
 		}
+		for _, k := range waiting {
+			c.out.Unplaced++
+			c.out.UnplacedCPUs += vms[k].CPU
+		}
+		waiting = waiting[:0]
 	}
 	c.advanceTo(vms[len(vms)-1].From + sampleEvery)
 	c.out.Violations = c.ledger.violations
@@ -76,6 +88,20 @@ type churn struct {
 	policy      policy
 	exits       exitHeap
 	start, next int64 // times of the first and the next sample
+}
+
+// admit places a VM and reports whether it fitted.
+func (c *churn) admit(i int) bool {
+	at, ok := c.policy.place(i)
+	if !ok {
+		return false
+	}
+	c.out.Placed++
+	c.ledger.record(i, &c.vms[i], at)
+	if c.vms[i].Until > 0 {
+		heap.Push(&c.exits, exit{c.vms[i].Until, i})
+	}
+	return true
 }
 
 // advanceTo advances time, releasing VMs and taking samples.

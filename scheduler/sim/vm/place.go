@@ -11,10 +11,11 @@ type Placed struct {
 	Policy string `json:"policy"`
 	Hosts  int    `json:"hosts"`
 	// Machines counts the VMs offered. Strategies breaks the counts down by strategy.
-	Machines   int              `json:"machines"`
-	Placed     int              `json:"placed"`
-	Unplaced   int              `json:"unplaced"`
-	Strategies map[string]Count `json:"strategies"`
+	Machines     int              `json:"machines"`
+	Placed       int              `json:"placed"`
+	Unplaced     int              `json:"unplaced"`
+	UnplacedCPUs int64            `json:"unplaced_cpus"`
+	Strategies   map[string]Count `json:"strategies"`
 	// Violations counts overcommitted cells and broken group rules, as found by an independent
 	// check.
 	Violations int `json:"violations"`
@@ -40,16 +41,26 @@ func Place(hosts []Host, vms []Machine, name string, rules Rules) (*Placed, erro
 	if err != nil {
 		return nil, err
 	}
+	return placeWith(hosts, vms, name, rules, p, nil), nil
+}
+
+// placeWith replays the trace. r may be nil.
+func placeWith(hosts []Host, vms []Machine, name string, rules Rules, p policy, r *rebalancer) *Placed {
 	out := &Placed{Policy: name, Hosts: len(hosts), Machines: len(vms), Strategies: map[string]Count{}}
 	ledger := newLedger(hosts)
 	for i := range vms {
 		c := out.Strategies[vms[i].Strategy.String()]
 		c.Machines++
-		if at, ok := p.place(i); ok {
+		at, ok := p.place(i)
+		if !ok && r.round(ledger, 0, []int{i}) {
+			at, ok = p.place(i)
+		}
+		if ok {
 			ledger.record(i, &vms[i], at)
 			out.Placed++
 		} else {
 			out.Unplaced++
+			out.UnplacedCPUs += vms[i].CPU
 			c.Unplaced++
 		}
 		out.Strategies[vms[i].Strategy.String()] = c
@@ -62,7 +73,7 @@ func Place(hosts []Host, vms []Machine, name string, rules Rules) (*Placed, erro
 	}
 	out.CPUPercent, out.MemoryPercent = ledger.used()
 	out.FragmentationPercent = ledger.fragmentation(vms)
-	return out, nil
+	return out
 }
 
 // ledger accounts for placements independently of the policies.

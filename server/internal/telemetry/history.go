@@ -65,6 +65,9 @@ type history struct {
 	jobCreated  uint64 // create_revision of a group's job
 	first, last time.Time
 	rings       [len(tiers)]ring
+	// latest is a node's last sample, which is current until expires.
+	latest  Use
+	expires time.Time
 }
 
 // add records values that held for the period before now, and splits them among the buckets.

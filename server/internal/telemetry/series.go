@@ -30,6 +30,30 @@ func (s *Store) NodeHistory(node *berthv1.Node, now time.Time, window time.Durat
 	return &berthv1.UsageHistory{Step: durationpb.New(tiers[t].step), Usage: []*berthv1.UsageSeries{series}}
 }
 
+// Use is an amount of CPU and memory.
+type Use struct{ CPUMilli, MemoryMiB float64 }
+
+// NodeUse returns a node's mean use in a window of at most an hour before now, and its latest sample.
+// The window is extended to whole minutes. known is false unless the samples span the window and are current.
+func (s *Store) NodeUse(nodeID string, now time.Time, window time.Duration) (mean, latest Use, known bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	h := s.nodes[nodeID]
+	if h == nil || now.After(h.expires) || now.Sub(h.first) < window {
+		return Use{}, Use{}, false
+	}
+	var all bucket
+	h.each(0, now, window, func(_ time.Time, _ float64, b *bucket) {
+		for i, v := range b.sums {
+			all.sums[i] += v
+		}
+	})
+	if all.sums[sumReporters] == 0 { // the window is shorter than the sampling interval
+		return h.latest, h.latest, true
+	}
+	return Use{all.mean(sumCPU), all.mean(sumMemory)}, h.latest, true
+}
+
 // mean returns a sum per reporter.
 func (b *bucket) mean(sum int) float64 { return float64(b.sums[sum] / b.sums[sumReporters]) }
 

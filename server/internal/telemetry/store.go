@@ -131,6 +131,7 @@ func (s *Store) recordNode(r *berthv1.UsageReport, now time.Time, period time.Du
 		h = &history{}
 		s.nodes[r.GetNodeId()] = h
 	}
+	h.latest, h.expires = Use{float64(n.GetCpuMilli()), float64(n.GetMemoryMib())}, now.Add(stalePeriods*period)
 	h.add(now, period, bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}})
 }
 

@@ -226,3 +226,6 @@ func migratableTasks(g *berthv1.Group, node *berthv1.Node) (names []string) {
 	}
 	return names
 }
+
+// HasVM reports whether a task of a group has a driver that supports live migration on a node.
+func HasVM(g *berthv1.Group, node *berthv1.Node) bool { return len(migratableTasks(g, node)) > 0 }

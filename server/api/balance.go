@@ -1,0 +1,16 @@
+package api
+
+import (
+	"context"
+
+	"github.com/berthd/berth/server/internal/rebalancer"
+	"github.com/berthd/berth/server/internal/recurring"
+)
+
+func (a *API) initBalance() {
+	a.rebalancer = rebalancer.New(a.NodeOps(), a.logger)
+	a.registry.MustRegister(a.rebalancer, recurring.Metrics{Store: a.store})
+}
+
+// RunRebalancing carries out the rebalancing policies until ctx is cancelled. Only the leader calls it.
+func (a *API) RunRebalancing(ctx context.Context, loop rebalancer.Loop) { a.rebalancer.Run(ctx, loop) }
