@@ -2,7 +2,6 @@ package resource
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -37,8 +36,8 @@ func RebalanceStatus(r *berthv1.Resource) *berthv1.RebalanceStatus {
 }
 
 var (
-	nodePoolName       = regexp.MustCompile(`^\S{1,128}$`)
-	namespaceOrJob = regexp.MustCompile(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
+	nodePoolName   = newPattern(`^\S{1,128}$`)
+	namespaceOrJob = newPattern(`^[a-z0-9-]{1,64}(/\S{1,256})?$`)
 )
 
 func validateRebalancePolicy(s *berthv1.RebalancePolicy) error {
