@@ -283,6 +283,46 @@ func TestMaintenanceStopsAndContinues(t *testing.T) {
 	})
 }
 
+// TestMaintenanceAdmitsItsJobs tightens the limits after the jobs were submitted.
+func TestMaintenanceAdmitsItsJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMaintained(t, 1, "", "")
+		defer m.close()
+		m.register(hostJob("patch", 0))
+		m.register(hostJob("smoke", 0))
+		limit := func(priority uint32) {
+			t.Helper()
+			// The pool, the toleration and the jobs that the maintenance adds are exempt.
+			spec := &berthv1.Limits{MaxPriority: &priority, NodePools: []string{"default"}, Tolerations: []string{"none"}, MaxCount: map[string]string{"job": "2"}}
+			if _, err := call(m.cluster, setResource, &berthv1.SetResourceRequest{Kind: "limits", Name: "default", Spec: resource.Encode(spec)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		limit(10)
+		m.spec = &berthv1.Maintenance{Job: "default/patch", VerifyJob: "default/smoke", StableFor: durationpb.New(time.Second)}
+		m.set()
+		m.untilStep("a1 wait failed")
+		m.expect("", "")
+
+		limit(50)
+		m.spec.Retry = 1
+		m.set()
+		m.untilStep("a1 job")
+		time.Sleep(5 * time.Second)
+		limit(10)
+		m.untilStep("a1 verify-job failed")
+		if reason := m.status().GetReason(); !strings.Contains(reason, "a priority of at most 10") || len(m.runs("smoke")) > 0 {
+			t.Fatalf("%s\n%s", reason, m.describe())
+		}
+
+		limit(50)
+		m.spec.Retry = 2
+		m.set()
+		m.untilState("complete")
+		m.expect("", "a1 a2")
+	})
+}
+
 func TestMaintenanceKeepsBudgets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMaintained(t, 1, "", "")

@@ -16,7 +16,7 @@ type operation uint8
 const (
 	opSubmit    operation = 1 << iota // run, apply, plan and restore
 	opRevert                          // a user's revert to a stored version
-	opLaunch                          // a dispatch or a forced run, which copies the parent's admitted spec
+	opLaunch                          // a dispatch, a forced run or a maintenance's run, which copies the parent's admitted spec
 	opScale                           // a user raises a count
 	opAutoscale                       // the autoscaler raises a count
 	opInject                          // a controller updates the injected tasks of a stored job

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
@@ -37,9 +38,11 @@ func (r *run) runJob(ctx context.Context, n *berthv1.NodeMaintenance, template s
 	case job == nil && n.GetJob() == ref:
 		return failing("job %s was deleted before its result was recorded", ref)
 	case job == nil:
-		parent, why := r.template(template)
-		if why != "" {
-			return failing("%s", why)
+		parent, o := r.admitted(ctx, template)
+		if o.pending && r.overdue(n) {
+			return failing("%s", o.message)
+		} else if parent == nil {
+			return o
 		}
 		if err := r.dispatch(ctx, n, parent); err != nil && r.overdue(n) {
 			return failing("cannot submit job %s: %v", ref, err)
@@ -103,6 +106,23 @@ func (r *run) stopJob(ctx context.Context, job *berthv1.Job, purge bool) error {
 func (r *run) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
 	result, err := r.Ops.Propose(ctx, fsm.NewEntry(time.Now(), set))
 	return cmp.Or(err, result.Err)
+}
+
+// admitted returns a template as a dispatch would run it, or nil and the reason. Admission precedes the
+// pool and the tolerations that dispatch adds, which are not the submitter's choice.
+func (r *run) admitted(ctx context.Context, ref string) (*berthv1.Job, outcome) {
+	job, why := r.template(ref)
+	if why != "" {
+		return nil, failing("%s", why)
+	}
+	job, err := r.Admit(ctx, job)
+	switch {
+	case problem.Is(err, problem.Unavailable):
+		return nil, waiting("cannot check job %s: %v", ref, err)
+	case err != nil:
+		return nil, failing("job %s is refused: %v", ref, err)
+	}
+	return job, outcome{}
 }
 
 // template returns the job whose copies run on the nodes, or why it is unsuitable.

@@ -39,6 +39,8 @@ type Config struct {
 	Ops    nodeops.Ops
 	// Raft returns the servers and their replication progress.
 	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
+	// Admit applies the namespace's current drivers, limits and image policies to a stored job.
+	Admit func(context.Context, *berthv1.Job) (*berthv1.Job, error)
 }
 
 // Run reconciles all maintenances until ctx is cancelled.

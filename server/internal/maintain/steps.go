@@ -173,8 +173,11 @@ func (r *run) budget() nodeops.Budget { return nodeops.Budget{Nodes: r.spec.GetM
 // acquire holds a node, unless a later step is certain to fail.
 func (r *run) acquire(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
 	for _, ref := range []string{r.spec.GetJob(), r.spec.GetVerifyJob()} {
-		if _, why := r.template(ref); ref != "" && why != "" {
-			return failing("%s", why)
+		if ref == "" {
+			continue
+		}
+		if job, o := r.admitted(ctx, ref); job == nil {
+			return o
 		}
 	}
 	switch {
