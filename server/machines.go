@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/maintain"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/volumes"
 	"github.com/berthd/berth/server/state"
@@ -25,7 +26,9 @@ func amendSnapshot(r io.Reader, w io.Writer) (bool, error) {
 // distrust keeps the leader from acting on the unfinished operations of a restored state, which may
 // destroy newer data. It reports whether it changed the state.
 func distrust(store *state.Store) bool {
-	changed, view := metal.Distrust(store), store.View()
+	changed := metal.Distrust(store)
+	changed = maintain.Distrust(store) || changed
+	view := store.View()
 	for v := range view.Volumes("") {
 		next := proto.CloneOf(volumes.Distrust(v))
 		if next.Intent = nil; !proto.Equal(next, v) {

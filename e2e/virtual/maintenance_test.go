@@ -323,6 +323,49 @@ func TestMaintenanceAdmitsItsJobs(t *testing.T) {
 	})
 }
 
+func TestMaintenanceChecksConstraintsBeforeDraining(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMaintained(t, 1, "", "")
+		defer m.close()
+		job := hostJob("patch", 0)
+		job.Constraints = []*berthv1.Constraint{{Operator: "distinct_hosts"}}
+		job.Groups[0].Constraints = []*berthv1.Constraint{{Attribute: "node.name", Value: "a1"}}
+		m.register(job)
+		m.spec = &berthv1.Maintenance{Job: "default/patch", StableFor: durationpb.New(time.Second)}
+		m.set()
+		m.untilStep("a2 wait failed")
+		m.expect("", "a1")
+	})
+}
+
+// TestMaintenanceStopsAfterARestore restores a snapshot from the first job, while that job runs and
+// again after the maintenance is complete.
+func TestMaintenanceStopsAfterARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMaintained(t, 1, "", "")
+		defer m.close()
+		m.register(hostJob("patch", 0))
+		m.spec = &berthv1.Maintenance{Job: "default/patch", Reboot: true, StableFor: durationpb.New(time.Second)}
+		m.set()
+		m.untilStep("a1 job")
+		time.Sleep(3 * time.Second)
+		restore := m.snapshot()
+		restore()
+		m.untilStep("a1 job failed")
+		m.spec.Retry = 1
+		m.set()
+		m.untilState("complete")
+		m.expect("", "a1 a2")
+
+		restore()
+		later := time.Now().Add(5 * time.Minute)
+		m.until("5 minutes have passed", func() bool { return time.Now().After(later) })
+		if s := m.status(); !strings.Contains(s.GetReason(), "restored") || m.reboots["a1"] != 1 || m.reboots["a2"] != 1 {
+			t.Errorf("reboots %v, with the status %v", m.reboots, s)
+		}
+	})
+}
+
 func TestMaintenanceKeepsBudgets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMaintained(t, 1, "", "")

@@ -283,6 +283,18 @@ func TestScriptResults(t *testing.T) {
 	}
 }
 
+func TestScriptLeavesNoProcess(t *testing.T) {
+	fifo := filepath.Join(t.TempDir(), "fifo")
+	if err := syscall.Mkfifo(fifo, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// The child inherits the FIFO, so reading reaches EOF only when the child has exited.
+	go runScript(t.Context(), []string{"/bin/sh", "-c", `exec >"$0" 2>&1; (sleep 60 && echo survived) &`, fifo}, time.Minute)
+	if out, err := os.ReadFile(fifo); err != nil || len(out) > 0 {
+		t.Errorf("the child wrote %q, %v", out, err)
+	}
+}
+
 func FuzzKernelLog(f *testing.F) {
 	f.Add("1,1,1,-;Oops: 0002 [#1]\n KEY=x\n3,2,9007199254740991,c,caller=T1;Out of memory: Killed\n4,3,0,-;\xff")
 	f.Add(strings.Repeat("x", 3*maxRecord) + "\n0,1,1,-;kernel BUG at x\n")

@@ -49,6 +49,9 @@ func runScript(ctx context.Context, command []string, timeout time.Duration) Res
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	err := cmd.Run()
+	if cmd.Process != nil {
+		_ = cmd.Cancel() // background children would accumulate with every run
+	}
 	lines := cleanLines(strings.Split(string(output), "\n"), maxLines+1)
 	var r Result
 	switch code := cmd.ProcessState.ExitCode(); {

@@ -70,7 +70,12 @@ func (c *Change) locate(err error) (located []*problem.Error) {
 	for _, prefix := range []string{c.Kind + ".", "spec.", "variable."} {
 		field = strings.TrimPrefix(field, prefix)
 	}
-	return []*problem.Error{{Kind: p.Kind, Field: c.doc.Place(field), Reason: c.ID.String() + ": " + p.Reason, Remedy: p.Remedy, NamespacedCommands: p.NamespacedCommands}}
+	place, reason := c.doc.Place(field), p.Reason
+	// The place is only that of an enclosing block if, for example, the field is omitted.
+	if i := strings.LastIndexByte(field, '.'); i > 0 && p.Kind == problem.Invalid && place == c.doc.Place(field[:i]) && !strings.Contains(reason, field[i+1:]) {
+		reason += " (in " + field + ")"
+	}
+	return []*problem.Error{{Kind: p.Kind, Field: place, Reason: c.ID.String() + ": " + reason, Remedy: p.Remedy, NamespacedCommands: p.NamespacedCommands}}
 }
 
 // Plan is a validated set of changes, in the order in which they must be written.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -123,6 +124,27 @@ func (r *run) admitted(ctx context.Context, ref string) (*berthv1.Job, outcome) 
 		return nil, failing("job %s is refused: %v", ref, err)
 	}
 	return job, outcome{}
+}
+
+// failedConstraint returns a constraint of a job that a node's attributes do not satisfy, or "".
+func failedConstraint(job *berthv1.Job, node *berthv1.Node) string {
+	all := slices.Clone(job.GetConstraints())
+	for _, g := range job.GetGroups() {
+		if g.GetCount() == 0 {
+			continue
+		}
+		all = append(all, g.GetConstraints()...)
+		for _, t := range g.GetTasks() {
+			all = append(all, t.GetConstraints()...)
+		}
+	}
+	for _, c := range all {
+		// Constraints between instances do not compile.
+		if failed, err := scheduler.FailedConstraint(node, []*berthv1.Constraint{c}); err == nil && failed != "" {
+			return failed
+		}
+	}
+	return ""
 }
 
 // template returns the job whose copies run on the nodes, or why it is unsuitable.

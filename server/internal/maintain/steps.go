@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/nodeops"
 )
@@ -72,7 +73,10 @@ func (r *run) retry(n *berthv1.NodeMaintenance) {
 	if hold := r.view().Node(n.GetNodeId()).GetHold(); hold.GetOwner() != r.owner || hold.GetOverridden() {
 		step, n.BootId = stepWait, ""
 	}
-	n.Attempt++
+	// After a restore, the job may still be running. A second one must not start next to it.
+	if job := r.view().Job(resource.SplitJob(n.GetJob())); job == nil || job.GetStopped() || job.Failed() || job.GetStatus() == berthv1.Job_dead {
+		n.Attempt++
+	}
 	r.enter(n, step)
 }
 
@@ -176,8 +180,13 @@ func (r *run) acquire(ctx context.Context, n *berthv1.NodeMaintenance, node *ber
 		if ref == "" {
 			continue
 		}
-		if job, o := r.admitted(ctx, ref); job == nil {
+		job, o := r.admitted(ctx, ref)
+		if job == nil {
 			return o
+		}
+		// The job or the reboot may be what satisfies the constraints of verify_job.
+		if failed := failedConstraint(job, node); failed != "" && ref == r.spec.GetJob() {
+			return failing("job %s cannot run on the node, which fails its constraint %s", ref, failed)
 		}
 	}
 	switch {

@@ -84,7 +84,7 @@ func (c *checker) quorum() string {
 }
 
 func (c *checker) nodes() string {
-	unready, held := map[string][]string{}, map[string][]string{}
+	unready, held, faulty := map[string][]string{}, map[string][]string{}, map[string][]string{}
 	var draining []string
 	for _, n := range c.Nodes {
 		switch {
@@ -95,6 +95,15 @@ func (c *checker) nodes() string {
 		case n.GetDrain() != nil && n.GetDrain().GetDoneTime() == nil:
 			draining = append(draining, n.GetName())
 		}
+		for _, condition := range n.GetConditions() {
+			// The disk check reports disk pressure, and the conditions of a silent node are outdated.
+			if t := condition.GetType(); condition.GetStopsPlacement() && t != berthv1.ConditionDiskPressure && n.GetStatus() == berthv1.Node_ready {
+				faulty[t] = append(faulty[t], n.GetName())
+			}
+		}
+	}
+	if len(faulty) > 0 {
+		c.add(warning, "see berth incident list", "nodes have faults: %s", grouped(faulty))
 	}
 	if len(unready) > 0 {
 		c.add(warning, "repair or remove them", "nodes are not ready: %s", grouped(unready))

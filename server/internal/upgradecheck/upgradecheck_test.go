@@ -55,6 +55,9 @@ func TestCheck(t *testing.T) {
 		{"warning quorum a follower", 3, func(in *Input) { in.Leader = false }},
 		{"warning nodes nodes are not ready: down (n1)", 3, func(in *Input) { in.Nodes[0].Status = berthv1.Node_down }},
 		{"warning nodes automation holds nodes: incident/4 (n1)", 3, func(in *Input) { in.Nodes[0].Hold = &berthv1.NodeHold{Owner: "incident/4"} }},
+		{"warning nodes nodes have faults: kernel-oops (n1)", 3, func(in *Input) {
+			in.Nodes[0].Conditions = []*berthv1.NodeCondition{{Type: berthv1.ConditionCPUPressure}, {Type: berthv1.ConditionKernelOops, StopsPlacement: true}}
+		}},
 		{"failed disk server s1 has 51200 MiB free", 3, func(in *Input) { in.Servers[0].Diagnostics.RaftBytes = 30 << 30 }},
 		{"warning disk server s1 has 5120 MiB free", 3, func(in *Input) { in.Servers[0].Diagnostics.DiskFreeBytes = 5 << 30 }},
 		{"warning disk the free space of server s1 is unknown", 3, func(in *Input) { in.Servers[0].Diagnostics, in.Servers[0].Err = nil, errors.New("down") }},
