@@ -20,6 +20,7 @@ type incidentService struct {
 func (a *API) initRepairs() {
 	a.incidents = &repair.Records{Ops: a.NodeOps()}
 	a.repairs = &repair.Controller{Records: a.incidents, Machines: a.metal, Decrypt: a.keyring.Decrypt, Log: a.logger}
+	a.repairs.Raft = func(ctx context.Context) (*berthv1.GetRaftResponse, error) { return a.raft.Status(ctx) }
 	a.registry.MustRegister(a.repairs)
 }
 

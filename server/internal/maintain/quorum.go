@@ -2,57 +2,29 @@ package maintain
 
 import (
 	"context"
-	"net/netip"
-	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/nodeops"
 	"github.com/berthd/berth/server/internal/upgradecheck"
 )
 
-// serverOn returns the voter that shares a node's name or address, or nil.
-func serverOn(peers []*berthv1.RaftPeer, n *berthv1.Node) *berthv1.RaftPeer {
-	i := slices.IndexFunc(peers, func(p *berthv1.RaftPeer) bool {
-		at, err := netip.ParseAddrPort(p.GetAddress())
-		host := at.Addr().String()
-		return p.GetVoter() && (p.GetName() == n.GetName() ||
-			err == nil && !at.Addr().IsLoopback() && (host == n.GetAddress() || slices.Contains(n.GetHostAddresses(), host)))
-	})
-	if i < 0 {
-		return nil
-	}
-	return peers[i]
-}
-
-// quorumRisk returns why the server on a node's host must not restart now, or "". A cluster of one
-// or two servers cannot avoid the interruption.
+// quorumRisk returns why the server on a node's host must not restart now, or "".
 func (r *run) quorumRisk(ctx context.Context, node *berthv1.Node) string {
 	raft, err := r.Raft(ctx)
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	own := serverOn(raft.GetPeers(), node)
-	if own == nil {
+	if nodeops.ServerOn(raft.GetPeers(), node) == nil {
 		return ""
 	}
-	voters, others, missing := 0, 0, ""
-	for _, p := range raft.GetPeers() {
-		if !p.GetVoter() {
-			continue
-		}
-		if voters++; p != own && upgradecheck.Replicating(p) {
-			others++
-		} else if p != own {
-			missing = p.GetName()
-		}
-	}
-	if others < min(voters/2+1, voters-1) {
-		return "the quorum needs the server on " + node.GetName() + " while server " + missing + " is unavailable"
+	if why := nodeops.QuorumRisk(raft.GetPeers(), node, upgradecheck.Replicating); why != "" {
+		return why
 	}
 	if node.GetHold().GetOwner() == r.owner && node.GetHold().Counts() {
 		return ""
 	}
 	for other := range r.view().Nodes("") {
-		if other.GetId() != node.GetId() && other.GetHold().Counts() && serverOn(raft.GetPeers(), other) != nil {
+		if other.GetId() != node.GetId() && other.GetHold().Counts() && nodeops.ServerOn(raft.GetPeers(), other) != nil {
 			return "node " + other.GetName() + ", which also runs a server, is held by " + other.GetHold().GetOwner()
 		}
 	}
@@ -65,7 +37,7 @@ func (r *run) serverMissing(ctx context.Context, node *berthv1.Node) string {
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	if p := serverOn(raft.GetPeers(), node); p != nil && !upgradecheck.Replicating(p) {
+	if p := nodeops.ServerOn(raft.GetPeers(), node); p != nil && !upgradecheck.Replicating(p) {
 		return "server " + p.GetName() + " has not rejoined the cluster"
 	}
 	return ""

@@ -37,7 +37,9 @@ type Controller struct {
 	Records  *Records
 	Machines Machines
 	Decrypt  func(*state.View, *berthv1.Variable) (*berthv1.Variable, error)
-	Log      *slog.Logger
+	// Raft returns the servers and their replication progress.
+	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
+	Log  *slog.Logger
 
 	latest atomic.Pointer[Decision] // nil on followers
 }
@@ -108,6 +110,14 @@ func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error)
 		return time.Minute, nil
 	}
 	in := t.input(t.Records.Ops.Store.View())
+	active := slices.ContainsFunc(in.Incidents, func(i *berthv1.Incident) bool { return !i.Ended() })
+	if active { // a new incident starts no step before it holds its node
+		raft, err := t.Raft(ctx)
+		if err != nil {
+			return 0, err
+		}
+		in.Peers = raft.GetPeers()
+	}
 	d := Decide(in)
 	t.latest.Store(&d)
 	err := t.apply(ctx, d)
@@ -122,7 +132,7 @@ func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error)
 	case <-ctx.Done():
 	case <-time.After(spacing):
 	}
-	if slices.ContainsFunc(in.Incidents, func(i *berthv1.Incident) bool { return !i.Ended() }) {
+	if active {
 		return tick, err
 	}
 	return 0, err

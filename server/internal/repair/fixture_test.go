@@ -47,6 +47,8 @@ type host struct {
 	dead           bool
 	hangs          bool // a reboot by the agent never ends
 	busy           bool // its drain never completes
+	server         bool
+	serverDown     bool
 	keys           map[string]bool
 	actions        []string
 }
@@ -101,7 +103,7 @@ func (f *fleet) elect() {
 	f.stop()
 	ctx, cancel := context.WithCancel(f.t.Context())
 	f.records = &Records{Ops: nodeops.Ops{Store: f.store, Propose: f.propose, Send: f.send}}
-	c := &Controller{Records: f.records, Machines: f, Log: slog.New(slog.DiscardHandler)}
+	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, Log: slog.New(slog.DiscardHandler)}
 	f.controller = c
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })

@@ -150,12 +150,17 @@ func (c *incident) due() bool {
 
 // blocked returns why a step must wait, or "".
 func (c *incident) blocked(step *berthv1.RemediationStep) string {
-	rack := c.node.Rack()
+	rack, risk := c.node.Rack(), ""
+	if takesHostDown(step.GetAction()) && c.unsupported(step) == "" {
+		risk = c.quorumRisk(c.node)
+	}
 	switch hold := c.node.GetHold(); {
 	case c.in.GetPaused():
 		return "remediation " + c.policy.Name + " is paused: " + c.Paused[c.policy.Name]
 	case (step.GetAction() == drain || step.GetAction() == quarantine) && c.healthy == 0:
 		return "no healthy node can take over the node's work"
+	case risk != "":
+		return clip(risk)
 	case c.holds():
 	case hold != nil:
 		return "the node is held by " + hold.GetOwner()
