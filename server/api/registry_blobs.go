@@ -43,6 +43,9 @@ func (s registryService) ReadBlob(q *berthv1.BlobRequest, to grpc.ServerStreamin
 	for offset := q.GetOffset(); ; offset += blobChunk {
 		data := make([]byte, blobChunk) // the previous message may still be in flight
 		n, err := io.ReadFull(content, data)
+		if problem.Is(err, problem.Unavailable) {
+			return err
+		}
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return problem.New(problem.Internal, "", "reading blob %s: %w", q.GetDigest(), err)
 		}

@@ -100,6 +100,8 @@ func sendImage(from io.ReadCloser, err error, offset int64, to grpc.ServerStream
 		switch {
 		case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
 			return nil
+		case problem.Is(err, problem.Unavailable):
+			return problem.Wire(err)
 		case err != nil:
 			return problem.Wire(problem.New(problem.Internal, "", "reading an image: %w", err))
 		}

@@ -84,6 +84,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-watch.C:
+		case digest := <-k.cfg.Files.corrupt:
+			k.cfg.Log.Error("discarded a corrupt image file; copying it from another server", "digest", digest)
 		case <-time.After(wait):
 		}
 		watch.Close()

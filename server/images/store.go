@@ -21,6 +21,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -37,11 +38,17 @@ const (
 )
 
 // Store holds the image files.
-type Store struct{ dir string }
+type Store struct {
+	dir string
+	// intact has the digests of the files that were verified since the last call of Keep.
+	intact sync.Map
+	// corrupt receives the digests of the files that failed verification.
+	corrupt chan string
+}
 
 // Open opens the store in dir and removes partial files.
 func Open(dir string) (*Store, error) {
-	s := &Store{dir: dir}
+	s := &Store{dir: dir, corrupt: make(chan string, 16)}
 	err := os.RemoveAll(filepath.Join(dir, "temp"))
 	for _, d := range []string{"temp", "sha256"} {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, d), 0o700))
@@ -68,7 +75,8 @@ func (s *Store) Has(digest string) bool {
 	return err == nil
 }
 
-// Open returns an image's contents from offset, or a NotFound error.
+// Open returns an image's contents from offset, or a NotFound error. Reading a corrupt file from
+// offset 0 fails, and discards the file.
 func (s *Store) Open(digest string, offset int64) (io.ReadCloser, error) {
 	f, err := os.Open(s.path(digest))
 	if err != nil {
@@ -78,11 +86,15 @@ func (s *Store) Open(digest string, offset int64) (io.ReadCloser, error) {
 		_ = f.Close()
 		return nil, problem.New(problem.Invalid, "offset", "invalid offset %d", offset)
 	}
+	if offset == 0 {
+		return s.verified(f, digest), nil
+	}
 	return f, nil
 }
 
 // Keep removes the files for which wanted returns false, except those newer than pruneGrace.
 func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
+	s.intact.Clear()
 	entries, err := os.ReadDir(filepath.Join(s.dir, "sha256"))
 	if err != nil {
 		return fmt.Errorf("removing unreferenced images: %w", err)
