@@ -30,6 +30,14 @@ func (a *app) imagePrefetch() *cobra.Command {
 		if len(args) > 0 {
 			q.Image = args[0]
 		}
+		if ref, ok := berthv1.ParseStoreImage(q.GetImage()); ok && ref.Repository != "" {
+			q.Namespace = ref.Namespace
+		}
+		for flag, empty := range map[string]bool{"node": len(q.GetNodes()) == 0, "pool": q.GetPool() == "", "filter": q.GetNodeFilter() == ""} {
+			if empty && cmd.Flags().Changed(flag) {
+				return problem.New(problem.Invalid, "-"+flag, "the value is empty").WithRemedy("omit the flag to select all nodes")
+			}
+		}
 		stream, err := c.Images.PrefetchImage(cmd.Context(), q)
 		if err != nil {
 			return err

@@ -40,6 +40,7 @@ func describeContainerImage(i *berthv1.ContainerImage) string {
 
 // listContainerImages returns the namespace's images, by repository and newest first, and their total size.
 func listContainerImages(ctx context.Context, c *client.Client, prefix string, all bool) (list []*berthv1.ContainerImage, used uint64, err error) {
+	prefix = strings.TrimPrefix(prefix, berthv1.StoreImage{Namespace: c.Namespace()}.String()) // as the table prints a name
 	list, err = cli.Collect(func(token string) ([]*berthv1.ContainerImage, string, error) {
 		r, err := c.Registry.ListContainerImages(ctx, &berthv1.ListContainerImagesRequest{PageToken: token, Prefix: prefix, All: all})
 		used = r.GetUsedBytes()

@@ -3,13 +3,16 @@ package command
 import (
 	"bufio"
 	"cmp"
+	"compress/bzip2"
 	"compress/gzip"
 	"context"
 	"io"
 	"os"
 	"strings"
 
+	"github.com/klauspost/compress/zstd"
 	"github.com/spf13/cobra"
+	"github.com/ulikunitz/xz"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -62,6 +65,9 @@ func (a *app) importContainerImage(cmd *cobra.Command, c *client.Client, o *cli.
 	if to.Digest != "" {
 		return problem.New(problem.Invalid, "name", "the name of an import cannot have a digest").WithRemedy("to verify the image's digest, use -checksum")
 	}
+	if strings.HasSuffix(i.name, ":") || strings.HasSuffix(i.name, "@") { // an unset shell variable must not move "latest"
+		return problem.New(problem.Invalid, "name", "image name %q has an empty tag or digest", i.name).WithRemedy("use REPOSITORY:TAG")
+	}
 	to.Tag, to.Digest = cmp.Or(to.Tag, "latest"), i.checksum
 	push := ocirepo.Push{Registry: c.Registry, To: to, Arch: i.arch}
 	if !o.Structured() {
@@ -113,22 +119,42 @@ func (a *app) pushFrom(ctx context.Context, push *ocirepo.Push, i containerImpor
 	return push.Run(ctx, reference)
 }
 
+// decompressArchive reads the compression formats of docker load. It returns nil for other content.
+func decompressArchive(r *bufio.Reader) (io.ReadCloser, error) {
+	head, _ := r.Peek(10) // the next read reports any error
+	switch magic := string(head); {
+	case strings.HasPrefix(magic, "\x1f\x8b"):
+		return gzip.NewReader(r)
+	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
+		return io.NopCloser(bzip2.NewReader(r)), nil
+	case strings.HasPrefix(magic, "\xfd7zXZ\x00"):
+		z, err := xz.NewReader(r)
+		return io.NopCloser(z), err
+	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"):
+		z, err := zstd.NewReader(r)
+		if err != nil {
+			return nil, err
+		}
+		return z.IOReadCloser(), nil
+	}
+	return nil, nil
+}
+
 // seekableArchive returns src if it is an uncompressed regular file, and otherwise an uncompressed
 // temporary copy, which disappears when it is closed.
 func seekableArchive(src io.Reader, size int64) (*os.File, int64, error) {
 	buffered := bufio.NewReader(src)
-	magic, _ := buffered.Peek(2) // the copy reports any error
-	compressed := string(magic) == "\x1f\x8b"
-	if f, ok := src.(*os.File); ok && size > 0 && !compressed {
-		return f, size, nil
+	unpacked, err := decompressArchive(buffered)
+	if err != nil {
+		return nil, 0, err
 	}
-	src = buffered
-	if compressed {
-		unzipped, err := gzip.NewReader(buffered)
-		if err != nil {
-			return nil, 0, err
-		}
-		src = unzipped
+	if unpacked != nil {
+		defer unpacked.Close()
+		src = unpacked
+	} else if f, ok := src.(*os.File); ok && size > 0 {
+		return f, size, nil
+	} else {
+		src = buffered
 	}
 	f, err := os.CreateTemp("", "berth-image-")
 	if err != nil {

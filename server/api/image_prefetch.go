@@ -120,6 +120,9 @@ func (s imageService) jobOfImage(view *state.View, namespace string, q *berthv1.
 		return nil, problem.New(problem.Invalid, "auth_variable", "applies only to container images")
 	case driver != "qemu" && q.GetChecksum() != "":
 		return nil, problem.New(problem.Invalid, "checksum", "applies only to VM images").WithRemedy("add the digest to the image, as NAME@sha256:...")
+	case driver == "container" && shadowsStoreImage(view, namespace, q.GetImage()):
+		return nil, problem.New(problem.Invalid, "image", "%q names an image on Docker Hub, but the cluster's store has one with the same name", q.GetImage()).
+			WithRemedy("use %s or docker.io/%s", berthv1.StoreImageIn(namespace, q.GetImage()), q.GetImage())
 	case driver == "qemu" && strings.Contains(q.GetImage(), "/") && !strings.Contains(q.GetImage(), "://") && !strings.HasPrefix(q.GetImage(), "/"):
 		return nil, problem.New(problem.Invalid, "image", "a path in a task's directory cannot be prefetched")
 	}
@@ -145,6 +148,16 @@ func (s imageService) jobOfImage(view *state.View, namespace string, q *berthv1.
 		return nil, &p
 	}
 	return job, nil
+}
+
+// shadowsStoreImage reports whether a reference without a registry is also the name of an image in the
+// store, which the other image commands would select.
+func shadowsStoreImage(view *state.View, namespace, image string) bool {
+	if host, _, ok := strings.Cut(image, "/"); ok && (strings.ContainsAny(host, ".:") || host == "localhost") {
+		return false
+	}
+	_, err := registry.Find(view, berthv1.StoreImageIn(namespace, image))
+	return err == nil
 }
 
 // prefetchTargets returns the nodes that a request selects. A node that it names is included even if

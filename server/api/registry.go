@@ -64,7 +64,11 @@ func (s registryService) ListContainerImages(ctx context.Context, q *berthv1.Lis
 
 func (s registryService) GetContainerImage(ctx context.Context, q *berthv1.GetContainerImageRequest) (*berthv1.ContainerImage, error) {
 	return read(ctx, s.a, q, containerImageTopics, func(view *state.View) (*berthv1.ContainerImage, error) {
-		image, err := registry.Find(view, berthv1.StoreImageIn(namespaceOf(q), q.GetName()))
+		ref, err := registry.Expand(view, berthv1.StoreImageIn(namespaceOf(q), q.GetName()))
+		if err != nil {
+			return nil, err
+		}
+		image, err := registry.Find(view, ref)
 		if err != nil {
 			return nil, err
 		}
@@ -76,6 +80,9 @@ func (s registryService) GetContainerImage(ctx context.Context, q *berthv1.GetCo
 
 func (s registryService) DeleteContainerImage(ctx context.Context, q *berthv1.DeleteContainerImageRequest) (*berthv1.DeleteContainerImageResponse, error) {
 	ref, err := parseImageName(q, q.GetName())
+	if err == nil {
+		ref, err = registry.Expand(s.a.store.View(), ref)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -133,6 +133,13 @@ func (c contents) plan(ref berthv1.StoreImage, only bool) (*berthv1.RegistryRemo
 		return nil, err
 	}
 	listed := slices.ContainsFunc(c.images, func(i *berthv1.ContainerImage) bool { return slices.Contains(i.GetManifests(), image.GetDigest()) })
+	if tags := image.GetTags(); ref.Tag != "" && len(tags) > 0 { // the digest only confirms the tag
+		if !slices.Contains(tags, ref.Tag) {
+			return nil, problem.New(problem.Conflict, "name", "image %s does not have the tag %q, but has others, such as %q", image.GetDigest(), ref.Tag, tags[0]).
+				WithRemedy("omit the tag to delete the image with all its tags, or omit the digest to delete the tag")
+		}
+		ref.Digest = ""
+	}
 	switch {
 	case ref.Digest == "" && (only || listed || len(image.GetTags()) > 1):
 		return &berthv1.RegistryRemoval{Tags: []string{cmp.Or(ref.Tag, "latest")}}, nil

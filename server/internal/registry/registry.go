@@ -40,8 +40,9 @@ type Registry struct {
 }
 
 var (
-	repositoryPattern = regexp.MustCompile(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
-	tagPattern        = regexp.MustCompile(`^\w[\w.-]*$`)
+	repositoryPattern  = regexp.MustCompile(`^[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*$`)
+	shortDigestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{12,63}$`)
+	tagPattern         = regexp.MustCompile(`^\w[\w.-]*$`)
 )
 
 // CheckName validates the parts of a reference. The tag and the digest are optional.
@@ -72,8 +73,34 @@ func Find(view *state.View, ref berthv1.StoreImage) (*berthv1.ContainerImage, er
 	if image := view.ContainerImage(ref); image != nil {
 		return image, nil
 	}
-	return nil, problem.New(problem.NotFound, "image", "image %s not found", ref).
+	return nil, errNotFound(ref)
+}
+
+func errNotFound(ref berthv1.StoreImage) error {
+	return problem.New(problem.NotFound, "image", "image %s not found", ref).
 		WithRemedy("list the images with %s, or add one with %s", problem.Command("berth image list"), problem.Command("berth image import"))
+}
+
+// Expand completes a digest that is abbreviated to at least 12 digits, as the CLI prints it. It returns
+// any other reference unchanged.
+func Expand(view *state.View, ref berthv1.StoreImage) (berthv1.StoreImage, error) {
+	if ref.Repository == "" || !shortDigestPattern.MatchString(ref.Digest) {
+		return ref, nil
+	}
+	var matches []string
+	for i := range view.ContainerImages(ref.Namespace, ref.Repository) {
+		if strings.HasPrefix(i.GetDigest(), ref.Digest) {
+			matches = append(matches, i.GetDigest())
+		}
+	}
+	switch len(matches) {
+	case 0:
+		return ref, errNotFound(ref)
+	case 1:
+		ref.Digest = matches[0]
+		return ref, nil
+	}
+	return ref, problem.New(problem.Invalid, "digest", "%s matches %d images", ref, len(matches)).WithRemedy("use the whole digest")
 }
 
 // Manifest returns the content of a manifest.

@@ -66,7 +66,8 @@ func (r *Registry) checkPush(view *state.View, ref berthv1.StoreImage) error {
 		return err
 	}
 	if view.Namespace(ref.Namespace) == nil {
-		return problem.New(problem.NotFound, "namespace", "namespace %q not found", ref.Namespace).WithRemedy("name the image NAMESPACE/REPOSITORY:TAG")
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", ref.Namespace).
+			WithRemedy("create it with %s; in a push, the repository's name starts with the namespace", problem.Command("berth namespace apply"))
 	}
 	return nil
 }
