@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
@@ -70,6 +71,9 @@ func parseTime(field, text string) (*timestamppb.Timestamp, error) {
 }
 
 func (h reservations) plan(ctx context.Context, c *Change, _ *Plan) error {
+	if m := c.spec.(*berthv1.ReservationManifest); proto.Size(m.GetSchedule()) == 0 {
+		m.Schedule = nil // the defaults add the omitted block
+	}
 	if c.compare(); !c.Writes() {
 		return nil
 	}
