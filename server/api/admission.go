@@ -6,6 +6,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/depends"
+	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/resourcerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -33,7 +34,11 @@ type submission struct {
 	// job is shared, so a step that changes it replaces it with a copy.
 	job *berthv1.Job
 	// sent is the job as the client wrote it. It is set for opSubmit.
-	sent     *berthv1.Job
+	sent *berthv1.Job
+	// source is the source whose injected tasks are updated. It is set for opInject.
+	source string
+	// renew lists the sources whose tasks in the stored version admission has refused.
+	renew    []string
 	warnings []string
 }
 
@@ -75,6 +80,20 @@ var admission = []struct {
 
 // admit leaves in s.job the job as the cluster would store it.
 func (a *API) admit(ctx context.Context, s *submission) error {
+	retry := *s
+	err := a.runAdmission(ctx, s)
+	if err == nil || s.op == opInject {
+		return err
+	}
+	// A submission keeps the stored injected tasks. If those are refused, the current ones may pass.
+	if retry.renew = inject.Refused(s.job, err); len(retry.renew) > 0 && s.op&(opSubmit|opRevert) != 0 && s.stored() != nil {
+		*s = retry
+		err = a.runAdmission(ctx, s)
+	}
+	return inject.Attribute(s.job, err)
+}
+
+func (a *API) runAdmission(ctx context.Context, s *submission) error {
 	for _, entry := range admission {
 		if entry.on&s.op == 0 {
 			continue

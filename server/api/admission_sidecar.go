@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,7 +16,11 @@ import (
 
 // injectTasks is the admission step that adds the tasks of sidecars.
 func injectTasks(_ *API, _ context.Context, s *submission) error {
-	job, err := inject.Apply(inject.Sources(s.view), s.job, s.stored())
+	sources := inject.Sources(s.view)
+	for i := range sources {
+		sources[i].Renew = slices.Contains(s.renew, sources[i].Name)
+	}
+	job, err := inject.Apply(sources, s.job, s.stored())
 	if err == nil {
 		s.job = job
 	}
@@ -69,7 +74,7 @@ func (w injectWriter) UpdateInjected(ctx context.Context, stored *berthv1.Job, s
 	if err != nil {
 		return err
 	}
-	s := &submission{op: opInject, view: w.a.store.View(), job: job}
+	s := &submission{op: opInject, view: w.a.store.View(), job: job, source: source.Name}
 	if err := w.a.admit(ctx, s); err != nil {
 		return err
 	}
@@ -78,6 +83,10 @@ func (w injectWriter) UpdateInjected(ctx context.Context, stored *berthv1.Job, s
 	}
 	_, err = jobService{a: w.a}.proposeJob(ctx, registration{job: job, stored: stored, updatedBy: source.Name}, true, stored.GetSpecRevision())
 	return err
+}
+
+func (w injectWriter) CheckInjected(ctx context.Context, updated *berthv1.Job, source inject.Source) error {
+	return w.a.admit(ctx, &submission{op: opInject, dryRun: true, view: w.a.store.View(), job: updated, source: source.Name})
 }
 
 func (w injectWriter) Evaluate(ctx context.Context, job *berthv1.Job) error {

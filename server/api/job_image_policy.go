@@ -27,7 +27,7 @@ func (a *API) RunImagePolicies(ctx context.Context) {
 
 // checkImages is the admission step that pins images and applies image policies.
 func (a *API) checkImages(ctx context.Context, s *submission) error {
-	o := imagepolicy.Options{DryRun: s.dryRun, Cached: s.op == opLaunch || s.op == opInject, InjectedOnly: s.op == opInject}
+	o := imagepolicy.Options{DryRun: s.dryRun, Cached: s.op == opLaunch || s.op == opInject, InjectedBy: s.source}
 	job, warnings, err := a.imagePolicies.Admit(ctx, s.view, s.job, o)
 	if err == nil {
 		s.job, s.warnings = job, append(s.warnings, warnings...)

@@ -29,8 +29,9 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		return nil, err
 	}
 	job.Version = stored.GetVersion() + 1
+	planned := job
 	if stored != nil && !stored.GetStopped() && !stored.Failed() && sameSpec(job, stored) {
-		job.Version = stored.GetVersion()
+		job.Version, planned = stored.GetVersion(), stored // with the fields that servers have set
 	} else {
 		job.InheritCounts(stored)
 	}
@@ -51,10 +52,10 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		}
 		resp.Warnings = append(resp.Warnings, outdated...)
 	}
-	if resp.Groups, err = s.a.planner.DryRun(ctx, job); err != nil {
+	if resp.Groups, err = s.a.planner.DryRun(ctx, planned); err != nil {
 		return nil, err
 	}
-	if resp.Rollout, err = s.a.planner.Rollout(ctx, job); err != nil {
+	if resp.Rollout, err = s.a.planner.Rollout(ctx, planned); err != nil {
 		return nil, err
 	}
 	for _, g := range resp.GetGroups() {

@@ -65,11 +65,13 @@ type Options struct {
 	DryRun bool
 	// Cached accepts a recent successful verification of the same digest.
 	Cached bool
-	// InjectedOnly limits the check to sidecars.
-	InjectedOnly bool
+	// InjectedBy, if not empty, limits the check to the tasks that this source injects.
+	InjectedBy string
 }
 
-func (o Options) covers(t *berthv1.Task) bool { return !o.InjectedOnly || t.GetInjected() != nil }
+func (o Options) covers(t *berthv1.Task) bool {
+	return o.InjectedBy == "" || t.GetInjected().GetSource() == o.InjectedBy
+}
 
 // Applies reports whether Admit has anything to do for a job.
 func Applies(view *state.View, job *berthv1.Job) bool {

@@ -66,6 +66,14 @@ func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	for _, p := range all {
 		record(next, p)
 	}
+	// If no job has the tasks, admission may refuse them, and with them every job that is submitted.
+	if err == nil && !rollout.Proven && !rollout.Held && int(next.GetBlocked()) == len(all) {
+		if p, transient := rollout.probe(ctx, all); transient {
+			next.Blocked, next.Queued = 0, next.GetBlocked()
+		} else if p != nil {
+			next.Failure = fmt.Sprintf("admission refuses its tasks in job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason))
+		}
+	}
 	order := []string{resource.SidecarFailed, resource.SidecarUpdating, resource.SidecarBlocked}
 	slices.SortStableFunc(next.Jobs, func(a, b *berthv1.SidecarJob) int {
 		return slices.Index(order, a.GetState()) - slices.Index(order, b.GetState())
@@ -74,8 +82,11 @@ func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	return next, err
 }
 
+// shorten returns a reason for the status. A log entry must be valid UTF-8.
+func shorten(reason string) string { return string([]rune(fmt.Sprintf("%.300s", reason))) }
+
 func record(status *berthv1.SidecarStatus, p *Progress) {
-	reason := string([]rune(fmt.Sprintf("%.200s", p.Reason))) // a log entry must be valid UTF-8
+	reason := shorten(p.Reason)
 	switch p.State {
 	case resource.SidecarCurrent:
 		status.Current++

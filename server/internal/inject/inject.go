@@ -62,6 +62,8 @@ type Source struct {
 	Stable Set
 	// Replace allows updates that replace running allocations.
 	Replace bool
+	// Renew makes Apply discard the source's tasks in the stored job, because admission refuses them.
+	Renew bool
 }
 
 var providers = []func(*state.View) []Source{sidecarSources}
@@ -101,6 +103,9 @@ func Apply(sources []Source, job, stored *berthv1.Job) (*berthv1.Job, error) {
 func (s Source) onSubmit(job *berthv1.Job, g *berthv1.Group, stored *berthv1.Job) Set {
 	old := stored.GroupNamed(g.GetName())
 	have, want := setIn(old, s.Name), s.Tasks(job, g)
+	if s.Renew {
+		have = nil
+	}
 	switch {
 	case len(want) == 0:
 		return nil

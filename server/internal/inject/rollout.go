@@ -23,6 +23,8 @@ const (
 type Writer interface {
 	// UpdateInjected admits and stores Source.Update of a job, unless the job has changed.
 	UpdateInjected(ctx context.Context, job *berthv1.Job, source Source) error
+	// CheckInjected passes the result of Source.Update through admission, and stores nothing.
+	CheckInjected(ctx context.Context, updated *berthv1.Job, source Source) error
 	// Evaluate makes the plan loop evaluate a job.
 	Evaluate(ctx context.Context, job *berthv1.Job) error
 }

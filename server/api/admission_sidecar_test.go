@@ -1,0 +1,81 @@
+package api
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/cosign/cosigntest"
+	"github.com/berthd/berth/server/internal/inject"
+)
+
+func TestSidecarsUnderAnImagePolicy(t *testing.T) {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	repo := cosigntest.Repository{}
+	signed := repo.Push("signed", "a")
+	repo.Push("plain", "b")
+	repo.Attest(key, signed, cosigntest.Statement(signed, cosigntest.Sign, "{}"))
+	image, _ := serveRepository(t, repo)
+	c := newSecuredCluster(t)
+	c.addNamespaces("lab")
+	admin, api := c.token("admin"), c.leader.api
+	submit := func(name string) response { return c.rest(admin, "POST", "/v1/jobs", labJob(name, "")) }
+	stored := func(name string) *berthv1.Job { return api.store.View().Job("lab", name) }
+	sidecar := func(name, tag string) {
+		t.Helper()
+		c.rest(admin, "PUT", "/v1/resources/sidecar/"+name, fmt.Sprintf(`{"spec": {"tasks": [{"name": %q, "driver": "container",
+			"config": {"image": "%s:%s", "auth_variable": "login"}}]}}`, name, image, tag)).contains(t, 200, "")
+	}
+	wantSigned := func(job string, want int) {
+		t.Helper()
+		if got := strings.Count(fmt.Sprint(stored(job).GetGroups()), ":signed@"+signed); got != want {
+			t.Fatalf("job %s has %d signed images, want %d", job, got, want)
+		}
+	}
+	c.rest(admin, "POST", "/v1/variables", `{"variable": {"name": "login", "namespace": "lab", "items": {"username": "u", "password": "secret"}}}`).contains(t, 200, "")
+	sidecar("logs", "plain")
+	sidecar("metrics", "plain")
+	submit("web").contains(t, 200, "")
+	submit("api").contains(t, 200, "")
+	c.rest(admin, "PUT", "/v1/resources/image_policy/signed",
+		fmt.Sprintf(`{"spec": {"exempt_drivers": ["mock"], "keys": [{"name": "ci", "public_key": %q}], "signature": {}}}`, cosigntest.PEM(key))).contains(t, 200, "")
+	submit("new").contains(t, 403, "has no signature (sidecar/logs injects this task)")
+	submit("web").contains(t, 403, "ask an operator to change sidecar/metrics")
+
+	// The refused tasks of one sidecar do not block the update of another.
+	sidecar("logs", "signed")
+	sidecar("metrics", "signed")
+	noError(t, injectWriter{api}.UpdateInjected(t.Context(), stored("web"), inject.Sources(api.store.View())[0]))
+	wantSigned("web", 1)
+
+	// A submission does not keep refused tasks.
+	for _, job := range []string{"web", "api"} {
+		submit(job).contains(t, 200, "")
+		wantSigned(job, 2)
+	}
+
+	// Tasks that admission refuses everywhere fail the update, so that jobs can still be submitted.
+	sidecar("trace", "plain")
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() { api.RunSidecars(ctx) })
+	var status *berthv1.SidecarStatus
+	for ; status.GetState() == ""; time.Sleep(5 * time.Millisecond) {
+		status = resource.SidecarStatus(api.store.View().Resource(resource.Sidecar.Ref("", "trace")))
+	}
+	if status.GetState() != resource.SidecarFailed || !strings.Contains(status.GetFailure(), "has no signature") || len(status.GetStable()) > 0 {
+		t.Fatalf("status: %v", status)
+	}
+	submit("new").contains(t, 200, "")
+	wantSigned("new", 2)
+}
