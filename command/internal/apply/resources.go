@@ -37,6 +37,8 @@ func (h resources) object(r *berthv1.Resource) *Object {
 	}
 	if o.Ready = r.Ready(); r.GetDeleteTime() != nil {
 		o.Status = "deleting"
+	} else if r.GetKind() == resource.Sidecar.Name && r.GetStatus().GetObservedGeneration() == r.GetGeneration() && resource.SidecarStatus(r).GetFailure() != "" {
+		o.Status, o.Failed = resource.SidecarFailed, true
 	} else if !o.Ready {
 		o.Status = "pending"
 	} else if r.GetKind() == resource.LoadBalancer.Name {
