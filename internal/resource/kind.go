@@ -36,6 +36,9 @@ type Info struct {
 	Scope       Scope
 	// FixedName is the only allowed name, for a cluster-wide setting.
 	FixedName string
+	// ValidateName replaces the usual rule for names, for a kind that is named after something else.
+	// It may be nil.
+	ValidateName func(name string) error
 	// Since is the feature level that introduced the kind.
 	Since uint32
 	// Read and Write name capabilities, as policies do.

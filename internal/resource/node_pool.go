@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -17,6 +18,7 @@ var NodePool = &Kind[*berthv1.NodePoolPolicy]{
 	Info: Info{
 		Name: "node_pool", Description: "Overcommitment of the nodes in the pool with the same name.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"node_pool"},
+		ValidateName: validateNodePoolName,
 	},
 	Example: &berthv1.NodePoolPolicy{VmCpuRatio: 4, BestEffort: &berthv1.BestEffortPolicy{
 		CpuPercent: 90, MemoryPercent: 80, Window: durationpb.New(5 * time.Minute), EvictAfter: durationpb.New(30 * time.Second),
@@ -34,6 +36,20 @@ var NodePool = &Kind[*berthv1.NodePoolPolicy]{
 	},
 }
 
+// jobPoolName matches the pools that a job can name.
+var jobPoolName = newPattern(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+
+func validateNodePoolName(name string) error {
+	switch {
+	case name == "all":
+		return problem.New(problem.Invalid, "name", `"all" is not a node pool`).WithRemedy("declare a node_pool for each pool")
+	case !jobPoolName.MatchString(name):
+		return problem.New(problem.Invalid, "name", "invalid node_pool name %.80q", name).
+			WithRemedy("use at most 63 letters, digits, hyphens, underscores and dots, starting and ending with a letter or digit")
+	}
+	return nil
+}
+
 func validateNodePool(p *berthv1.NodePoolPolicy) error {
 	if ratio := p.GetVmCpuRatio(); ratio != 0 && !(ratio >= 1 && ratio <= maxVMCPURatio) {
 		return invalid("vm_cpu_ratio", "the ratio %v is not between 1 and %d", ratio, maxVMCPURatio).WithRemedy("use 4 to run four virtual CPUs per thread")
@@ -47,11 +63,7 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 	return cmp.Or(within("window", p.GetBestEffort().GetWindow(), 24*time.Hour), within("evict_after", p.GetBestEffort().GetEvictAfter(), time.Hour))
 }
 
-// PoolPolicy returns the policy of a node pool, or nil. get returns a stored resource, or nil. "all"
-// is not a pool, and has no policy.
+// PoolPolicy returns the policy of a node pool, or nil. get returns a stored resource, or nil.
 func PoolPolicy(get func(*berthv1.ResourceRef) *berthv1.Resource, pool string) *berthv1.NodePoolPolicy {
-	if pool == "all" {
-		return nil
-	}
 	return NodePool.Spec(get(NodePool.Ref("", cmp.Or(pool, "default"))))
 }

@@ -92,6 +92,9 @@ func (k *Info) CheckName(name string) error {
 	if k.FixedName != "" && name != k.FixedName {
 		return problem.New(problem.Invalid, "name", "a cluster has only one %s resource", k.Name).WithRemedy("name it %q", k.FixedName)
 	}
+	if k.ValidateName != nil {
+		return k.ValidateName(name)
+	}
 	if !validName.MatchString(name) {
 		return problem.New(problem.Invalid, "name", "invalid %s name %.80q", k.Name, name).WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
 	}

@@ -35,10 +35,7 @@ func Run(ctx context.Context, l controllers.Leader, measured *telemetry.Store) {
 	wg.Go(func() { offers(l, measured).Run(ctx) })
 	controllers.ForKind[*berthv1.NodePoolPolicy]{
 		Kind: resource.NodePool, Name: "node_pool",
-		Apply: func(_ context.Context, r *berthv1.Resource, _ *berthv1.NodePoolPolicy, status *berthv1.ResourceStatus) (time.Duration, error) {
-			if resource.PoolPolicy(func(*berthv1.ResourceRef) *berthv1.Resource { return r }, r.GetName()) == nil {
-				return 0, controllers.Waiting(`"all" is not a node pool: declare a node_pool for each pool`)
-			}
+		Apply: func(_ context.Context, _ *berthv1.Resource, _ *berthv1.NodePoolPolicy, status *berthv1.ResourceStatus) (time.Duration, error) {
 			status.NodeIds = []string{berthv1.EveryNode}
 			return 0, nil
 		},
