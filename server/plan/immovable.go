@@ -67,7 +67,7 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 	}
 	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
 	if d.groups[key] == nil {
-		compiled, err := scheduler.Compile(job, g)
+		compiled, err := compileGroup(d.view, job, g, false)
 		if err != nil {
 			return "its job has an invalid spec"
 		}
