@@ -116,3 +116,18 @@ func TestVMCPURatio(t *testing.T) {
 		wantPlaced(t, f, sizedAsk(t, c.driver, 1000, 64, &berthv1.Group{}, Options{VMCPURatio: c.ratio}), c.want, "too little free CPU")
 	}
 }
+
+func TestOvercommittedVMIsNoLargerThanItsNode(t *testing.T) {
+	f, _ := offeringFleet(t, nil)
+	wantPlaced(t, f, sizedAsk(t, "qemu", 2500, 64, &berthv1.Group{}, Options{VMCPURatio: 4}), 0, "fewer than the 3 CPU threads")
+	wantPlaced(t, f, sizedAsk(t, "qemu", 2000, 64, &berthv1.Group{}, Options{VMCPURatio: 4}), 4, "too little free CPU")
+}
+
+func TestOfferIsNotExplainedAsHardware(t *testing.T) {
+	f, _ := offeringFleet(t, &berthv1.BestEffortOffer{CpuMilli: 400, MemoryMib: 4000})
+	_, unplaced := Place(f, []*Ask{sizedAsk(t, "exec", 500, 100, &berthv1.Group{BestEffort: true}, Options{})})
+	want := []string{"closest node: n1 (needs another 100m of unused CPU)"}
+	if got := unplaced[0].Explanation.GetRemedies(); !slices.Equal(got, want) {
+		t.Errorf("remedies = %q, want %q", got, want)
+	}
+}

@@ -133,6 +133,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = berthv1.RequirementOf(group)
 	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0, group.GetBestEffort()
+	g.checks.vmThreads = overcommittedThreads(group, g.options.VMCPURatio)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/explain"
 )
 
 // ReservationHolds reports whether a reservation is active at a time. A recurring reservation whose
@@ -85,7 +86,7 @@ func (c reservationClaim) rejectReason(reserved *berthv1.Reservation) string {
 	case reserved == nil && c.name == "":
 		return ""
 	case reserved == nil || c.name != "" && reserved.GetName() != c.name:
-		return "node is not reserved by " + c.name
+		return explain.NotReservedPrefix + c.name
 	case c.name == "":
 		return "reserved by " + reserved.GetName()
 	case !ReservationAllows(reserved, c.namespace, c.job):

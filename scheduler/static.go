@@ -37,6 +37,7 @@ type staticChecks struct {
 	standby       bool                 // the drivers must support standby instances
 	maintenance   string               // owner of a maintenance's job, which may use the nodes that it holds
 	bestEffort    bool
+	vmThreads     int // the CPU threads that the largest overcommitted VM needs, or 0
 	key           string
 }
 
@@ -72,6 +73,9 @@ func (s *staticChecks) computeKey() {
 	}
 	if s.bestEffort {
 		b.WriteString(" best-effort")
+	}
+	if s.vmThreads > 0 {
+		fmt.Fprintf(&b, " threads=%d", s.vmThreads)
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
@@ -155,6 +159,9 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 		}
 	}
 	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) && !yield("reservation", why) {
+		return
+	}
+	if why := vmSizeFailure(n, s.vmThreads); why != "" && !yield(explain.VMSize, why) {
 		return
 	}
 	if s.bestEffort {

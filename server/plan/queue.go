@@ -77,7 +77,7 @@ func shareOf(view *state.View, ns *berthv1.Namespace, capacity scheduler.Use) *b
 
 func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 	l.protectQueue(nil, now) // report the hold that the next placement would create
-	r := reporter{l: l, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: l.unavailableNodes()}
+	r := reporter{l: l, now: now, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: l.unavailableNodes()}
 	for i, queued := range l.blocked.Jobs(l.order(), "") {
 		out := &berthv1.QueuedJob{
 			Position: uint32(i + 1), Namespace: queued.Namespace, Job: queued.Name, Priority: queued.Priority,
@@ -99,6 +99,7 @@ func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 // reporter finds the reasons why jobs wait. It caches results that jobs share.
 type reporter struct {
 	l      *Loop
+	now    time.Time
 	behind map[*queue.Class]bool
 	quotas map[string]quotaHold
 	// unavailable is appended to the reason of an unschedulable job.
@@ -128,6 +129,8 @@ func (l *Loop) unavailableNodes() string {
 // reason returns why a job waits, and adds its holds to out.
 func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.QueuedJob_Reason, string) {
 	l, j, c := r.l, r.l.jobOf(queued), queued.Waiters[0].Class
+	reservation := l.view.Reservation(j.spec.GetReservation())
+	begins := nextBegin(reservation, r.now)
 	switch h := l.head; {
 	case l.paused:
 		return berthv1.QueuedJob_paused, "the scheduler is paused"
@@ -143,6 +146,8 @@ func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.Qu
 			out.StartBy = timestamppb.New(h.hold.Start())
 		}
 		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", reconcile.Plural(h.hold.Waiting(), "allocation"))
+	case !begins.IsZero():
+		return berthv1.QueuedJob_capacity, fmt.Sprintf("waiting for reservation %s, which begins at %s", reservation.GetName(), begins.UTC().Format(time.RFC3339))
 	case !l.feasible(c):
 		return berthv1.QueuedJob_unschedulable, "cannot fit even if the available nodes were empty: " + mainObstacle(j.blockedEval) + r.unavailable
 	}

@@ -63,3 +63,12 @@ func recurringReservation(view *state.View, spec *berthv1.Job) *berthv1.Reservat
 	}
 	return nil
 }
+
+// nextBegin returns when an inactive reservation becomes active. It returns zero if the reservation
+// is nil, active or over.
+func nextBegin(r *berthv1.Reservation, now time.Time) time.Time {
+	if r == nil || scheduler.ReservationHolds(r, now) || scheduler.ReservationOver(r, now) {
+		return time.Time{}
+	}
+	return scheduler.ReservationChange(r, now)
+}

@@ -27,6 +27,10 @@ func TestReservationStartAndEnd(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("early", 1)
 		c.wantRunning("own", 0) // not active yet
+		c.wantQueue("own:capacity")
+		if detail := c.queue().GetJobs()[0].GetDetail(); detail != "waiting for reservation night, which begins at 2000-01-01T01:00:00Z" {
+			t.Errorf("the queue reports %q", detail)
+		}
 		pass(59 * time.Minute)
 		if n := len(c.allocs("own")); n != 0 {
 			t.Fatalf("placed before the reservation started:\n%s", c.describe("own"))

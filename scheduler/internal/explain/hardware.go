@@ -32,7 +32,8 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	}
 	h.seen[m] = true
 	empty := topology.NewUsage(m)
-	counted := map[string]bool{topology.Port: true} // ports are not a hardware limit
+	// Ports and the offer to best-effort work are not hardware limits.
+	counted := map[string]bool{topology.Port: true, topology.BestEffortCPU: true, topology.BestEffortMemory: true}
 	for _, scopes := range [][][]*berthv1.Shortfall{{nodeShortfalls(empty, req)}, cellScopes(empty, req)} {
 		for _, s := range scopes[0] {
 			if closest := smallestShortfall(scopes, s.GetResource()); closest != nil && !counted[s.GetResource()] {

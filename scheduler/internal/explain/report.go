@@ -37,6 +37,12 @@ const (
 // BestEffort names the check that a node fails if it cannot run best-effort work.
 const BestEffort = "best_effort"
 
+// VMSize names the check that a node fails if an overcommitted VM requests more CPU than the node has.
+const VMSize = "vm_size"
+
+// NotReservedPrefix starts the detail for a node that the job's reservation does not hold now.
+const NotReservedPrefix = "node is not reserved by "
+
 // Prefixes and values of Check.Detail for taints.
 const (
 	TaintPrefix     = "taint "
@@ -175,7 +181,10 @@ func remedy(check Check, b blockedNodes) string {
 			return fmt.Sprintf("free disk space on %s (%s)", b.first, wouldFit)
 		}
 		return wouldFit + " with " + toleration(check.Detail)
-	case "reservation", "pool", "arch":
+	case "reservation", "pool", "arch", VMSize:
+		if name, ok := strings.CutPrefix(check.Detail, NotReservedPrefix); ok {
+			return fmt.Sprintf("wait until reservation %s is active; for its times and nodes, run berth reservation status %s", name, name)
+		}
 		return fmt.Sprintf("%s otherwise: %s", wouldFit, check.Detail)
 	}
 	return wouldFit + " without " + check.Detail
