@@ -63,6 +63,8 @@ func (c *imageCluster) containers(ctx context.Context, t *testing.T) {
 	send("GET", repo+"/blobs/"+digest, "", 206, `arm64"}`, "Range: bytes=-7")
 	send("GET", repo+"/tags/list", "", 200, `"tags":["1"]`)
 	send("GET", repo+"/referrers/"+digest, "", 200, `"manifests":[]`)
+	send("GET", "/v1/container-images?namespace=a", "", 200, `"platforms":["linux/arm64"]`)
+	send("GET", "/v1/container-images/tools/app:1?namespace=a", "", 200, `"tags":["1"]`)
 	send("GET", "/v2/_catalog", "", 200, `["a/tools/app"]`)
 	send("POST", "/v2/a/copy/blobs/uploads/?from=a/tools/app&mount="+digest, "", 201, "")
 	send("POST", "/v2/default/copy/blobs/uploads/?from=a/tools/app&mount="+digest, "", 202, "")

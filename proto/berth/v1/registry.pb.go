@@ -1469,9 +1469,9 @@ const file_berth_v1_registry_proto_rawDesc = "" +
 	"\tmanifests\x18\x02 \x03(\tR\tmanifests\x12\x14\n" +
 	"\x05blobs\x18\x03 \x03(\tR\x05blobs\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x04R\brevision2\xa3\x06\n" +
-	"\x0fRegistryService\x12\x80\x01\n" +
-	"\x13ListContainerImages\x12$.berth.v1.ListContainerImagesRequest\x1a%.berth.v1.ListContainerImagesResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/container-images\x12y\n" +
-	"\x11GetContainerImage\x12\".berth.v1.GetContainerImageRequest\x1a\x18.berth.v1.ContainerImage\"&\x82\xd3\xe4\x93\x02 \x12\x1e/v1/container-images/{name=**}\x12\x8d\x01\n" +
+	"\x0fRegistryService\x12y\n" +
+	"\x11GetContainerImage\x12\".berth.v1.GetContainerImageRequest\x1a\x18.berth.v1.ContainerImage\"&\x82\xd3\xe4\x93\x02 \x12\x1e/v1/container-images/{name=**}\x12\x80\x01\n" +
+	"\x13ListContainerImages\x12$.berth.v1.ListContainerImagesRequest\x1a%.berth.v1.ListContainerImagesResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/container-images\x12\x8d\x01\n" +
 	"\x14DeleteContainerImage\x12%.berth.v1.DeleteContainerImageRequest\x1a&.berth.v1.DeleteContainerImageResponse\"&\x82\xd3\xe4\x93\x02 *\x1e/v1/container-images/{name=**}\x12D\n" +
 	"\vGetManifest\x12\x1c.berth.v1.GetManifestRequest\x1a\x17.berth.v1.ImageManifest\x12E\n" +
 	"\vPutManifest\x12\x1c.berth.v1.PutManifestRequest\x1a\x18.berth.v1.ContainerImage\x125\n" +
@@ -1525,8 +1525,8 @@ var file_berth_v1_registry_proto_depIdxs = []int32{
 	1,  // 6: berth.v1.RegistryChanged.blob_added:type_name -> berth.v1.ImageBlob
 	0,  // 7: berth.v1.RegistryChanged.image_added:type_name -> berth.v1.ContainerImage
 	14, // 8: berth.v1.RegistryChanged.removed:type_name -> berth.v1.RegistryRemoval
-	2,  // 9: berth.v1.RegistryService.ListContainerImages:input_type -> berth.v1.ListContainerImagesRequest
-	4,  // 10: berth.v1.RegistryService.GetContainerImage:input_type -> berth.v1.GetContainerImageRequest
+	4,  // 9: berth.v1.RegistryService.GetContainerImage:input_type -> berth.v1.GetContainerImageRequest
+	2,  // 10: berth.v1.RegistryService.ListContainerImages:input_type -> berth.v1.ListContainerImagesRequest
 	5,  // 11: berth.v1.RegistryService.DeleteContainerImage:input_type -> berth.v1.DeleteContainerImageRequest
 	7,  // 12: berth.v1.RegistryService.GetManifest:input_type -> berth.v1.GetManifestRequest
 	9,  // 13: berth.v1.RegistryService.PutManifest:input_type -> berth.v1.PutManifestRequest
@@ -1534,8 +1534,8 @@ var file_berth_v1_registry_proto_depIdxs = []int32{
 	10, // 15: berth.v1.RegistryService.ReadBlob:input_type -> berth.v1.BlobRequest
 	11, // 16: berth.v1.RegistryService.UploadBlob:input_type -> berth.v1.UploadBlobRequest
 	10, // 17: berth.v1.RegistryService.DeleteBlob:input_type -> berth.v1.BlobRequest
-	3,  // 18: berth.v1.RegistryService.ListContainerImages:output_type -> berth.v1.ListContainerImagesResponse
-	0,  // 19: berth.v1.RegistryService.GetContainerImage:output_type -> berth.v1.ContainerImage
+	0,  // 18: berth.v1.RegistryService.GetContainerImage:output_type -> berth.v1.ContainerImage
+	3,  // 19: berth.v1.RegistryService.ListContainerImages:output_type -> berth.v1.ListContainerImagesResponse
 	6,  // 20: berth.v1.RegistryService.DeleteContainerImage:output_type -> berth.v1.DeleteContainerImageResponse
 	8,  // 21: berth.v1.RegistryService.GetManifest:output_type -> berth.v1.ImageManifest
 	0,  // 22: berth.v1.RegistryService.PutManifest:output_type -> berth.v1.ContainerImage

@@ -21,8 +21,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	RegistryService_ListContainerImages_FullMethodName  = "/berth.v1.RegistryService/ListContainerImages"
 	RegistryService_GetContainerImage_FullMethodName    = "/berth.v1.RegistryService/GetContainerImage"
+	RegistryService_ListContainerImages_FullMethodName  = "/berth.v1.RegistryService/ListContainerImages"
 	RegistryService_DeleteContainerImage_FullMethodName = "/berth.v1.RegistryService/DeleteContainerImage"
 	RegistryService_GetManifest_FullMethodName          = "/berth.v1.RegistryService/GetManifest"
 	RegistryService_PutManifest_FullMethodName          = "/berth.v1.RegistryService/PutManifest"
@@ -38,10 +38,10 @@ const (
 //
 // RegistryService manages the container images of namespaces. The OCI distribution API at /v2/ calls it.
 type RegistryServiceClient interface {
-	// ListContainerImages lists container images.
-	ListContainerImages(ctx context.Context, in *ListContainerImagesRequest, opts ...grpc.CallOption) (*ListContainerImagesResponse, error)
 	// GetContainerImage returns a container image and the job versions that need it.
 	GetContainerImage(ctx context.Context, in *GetContainerImageRequest, opts ...grpc.CallOption) (*ContainerImage, error)
+	// ListContainerImages lists container images.
+	ListContainerImages(ctx context.Context, in *ListContainerImagesRequest, opts ...grpc.CallOption) (*ListContainerImagesResponse, error)
 	// DeleteContainerImage deletes a tag, an image or a repository. It fails if that would delete an
 	// image that a job version needs.
 	DeleteContainerImage(ctx context.Context, in *DeleteContainerImageRequest, opts ...grpc.CallOption) (*DeleteContainerImageResponse, error)
@@ -68,20 +68,20 @@ func NewRegistryServiceClient(cc grpc.ClientConnInterface) RegistryServiceClient
 	return &registryServiceClient{cc}
 }
 
-func (c *registryServiceClient) ListContainerImages(ctx context.Context, in *ListContainerImagesRequest, opts ...grpc.CallOption) (*ListContainerImagesResponse, error) {
+func (c *registryServiceClient) GetContainerImage(ctx context.Context, in *GetContainerImageRequest, opts ...grpc.CallOption) (*ContainerImage, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListContainerImagesResponse)
-	err := c.cc.Invoke(ctx, RegistryService_ListContainerImages_FullMethodName, in, out, cOpts...)
+	out := new(ContainerImage)
+	err := c.cc.Invoke(ctx, RegistryService_GetContainerImage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *registryServiceClient) GetContainerImage(ctx context.Context, in *GetContainerImageRequest, opts ...grpc.CallOption) (*ContainerImage, error) {
+func (c *registryServiceClient) ListContainerImages(ctx context.Context, in *ListContainerImagesRequest, opts ...grpc.CallOption) (*ListContainerImagesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ContainerImage)
-	err := c.cc.Invoke(ctx, RegistryService_GetContainerImage_FullMethodName, in, out, cOpts...)
+	out := new(ListContainerImagesResponse)
+	err := c.cc.Invoke(ctx, RegistryService_ListContainerImages_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -176,10 +176,10 @@ func (c *registryServiceClient) DeleteBlob(ctx context.Context, in *BlobRequest,
 //
 // RegistryService manages the container images of namespaces. The OCI distribution API at /v2/ calls it.
 type RegistryServiceServer interface {
-	// ListContainerImages lists container images.
-	ListContainerImages(context.Context, *ListContainerImagesRequest) (*ListContainerImagesResponse, error)
 	// GetContainerImage returns a container image and the job versions that need it.
 	GetContainerImage(context.Context, *GetContainerImageRequest) (*ContainerImage, error)
+	// ListContainerImages lists container images.
+	ListContainerImages(context.Context, *ListContainerImagesRequest) (*ListContainerImagesResponse, error)
 	// DeleteContainerImage deletes a tag, an image or a repository. It fails if that would delete an
 	// image that a job version needs.
 	DeleteContainerImage(context.Context, *DeleteContainerImageRequest) (*DeleteContainerImageResponse, error)
@@ -206,11 +206,11 @@ type RegistryServiceServer interface {
 // pointer dereference when methods are called.
 type UnimplementedRegistryServiceServer struct{}
 
-func (UnimplementedRegistryServiceServer) ListContainerImages(context.Context, *ListContainerImagesRequest) (*ListContainerImagesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListContainerImages not implemented")
-}
 func (UnimplementedRegistryServiceServer) GetContainerImage(context.Context, *GetContainerImageRequest) (*ContainerImage, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetContainerImage not implemented")
+}
+func (UnimplementedRegistryServiceServer) ListContainerImages(context.Context, *ListContainerImagesRequest) (*ListContainerImagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListContainerImages not implemented")
 }
 func (UnimplementedRegistryServiceServer) DeleteContainerImage(context.Context, *DeleteContainerImageRequest) (*DeleteContainerImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteContainerImage not implemented")
@@ -254,24 +254,6 @@ func RegisterRegistryServiceServer(s grpc.ServiceRegistrar, srv RegistryServiceS
 	s.RegisterService(&RegistryService_ServiceDesc, srv)
 }
 
-func _RegistryService_ListContainerImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListContainerImagesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(RegistryServiceServer).ListContainerImages(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: RegistryService_ListContainerImages_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(RegistryServiceServer).ListContainerImages(ctx, req.(*ListContainerImagesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _RegistryService_GetContainerImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetContainerImageRequest)
 	if err := dec(in); err != nil {
@@ -286,6 +268,24 @@ func _RegistryService_GetContainerImage_Handler(srv interface{}, ctx context.Con
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(RegistryServiceServer).GetContainerImage(ctx, req.(*GetContainerImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RegistryService_ListContainerImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListContainerImagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServiceServer).ListContainerImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RegistryService_ListContainerImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServiceServer).ListContainerImages(ctx, req.(*ListContainerImagesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -406,12 +406,12 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*RegistryServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "ListContainerImages",
-			Handler:    _RegistryService_ListContainerImages_Handler,
-		},
-		{
 			MethodName: "GetContainerImage",
 			Handler:    _RegistryService_GetContainerImage_Handler,
+		},
+		{
+			MethodName: "ListContainerImages",
+			Handler:    _RegistryService_ListContainerImages_Handler,
 		},
 		{
 			MethodName: "DeleteContainerImage",
