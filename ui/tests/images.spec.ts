@@ -16,6 +16,6 @@ test("container images and the jobs that run them", async ({ page }) => {
   await expect(row(page, "tools/spare")).toHaveCount(0);
 
   await tab(page, "Running");
-  await expect(row(page, "images.berth/default/shop:1")).toContainText(process.env.DIGEST.slice(7, 19));
+  await expect(row(page, "web.app")).toContainText(process.env.DIGEST.slice(7, 19));
   await shot(page, "images-running");
 });
