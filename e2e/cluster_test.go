@@ -19,8 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/internal/testkit/transittest"
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/berthd/berth/internal/testkit/transittest"
 )
 
 // The timeouts are generous for busy hosts. Every wait returns as soon as its condition holds.

@@ -161,6 +161,11 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	if why := s.reservation.rejectReason(reserved); why != "" && !n.MaintainedBy(s.maintenance) && !yield("reservation", why) {
 		return
 	}
+	s.overcommitFailures(n, yield)
+}
+
+// overcommitFailures continues failures with the checks of overcommitted VMs and best-effort work.
+func (s *staticChecks) overcommitFailures(n *berthv1.Node, yield func(name, detail string) bool) {
 	if why := vmSizeFailure(n, s.vmThreads); why != "" && !yield(explain.VMSize, why) {
 		return
 	}

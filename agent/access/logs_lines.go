@@ -2,6 +2,7 @@ package access
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"path"
 	"slices"
@@ -54,7 +55,7 @@ func (s *Server) ReadLines(alloc, task, stream string, from LogPosition, limit i
 		}
 		data := make([]byte, min(stat.Size()-end.Offset, int64(limit+maxLine)))
 		n, err := r.file.ReadAt(data, end.Offset)
-		if err != nil && err != io.EOF {
+		if err != nil && !errors.Is(err, io.EOF) {
 			return lines, next, err
 		}
 		times, closeTimes := r.openTimes()

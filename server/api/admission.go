@@ -58,8 +58,8 @@ var admission = []struct {
 	{opSubmit, refusing(checkNamespace)},
 	{opSubmit | opRevert, func(_ *API, _ context.Context, s *submission) error { return resourcerules.CheckUnowned(s.stored()) }},
 	{opSubmit | opRevert, func(_ *API, ctx context.Context, s *submission) error { return authorizeJob(ctx, s.job) }},
-	{opSubmit, applyClusterDefaults},
-	{opSubmit | opRevert, injectTasks},
+	{opSubmit, (*API).applyClusterDefaults},
+	{opSubmit | opRevert, (*API).injectTasks},
 	{opSubmit | opRevert, refusing(checkResourceRefs)},
 	{opSubmit, refusing(checkMetricsSources)},
 	{opSubmit, refusing(checkAttachments)},
@@ -75,7 +75,7 @@ var admission = []struct {
 	{opAny, changing(applyLimits)},
 	{opSubmit | opRevert | opLaunch | opInject, (*API).checkImages},
 	{opSubmit | opRevert | opLaunch | opScale, (*API).callWebhooks},
-	{opSubmit, keepUnchangedRun},
+	{opSubmit, (*API).keepUnchangedRun},
 }
 
 // admit leaves in s.job the job as the cluster would store it.
@@ -122,7 +122,7 @@ func changing(f func(context.Context, *state.View, *berthv1.Job) (*berthv1.Job, 
 }
 
 // applyClusterDefaults applies the defaults that depend on the limits and on the stored job.
-func applyClusterDefaults(_ *API, ctx context.Context, s *submission) error {
+func (*API) applyClusterDefaults(ctx context.Context, s *submission) error {
 	s.job = resource.LimitDefaultPriority(limitsOf(ctx, s.view, s.job.GetNamespace()), s.job, s.sent)
 	if s.job.GetRestore() == nil {
 		s.job = keepCounts(s.job, s.sent, s.stored())

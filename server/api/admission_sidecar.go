@@ -15,7 +15,7 @@ import (
 )
 
 // injectTasks is the admission step that adds the tasks of sidecars.
-func injectTasks(_ *API, _ context.Context, s *submission) error {
+func (*API) injectTasks(_ context.Context, s *submission) error {
 	sources := inject.Sources(s.view)
 	for i := range sources {
 		sources[i].Renew = slices.Contains(s.renew, sources[i].Name)
@@ -29,7 +29,7 @@ func injectTasks(_ *API, _ context.Context, s *submission) error {
 
 // keepUnchangedRun returns to the stored version of a batch job if only injected tasks differ,
 // because a new version would run the job again.
-func keepUnchangedRun(_ *API, _ context.Context, s *submission) error {
+func (*API) keepUnchangedRun(_ context.Context, s *submission) error {
 	stored := s.stored()
 	batch := stored.GetType() == berthv1.Job_batch || stored.GetType() == berthv1.Job_sysbatch
 	if !batch || stored.IsParent() || stored.GetStopped() || stored.Failed() {

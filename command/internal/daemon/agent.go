@@ -24,14 +24,9 @@ func (d *daemon) newAgent() error {
 	if err != nil {
 		return problem.New(problem.Invalid, "data_dir", "%w", err)
 	}
-	servers := config.WithPort(cfg.Agent.Servers, config.PortGRPC)
-	if d.grpcAddress != "" {
-		// Prefer the in-process server, which is always reachable.
-		servers = append([]string{d.grpcAddress}, servers...)
-	}
-	if len(servers) == 0 {
-		return problem.New(problem.Invalid, "agent.servers", "no servers are configured").
-			WithRemedy("set -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }, or start a development cluster with `berth agent -dev`")
+	servers, err := d.agentServers()
+	if err != nil {
+		return err
 	}
 	tlsConfig, certificate, err := d.agentTLS()
 	if err != nil {
@@ -82,6 +77,20 @@ func (d *daemon) newAgent() error {
 		d.stopWorkloads = a.StopWorkloads
 	}
 	return nil
+}
+
+// agentServers returns the addresses that the agent dials first.
+func (d *daemon) agentServers() ([]string, error) {
+	servers := config.WithPort(d.cfg.Agent.Servers, config.PortGRPC)
+	if d.grpcAddress != "" {
+		// Prefer the in-process server, which is always reachable.
+		servers = append([]string{d.grpcAddress}, servers...)
+	}
+	if len(servers) == 0 {
+		return nil, problem.New(problem.Invalid, "agent.servers", "no servers are configured").
+			WithRemedy("set -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }, or start a development cluster with `berth agent -dev`")
+	}
+	return servers, nil
 }
 
 // allDrivers returns the built-in drivers and the plugins. A plugin replaces a driver of the same name.

@@ -14,9 +14,9 @@ const (
 )
 
 // Eviction returns the event with which the agent evicted the task, or nil.
-func (x *TaskState) Eviction() *TaskEvent {
-	if i := slices.IndexFunc(x.GetEvents(), func(e *TaskEvent) bool { return e.GetType() == EventEvicted }); i >= 0 {
-		return x.GetEvents()[i]
+func (t *TaskState) Eviction() *TaskEvent {
+	if i := slices.IndexFunc(t.GetEvents(), func(e *TaskEvent) bool { return e.GetType() == EventEvicted }); i >= 0 {
+		return t.GetEvents()[i]
 	}
 	return nil
 }
