@@ -107,6 +107,9 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 	if c.compare(); len(c.Diff) == 0 && c.Live != nil && !r.GetUnchanged() {
 		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_removed, Path: "fields that this berth does not know"}}
 	}
+	if err == nil && c.Writes() {
+		c.Warnings = h.warn(ctx, c)
+	}
 	return err
 }
 

@@ -56,7 +56,7 @@ func (a *app) nodeTaint() *cobra.Command {
 func (a *app) printTaints(n *berthv1.Node) {
 	for _, t := range n.GetTaints() {
 		source := "the agent's configuration"
-		if strings.HasPrefix(t.GetKey(), berthv1.TaintConditionPrefix) {
+		if strings.HasPrefix(t.GetKey(), berthv1.TaintConditionPrefix) || t.GetKey() == berthv1.TaintDiskPressure {
 			source = "a condition"
 		}
 		a.Printf("taint %s  (from %s)\n", formatTaint(t), source)

@@ -137,6 +137,9 @@ func (r *run) take() (invalid string) {
 	}
 	pending := r.pending()
 	if s.GetLastNode() == "" {
+		if name := r.unknownAttribute(); name != "" {
+			return fmt.Sprintf("no node has the attribute %.80q; correct its name, or use the operator not_set to select nodes without it", name)
+		}
 		for _, name := range r.spec.GetNodes() {
 			if !slices.Contains(r.spec.GetSkip(), name) && !slices.ContainsFunc(pending, func(n *berthv1.Node) bool { return n.GetName() == name }) {
 				return fmt.Sprintf("node %q does not exist, is newer than the maintenance or is not selected by pool and constraint", name)
@@ -160,6 +163,25 @@ func (r *run) take() (invalid string) {
 	s.Total, s.Next = s.GetDone()+s.GetSkipped()+uint32(len(s.GetActive())+len(pending)), nil
 	for _, n := range pending[:min(len(pending), maxNext)] {
 		s.Next = append(s.Next, n.GetName())
+	}
+	return ""
+}
+
+// unknownAttribute returns an attribute that a constraint tests and no node has, or "". With !=, a
+// misspelled attribute would select every node.
+func (r *run) unknownAttribute() string {
+	has := func(attribute string) bool {
+		for n := range r.view().Nodes("") {
+			if failed, _ := scheduler.FailedConstraint(n, []*berthv1.Constraint{{Attribute: attribute, Operator: "is_set"}}); failed == "" {
+				return true
+			}
+		}
+		return false
+	}
+	for _, c := range r.spec.GetConstraints() {
+		if c.GetOperator() != "not_set" && !has(c.GetAttribute()) {
+			return c.GetAttribute()
+		}
 	}
 	return ""
 }

@@ -170,7 +170,7 @@ func (r *round) dismissed(n *berthv1.Node, c *berthv1.NodeCondition) bool {
 }
 
 func (p Policy) selects(n *berthv1.Node) bool {
-	if p.GetPool() != "" && p.GetPool() != n.GetPool() {
+	if pool := p.GetPool(); pool != "" && pool != scheduler.AllPools && pool != n.GetPool() {
 		return false
 	}
 	failed, err := scheduler.FailedConstraint(n, p.GetConstraints())

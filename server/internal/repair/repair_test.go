@@ -40,6 +40,14 @@ func TestEscalation(t *testing.T) {
 	}
 }
 
+func TestPoolAllSelectsEveryNode(t *testing.T) {
+	inFleet(t, 3, `pool: "all" `+ladder, func(f *fleet) {
+		f.set(0, broken(restart))
+		f.pass(300)
+		f.equal(f.hosts[0].actions, "[restart]")
+	})
+}
+
 func TestLeaderChangesRepeatNoAction(t *testing.T) {
 	inFleet(t, 3, ladder, func(f *fleet) {
 		f.loseReplies = true
