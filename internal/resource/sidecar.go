@@ -2,6 +2,7 @@ package resource
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -76,7 +77,20 @@ func validateSidecar(s *berthv1.Sidecar) error {
 	return cmp.Or(checkLength("tasks", len(s.GetTasks()), maxSidecarTasks),
 		checkLength("match_meta", len(s.GetMatchMeta()), 16), checkLength("skip_meta", len(s.GetSkipMeta()), 16),
 		matchAll("namespaces", validName, "default", s.GetNamespaces()...), matchAll("jobs", jobPattern, "web-*", s.GetJobs()...),
-		matchAll("drivers", driverName, "container", s.GetDrivers()...))
+		matchAll("drivers", driverName, "container", s.GetDrivers()...), checkStoreImages(s))
+}
+
+// checkStoreImages refuses a sidecar that selects namespaces which cannot use its images, because
+// admission would refuse every new job there.
+func checkStoreImages(s *berthv1.Sidecar) error {
+	for _, t := range s.GetTasks() {
+		image, ok := t.StoreImage()
+		if ok && (len(s.GetNamespaces()) == 0 || slices.ContainsFunc(s.GetNamespaces(), func(n string) bool { return n != image.Namespace })) {
+			return invalid("namespaces", "task %q uses an image in the cluster's store, which only jobs in namespace %q can use", t.GetName(), image.Namespace).
+				WithRemedy("set namespaces = [%q]; for other namespaces, use an external registry, or one sidecar and one copy of the image each", image.Namespace)
+		}
+	}
+	return nil
 }
 
 // SidecarStatus returns the details of a sidecar's status. They are empty until its controller has run.

@@ -79,7 +79,7 @@ func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
 		}
 		t.Add(key.GetId(), state, key.GetVariables(), ui.Ago(key.GetCreateTime(), time.Now()), until)
 	}
-	if err := a.Table(t); err != nil || status.GetKeyService() == nil {
+	if err := a.Table(t); err != nil || status.GetKeyService() == nil && len(status.GetKeyFiles()) == 0 {
 		return err
 	}
 	a.Printf("\n")

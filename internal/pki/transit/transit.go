@@ -82,7 +82,7 @@ func call(ctx context.Context, s *berthv1.KeyService, operation string, in paylo
 		if wrapper, ok := errors.AsType[*url.Error](err); ok {
 			err = wrapper.Err // without the URL, which the caller reports
 		}
-		return payload{}, err
+		return payload{}, explainTLS(err)
 	}
 	defer resp.Body.Close()
 	var out struct {
@@ -91,14 +91,34 @@ func call(ctx context.Context, s *berthv1.KeyService, operation string, in paylo
 	}
 	err = json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&out)
 	switch {
-	case resp.StatusCode != http.StatusOK && len(out.Errors) > 0:
-		return payload{}, fmt.Errorf("HTTP status %d: %.200q", resp.StatusCode, strings.Join(strings.Fields(strings.Join(out.Errors, "; ")), " "))
 	case resp.StatusCode != http.StatusOK:
-		return payload{}, fmt.Errorf("HTTP status %d", resp.StatusCode)
+		return payload{}, statusError(resp.StatusCode, out.Errors)
 	case err != nil:
 		return payload{}, errors.New("the response is not that of a transit engine") // the decoder's error could quote a key
 	}
 	return out.Data, nil
+}
+
+// explainTLS adds the setting to check to a handshake error. The advice is part of the text, because
+// only the text reaches the leader and the logs.
+func explainTLS(err error) error {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return fmt.Errorf("%w (specify the service's CA with -service-ca-file)", err)
+	} else if _, ok := errors.AsType[x509.HostnameError](err); ok {
+		return fmt.Errorf("%w (the URL must use a name in the service's certificate)", err)
+	}
+	return err
+}
+
+func statusError(code int, messages []string) error {
+	text := fmt.Sprintf("HTTP status %d", code)
+	if len(messages) > 0 {
+		text += fmt.Sprintf(": %.200q", strings.Join(strings.Fields(strings.Join(messages, "; ")), " "))
+	}
+	if code == http.StatusForbidden {
+		text += " (check the mount, the key's name, and that the token may encrypt and decrypt with that key)"
+	}
+	return errors.New(text)
 }
 
 func newRequest(ctx context.Context, s *berthv1.KeyService, operation string, in payload) (*http.Request, error) {

@@ -32,6 +32,8 @@ func Validate(s *berthv1.KeyService) error {
 		return invalid("url", "invalid URL of the key service").WithRemedy("use a URL such as https://bao.example.com:8200, without credentials or a query")
 	case u.Scheme == "http" && !isLoopback(u.Hostname()):
 		return invalid("url", "the key service would receive keys and its token in plain text").WithRemedy("use https, or a proxy on 127.0.0.1")
+	case strings.HasSuffix(strings.TrimRight(u.Path, "/"), "/v1"):
+		return invalid("url", "the URL of the key service ends in /v1").WithRemedy("leave out /v1, which Berth appends")
 	case !isPath(s.GetKey()) || strings.Contains(s.GetKey(), "/"):
 		return invalid("key", "invalid key name %.80q", s.GetKey()).WithRemedy("use letters, digits, hyphens, underscores and dots")
 	case !isPath(s.GetMount()):

@@ -3,7 +3,6 @@ package trust
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +23,8 @@ const (
 	wrapRetry = 10 * time.Second
 	// syncTimeout covers the three requests of pki.ServerKeys.SyncWrapping.
 	syncTimeout = 20 * time.Second
+	// noAnswer starts the error in the status of an unreachable server.
+	noAnswer = "no answer: "
 )
 
 // RunWrapping keeps the key file wrapped as the cluster specifies, until ctx is cancelled. It is
@@ -72,12 +73,17 @@ func SyncKeyFile(ctx context.Context, keys *pki.ServerKeys, q *berthv1.SyncKeyFi
 	return keys.WrappingStatus(), nil
 }
 
-// KeyFiles returns the key service and the state of every server's key file, or nil if no service is set.
+// KeyFiles returns the key service and the state of every server's key file. Without a service, it
+// returns no files once every server has confirmed that its file is not wrapped.
 func (s *Service) KeyFiles(ctx context.Context) (*berthv1.KeyService, []*berthv1.KeyFileStatus) {
-	if s.Keys == nil || s.Keys.KeyService() == nil {
+	if s.Keys == nil || s.Keys.KeyService() == nil && s.Store.FeatureLevel() < policyLevel {
 		return nil, nil
 	}
-	return s.Keys.KeyService(), s.syncKeyFiles(ctx, peerTimeout, &berthv1.SyncKeyFileRequest{})
+	service, files := s.Keys.KeyService(), s.syncKeyFiles(ctx, peerTimeout, &berthv1.SyncKeyFileRequest{})
+	if service == nil && !slices.ContainsFunc(files, func(f *berthv1.KeyFileStatus) bool { return f.GetWrapped() || f.GetError() != "" }) {
+		return nil, nil
+	}
+	return service, files
 }
 
 // SetKeyService changes the key service, after every server has tested it. It returns like KeyFiles.
@@ -114,10 +120,14 @@ func (s *Service) testKeyService(ctx context.Context, service *berthv1.KeyServic
 	}
 	var failed []*problem.Error
 	for _, f := range s.syncKeyFiles(ctx, syncTimeout, &berthv1.SyncKeyFileRequest{Action: &berthv1.SyncKeyFileRequest_Test{Test: service}}) {
-		if f.GetError() != "" {
-			failed = append(failed, problem.New(problem.Conflict, "", "server %s: %s", f.GetServerName(), f.GetError()).
-				WithRemedy("nothing was changed; give every server a token that may encrypt and decrypt with the key, and remove lost servers with `berth server forget`"))
+		if f.GetError() == "" {
+			continue
 		}
+		remedy := "correct this, and run the command again"
+		if strings.HasPrefix(f.GetError(), noAnswer) {
+			remedy = "start the server, or remove a lost one with `berth server forget`"
+		}
+		failed = append(failed, problem.New(problem.Conflict, "", "server %s: %s", f.GetServerName(), f.GetError()).WithRemedy("nothing was changed; %s", remedy))
 	}
 	return problem.Join(problem.Conflict, "several servers cannot use the key service", failed)
 }
@@ -136,7 +146,7 @@ func (s *Service) syncKeyFiles(ctx context.Context, timeout time.Duration, q *be
 				files[i], err = peer.SyncKeyFile(ctx, q)
 			}
 			if err != nil {
-				files[i] = &berthv1.KeyFileStatus{Error: fmt.Sprintf("no answer: %s", problem.From(err).Reason)}
+				files[i] = &berthv1.KeyFileStatus{Error: noAnswer + problem.From(err).Reason}
 			}
 			files[i].ServerId, files[i].ServerName = m.GetId(), m.GetName()
 		})
