@@ -35,7 +35,7 @@ const (
 var Sidecar = &Kind[*berthv1.Sidecar]{
 	Info: Info{
 		Name: "sidecar", Description: "Tasks, such as a log shipper, that are injected into matching groups.",
-		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"sidecar"},
+		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SpansNamespaces: true, Controllers: []string{"sidecar"},
 	},
 	Example: &berthv1.Sidecar{
 		MatchMeta: map[string]string{"logs": "ship"},

@@ -50,10 +50,12 @@ func TestSidecarAdmission(t *testing.T) {
 	}
 
 	// The writer of the sidecar needs the capabilities for its tasks, and the submitter of a job does not.
-	c.rest(admin, "POST", "/v1/policies", `{"name": "settings", "cluster": ["cluster-read", "cluster-write"]}`).contains(t, 200, "")
+	c.rest(admin, "POST", "/v1/policies", `{"name": "settings", "cluster": ["cluster-read", "cluster-write"], "namespaces": [{"name": "*", "capabilities": ["read"]}]}`).contains(t, 200, "")
 	sidecar(c.token("settings"), "", `"driver": "mock"`).contains(t, 403, "submit")
 	submit(labJob("done", `"type": "batch",`)).contains(t, 200, "")
 	sidecar(admin, `"skip_meta": {"logs": "no*"},`, fmt.Sprintf(privileged, 1)).contains(t, 200, "")
+	// The status names the jobs of all tenants.
+	c.rest(developer, "GET", "/v1/resources/sidecar/logs", "").contains(t, 403, "read")
 	c.rest(developer, "POST", "/v1/jobs/plan", strings.Replace(labJob("web", ""), "{", `{"diff": true,`, 1)).contains(t, 200, "tasks[ship]")
 	submit(labJob("web", "")).contains(t, 200, "")
 	wantTasks("web", "t ship1")

@@ -136,6 +136,9 @@ func (s imageService) jobOfImage(view *state.View, namespace string, q *berthv1.
 		config.Fields["kernel"] = config.GetFields()["image"]
 		delete(config.Fields, "image")
 	}
+	if driver == "qemu" && view.Image(q.GetImage()).GetFormat() == "raw" {
+		config.Fields["image_format"] = structpb.NewStringValue("raw") // nodes detect only a bootable raw image
+	}
 	job, err := resolveImages(view, &berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{{
 		Name: "prefetch", Tasks: []*berthv1.Task{{Name: "prefetch", Driver: driver, Config: config}},
 	}}})

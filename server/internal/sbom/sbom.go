@@ -70,7 +70,7 @@ func NewQuery(name, versions string) (q Query, err error) {
 		return q, problem.New(problem.Invalid, "package", "no package specified")
 	case len(name) > 256 || len(versions) > 256:
 		return q, problem.New(problem.Invalid, "package", "the name or the version exceeds 256 bytes")
-	case !strings.ContainsAny(versions, "<>=!,* "):
+	case !rangeSyntax.MatchString(versions):
 		q.exact = versions
 	default:
 		if q.constraints, err = version.NewConstraint(versions); err != nil {
@@ -79,6 +79,10 @@ func NewQuery(name, versions string) (q Query, err error) {
 	}
 	return q, nil
 }
+
+// rangeSyntax matches comparisons, and the ranges of package managers, such as "^2.1" and "2.x". As
+// exact versions, those would match nothing and hide the affected jobs.
+var rangeSyntax = regexp.MustCompile(`[<>=!,*| ]|^[~^]|\.[xX]$`)
 
 // numericPart captures a version without its epoch, prefix and suffix: 3.0.11 in "1:3.0.11-1~deb12u2".
 var numericPart = regexp.MustCompile(`^(?:\d+:)?(?:v|go)?(\d+(?:\.\d+)*)`)

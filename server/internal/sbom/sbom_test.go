@@ -65,7 +65,7 @@ func TestQuery(t *testing.T) {
 			t.Errorf("%+v: got %v, %v", c, !c.want, err)
 		}
 	}
-	for _, bad := range [][2]string{{"", "1"}, {"a", "< x"}, {"a", "2.*"}} {
+	for _, bad := range [][2]string{{"", "1"}, {"a", "< x"}, {"a", "2.*"}, {"a", "2.x"}, {"a", "~2.14"}, {"a", "^2.14"}, {"a", "1||2"}} {
 		if _, err := NewQuery(bad[0], bad[1]); err == nil {
 			t.Errorf("%q was accepted", bad)
 		}
