@@ -35,7 +35,7 @@ func (t *Transport) RunWrapping(ctx context.Context) {
 	follow(ctx, "key-wrapping", t.Store, t.Log, func(ctx context.Context) (time.Duration, error) {
 		_ = t.Keys.Adopt(t.Store.Authority()) // Run logs and retries a failed save
 		service, before := t.Keys.KeyService(), t.Keys.WrappingStatus()
-		if service == nil && !before.GetWrapped() {
+		if service == nil && !before.GetWrapped() && before.GetError() == "" {
 			return 0, nil
 		}
 		if wait := time.Until(due); wait > 0 && proto.Equal(service, synced) {
