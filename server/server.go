@@ -122,7 +122,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
 	}
 	if s.images != nil {
-		c.Images, c.LocalImages, c.CopyImage = s.images, s.images.Files(), s.images.Copy
+		c.Images, c.LocalImages, c.ImageCopier = s.images, s.images.Files(), s.images
 	}
 	return dispatch.New(c)
 }

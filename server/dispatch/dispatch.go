@@ -104,8 +104,10 @@ type Config struct {
 	// be nil.
 	Images      Images
 	LocalImages LocalImages
-	// CopyImage fetches a file from another server. It may be nil.
-	CopyImage func(ctx context.Context, digest string) error
+	// ImageCopier fetches a file from another server. It may be nil.
+	ImageCopier interface {
+		Copy(ctx context.Context, digest string) error
+	}
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
 	Keyring *keyring.Keyring
 	// Telemetry receives the agents' measurements on the leader. Without it, agents send none.

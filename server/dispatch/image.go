@@ -60,10 +60,10 @@ func (d *Dispatcher) SendImage(req *berthv1.FetchImageRequest, to grpc.ServerStr
 
 // CopyImage implements berthv1.InternalServiceServer.
 func (d *Dispatcher) CopyImage(ctx context.Context, req *berthv1.FetchImageRequest) (*berthv1.CopyImageResponse, error) {
-	if d.cfg.CopyImage == nil {
+	if d.cfg.ImageCopier == nil {
 		return nil, problem.Wire(errNoImageStore())
 	}
-	return &berthv1.CopyImageResponse{}, problem.Wire(d.cfg.CopyImage(ctx, req.GetDigest()))
+	return &berthv1.CopyImageResponse{}, problem.Wire(d.cfg.ImageCopier.Copy(ctx, req.GetDigest()))
 }
 
 // containsDigest reports whether a task's image from the cluster's store has a manifest or blob.

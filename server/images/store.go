@@ -41,14 +41,14 @@ const (
 type Store struct {
 	dir string
 	// intact has the digests of the files that were verified since the last call of Keep.
-	intact sync.Map
+	intact *sync.Map
 	// corrupt receives the digests of the files that failed verification.
 	corrupt chan string
 }
 
 // Open opens the store in dir and removes partial files.
 func Open(dir string) (*Store, error) {
-	s := &Store{dir: dir, corrupt: make(chan string, 16)}
+	s := &Store{dir: dir, intact: &sync.Map{}, corrupt: make(chan string, 16)}
 	err := os.RemoveAll(filepath.Join(dir, "temp"))
 	for _, d := range []string{"temp", "sha256"} {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, d), 0o700))
