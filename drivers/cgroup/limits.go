@@ -17,8 +17,8 @@ type Limits struct {
 	CPUHard bool
 	// CPUMaxMilli is a quota that is independent of the weight. It overrides CPUHard.
 	CPUMaxMilli uint64
-	// Idle gives the group CPU time and I/O only when its siblings do not need them. A kernel without
-	// cpu.idle (before 5.15) gives it the lowest weight instead.
+	// Idle grants the group CPU time and I/O only when its siblings do not need them. A kernel without
+	// cpu.idle (before 5.15) uses the lowest weight instead.
 	Idle bool
 	// ThrottleMilli is a temporary quota. It applies if it is lower than QuotaMilli.
 	ThrottleMilli uint64

@@ -28,7 +28,7 @@ const (
 	rolloutPrefetchParallel = 32
 )
 
-// prefetching is the rule of PrefetchImage. A prefetch fills the nodes' disks, and gives them the
+// prefetching is the rule of PrefetchImage. A prefetch fills the nodes' disks, and grants them the
 // namespace's access to an image.
 func prefetching() rule {
 	submit := inNamespace(acl.Submit)

@@ -73,7 +73,7 @@ func (c *confiner) release() {
 	c.group.remove()
 }
 
-// demote gives a thread the idle I/O class, and makes it the OOM killer's first choice.
+// demote puts a thread in the idle I/O class, and makes it the OOM killer's first choice.
 func demote(tid int) error {
 	if _, _, errno := unix.Syscall(unix.SYS_IOPRIO_SET, ioprioWhoProcess, uintptr(tid), ioprioIdle); errno != 0 {
 		return os.NewSyscallError("ioprio_set", errno)

@@ -67,10 +67,10 @@ func (t *attempt) commit(goal, reason string) {
 			ToNodeId: moved.GetNodeId(), ToNode: moved.GetNodeName(), Assignment: moved.GetAssignment(),
 			Goal: goal, Reason: reason, Live: a.Live,
 		})
-		if !source.gives && p.round != nil {
+		if !source.isSource && p.round != nil {
 			p.round.sourcesLeft--
 		}
-		source.gives = true
+		source.isSource = true
 		source.Allocs = slices.DeleteFunc(source.Allocs, func(o Alloc) bool { return o.Alloc == a.Alloc })
 		a.Alloc, a.Pinned = moved, "moved once already"
 		target.Allocs = append(target.Allocs, a)

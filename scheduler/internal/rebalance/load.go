@@ -62,7 +62,7 @@ func (p *planner) relieveAll() {
 			return cmp.Or(cmp.Compare(d.percent(b, b.Load.Low), d.percent(a, a.Load.Low)), cmp.Compare(a.Node.GetId(), b.Node.GetId()))
 		})
 		for _, n := range overloaded {
-			if !n.gives { // otherwise its load is about to change
+			if !n.isSource { // otherwise its load is about to change
 				p.relieve(n, d)
 			}
 		}
@@ -101,7 +101,7 @@ func (p *planner) relieve(n *Node, d dimension) {
 		t.commit(berthv1.GoalLoad, fmt.Sprintf("%s uses %.0f%% of its %s, above %.0f%%; the move leaves it at %.0f%% and %s at %.0f%%",
 			n.Node.GetName(), measured, d.name, d.limit, max(0, d.limit+excess), to.Node.GetName(), d.percent(to, to.Load.High.plus(to.added))))
 	}
-	if !n.gives && n.Selected {
+	if !n.isSource && n.Selected {
 		p.plan.Kept["overloaded, but "+kept]++
 	}
 }

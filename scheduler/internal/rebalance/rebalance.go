@@ -19,8 +19,8 @@ type Node struct {
 	// Load is the node's measured load, or nil if it is unknown.
 	Load *NodeLoad
 
-	// gives is set once the node is the source of a move. awaited is set if a waiting job will use it.
-	gives, awaited bool
+	// isSource is set once the node is the source of a move. awaited is set if a waiting job will use it.
+	isSource, awaited bool
 	// arrivals counts the allocations that move to the node, and added is their load.
 	arrivals int
 	added    Load

@@ -101,7 +101,7 @@ func (r *round) prepare(nodes []*Node) {
 
 // mayLeave reports whether a node may be the source of a move.
 func (r *round) mayLeave(n *Node) bool {
-	return r == nil || n.Selected && n.arrivals == 0 && (n.gives || r.sourcesLeft > 0) && r.trialsLeft > 0
+	return r == nil || n.Selected && n.arrivals == 0 && (n.isSource || r.sourcesLeft > 0) && r.trialsLeft > 0
 }
 
 // barred returns a test for the nodes that a must not move to, whatever the goal.
@@ -111,7 +111,7 @@ func (r *round) barred(a Alloc) func(*Node) bool {
 	}
 	left, byLoad := r.left[hashOfInstance(a)], r.Policy.Has(berthv1.GoalLoad)
 	return func(n *Node) bool {
-		return n.gives || n.Node.GetId() == a.GetNodeId() || byLoad && !r.hasMargin(n, a.Used) ||
+		return n.isSource || n.Node.GetId() == a.GetNodeId() || byLoad && !r.hasMargin(n, a.Used) ||
 			slices.ContainsFunc(left, func(e entry) bool { return e.node == n.hash })
 	}
 }

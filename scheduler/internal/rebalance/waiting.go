@@ -99,7 +99,7 @@ func (p *planner) allocsOf(blockers []*berthv1.Alloc) (allocs []Alloc, sources [
 		if slices.Contains(sources, n) {
 			continue
 		}
-		if sources = append(sources, n); !n.gives {
+		if sources = append(sources, n); !n.isSource {
 			added++
 		}
 	}

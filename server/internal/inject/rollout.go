@@ -42,7 +42,7 @@ type Rollout struct {
 	Start time.Time
 	// Settled is a revision at which no job was being updated, or 0. It saves reading allocations.
 	Settled uint64
-	// Proven is set if the tasks have completed a rollout before. A job that fails then only gives up its turn.
+	// Proven is set if the tasks have completed a rollout before. A job that fails then only loses its turn.
 	Proven bool
 	// Resumed is set for the first step after a change of the source.
 	Resumed bool
