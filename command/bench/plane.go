@@ -45,8 +45,8 @@ type Plane struct {
 	// Secured turns on mTLS, tokens and the audit log.
 	Secured bool
 
-	usage    bool // agents report usage, and the run ends with measureUsage
-	rateOnly bool // skip latencies and restarts
+	usage    bool // agents report usage
+	rateOnly bool // end with measureUsage instead of latencies and restarts
 	ownConns bool // each agent has its own connection; implied by Secured
 }
 
@@ -199,12 +199,10 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	result.Opening = opening
-	if r.plane.usage {
+	if r.plane.rateOnly { // also without reports, so that every run starts after the same pause
 		if err := r.measureUsage(ctx, leader, result); err != nil {
 			return err
 		}
-	}
-	if r.plane.rateOnly {
 		r.result = result
 		return nil
 	}
