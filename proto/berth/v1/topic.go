@@ -15,6 +15,8 @@ func (t *Topic) Key() string {
 		return "variable:" + t.Variable.GetNamespace() + "/" + t.Variable.GetVariable()
 	case *Topic_GangOf:
 		return "gang:" + t.GangOf
+	case *Topic_GatewayOf:
+		return "gateway:" + t.GatewayOf
 	case *Topic_Identity:
 		return "identity:" + t.Identity.GetAllocId() + "/" + t.Identity.GetTask()
 	case *Topic_Instance:
@@ -28,6 +30,17 @@ func (t *Topic) Key() string {
 // ServiceTopic returns the topic for a service's instances.
 func ServiceTopic(namespace, service string) *Topic {
 	return &Topic{Topic: &Topic_Service{Service: &ServiceName{Namespace: namespace, Service: service}}}
+}
+
+// ImportTopic returns the topic for the local gateways that lead to a peer's service. It has the form
+// of a service's topic, so a server that has no peers answers that the service does not exist.
+func ImportTopic(region, namespace, service string) *Topic {
+	return ServiceTopic(namespace, service+"@"+region)
+}
+
+// Import returns the service and the region of a name from ImportTopic.
+func (x *ServiceName) Import() (service, region string, ok bool) {
+	return strings.Cut(x.GetService(), "@")
 }
 
 // AddressTopic returns the topic for the owner of an IP address.
