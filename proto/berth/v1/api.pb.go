@@ -738,6 +738,8 @@ type RegisterJobRequest struct {
 	// ID of disks in the recycle bin that their instance starts with (see StageBackup). The job must
 	// be new or stopped.
 	RestoreDiskId string `protobuf:"bytes,4,opt,name=restore_disk_id,json=restoreDiskId,proto3" json:"restore_disk_id,omitempty"`
+	// Create a version even from an unchanged spec if the rollout of the stored version has failed.
+	Retry         bool `protobuf:"varint,200,opt,name=retry,proto3" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -798,6 +800,13 @@ func (x *RegisterJobRequest) GetRestoreDiskId() string {
 		return x.RestoreDiskId
 	}
 	return ""
+}
+
+func (x *RegisterJobRequest) GetRetry() bool {
+	if x != nil {
+		return x.Retry
+	}
+	return false
 }
 
 // RegisterJobResponse identifies the registered version.
@@ -6350,12 +6359,13 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\x9a\x01\n" +
+	"consistent\"\xb7\x01\n" +
 	"\x12RegisterJobRequest\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12&\n" +
-	"\x0frestore_disk_id\x18\x04 \x01(\tR\rrestoreDiskId\"\xb3\x01\n" +
+	"\x0frestore_disk_id\x18\x04 \x01(\tR\rrestoreDiskId\x12\x1b\n" +
+	"\x05retry\x18\xc8\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x05retry\"\xb3\x01\n" +
 	"\x13RegisterJobResponse\x12#\n" +
 	"\revaluation_id\x18\x01 \x01(\tR\fevaluationId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12#\n" +

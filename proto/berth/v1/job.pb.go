@@ -1046,7 +1046,10 @@ type UpdateStrategy struct {
 	// Revert to the latest stable version if the deployment fails.
 	AutoRevert bool `protobuf:"varint,10,opt,name=auto_revert,json=autoRevert,proto3" json:"auto_revert,omitempty"`
 	// Give the canaries a share of the load balancers' requests before they are promoted.
-	Traffic       *CanaryTraffic `protobuf:"bytes,11,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	Traffic *CanaryTraffic `protobuf:"bytes,11,opt,name=traffic,proto3" json:"traffic,omitempty"`
+	// Services that order the replacements by role. Instances that are ready in none of them go first,
+	// followed by those that are ready in each service.
+	Order         []string `protobuf:"bytes,200,rep,name=order,proto3" json:"order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1154,6 +1157,13 @@ func (x *UpdateStrategy) GetAutoRevert() bool {
 func (x *UpdateStrategy) GetTraffic() *CanaryTraffic {
 	if x != nil {
 		return x.Traffic
+	}
+	return nil
+}
+
+func (x *UpdateStrategy) GetOrder() []string {
+	if x != nil {
+		return x.Order
 	}
 	return nil
 }
@@ -3726,7 +3736,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\brequired\x18\x02 \x03(\tR\brequired\x12\x1a\n" +
 	"\boptional\x18\x03 \x03(\tR\boptional\x12&\n" +
 	"\x04keep\x18\x04 \x01(\rB\r\xea\xe0\x18\t:\x03100H\xa0\x8d\x06H\x00R\x04keep\x88\x01\x01B\a\n" +
-	"\x05_keep\"\xbb\x05\n" +
+	"\x05_keep\"\xd8\x05\n" +
 	"\x0eUpdateStrategy\x12,\n" +
 	"\fmax_parallel\x18\x01 \x01(\tB\t\xea\xe0\x18\x05:\x03\"1\"R\vmaxParallel\x12?\n" +
 	"\astagger\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
@@ -3743,7 +3753,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\vauto_revert\x18\n" +
 	" \x01(\bR\n" +
 	"autoRevert\x127\n" +
-	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\"\xf2\x03\n" +
+	"\atraffic\x18\v \x01(\v2\x17.berth.v1.CanaryTrafficB\x04\xf0\xe0\x18\x03R\atraffic\x12\x1b\n" +
+	"\x05order\x18\xc8\x01 \x03(\tB\x04\xf0\xe0\x18\x03R\x05order\"\xf2\x03\n" +
 	"\aScaling\x12\x10\n" +
 	"\x03min\x18\x01 \x01(\rR\x03min\x12\x1c\n" +
 	"\x03max\x18\x02 \x01(\rB\n" +

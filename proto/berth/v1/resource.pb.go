@@ -606,7 +606,9 @@ type ResourceKind struct {
 	ReadCapability  string `protobuf:"bytes,8,opt,name=read_capability,json=readCapability,proto3" json:"read_capability,omitempty"`
 	WriteCapability string `protobuf:"bytes,9,opt,name=write_capability,json=writeCapability,proto3" json:"write_capability,omitempty"`
 	// Deleting a resource deletes data, so `berth apply -prune` never does.
-	Persistent    bool `protobuf:"varint,10,opt,name=persistent,proto3" json:"persistent,omitempty"`
+	Persistent bool `protobuf:"varint,10,opt,name=persistent,proto3" json:"persistent,omitempty"`
+	// The command that writes the resources, if SetResource and DeleteResource refuse the kind.
+	ManagedBy     string `protobuf:"bytes,200,opt,name=managed_by,json=managedBy,proto3" json:"managed_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -709,6 +711,13 @@ func (x *ResourceKind) GetPersistent() bool {
 		return x.Persistent
 	}
 	return false
+}
+
+func (x *ResourceKind) GetManagedBy() string {
+	if x != nil {
+		return x.ManagedBy
+	}
+	return ""
 }
 
 // ListKindsRequest is empty.
@@ -1427,7 +1436,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01\x12\x1b\n" +
 	"\tby_tenant\x18\x05 \x01(\bR\bbyTenantB\f\n" +
 	"\n" +
-	"_max_count\"\xd4\x02\n" +
+	"_max_count\"\xf4\x02\n" +
 	"\fResourceKind\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x14\n" +
@@ -1442,7 +1451,9 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\n" +
 	" \x01(\bR\n" +
-	"persistent\"\x12\n" +
+	"persistent\x12\x1e\n" +
+	"\n" +
+	"managed_by\x18\xc8\x01 \x01(\tR\tmanagedBy\"\x12\n" +
 	"\x10ListKindsRequest\"A\n" +
 	"\x11ListKindsResponse\x12,\n" +
 	"\x05kinds\x18\x01 \x03(\v2\x16.berth.v1.ResourceKindR\x05kinds\"\xaf\x02\n" +
