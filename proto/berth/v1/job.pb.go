@@ -2083,7 +2083,7 @@ func (x *VolumeRequest) GetPerInstance() *VolumeSpec {
 // VolumeMount mounts one of the group's volumes in a task.
 type VolumeMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Label of the group's volume block.
+	// Label of the group's volume block. Exactly one of volume and scratch is required.
 	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	// Mount point in the task.
 	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
@@ -2095,7 +2095,10 @@ type VolumeMount struct {
 	// Copy the image's files at destination, with their owners and permissions, into the volume if
 	// it is empty, as Docker does. Needs the container driver and a named volume whose claim allows
 	// writing.
-	Populate      bool `protobuf:"varint,5,opt,name=populate,proto3" json:"populate,omitempty"`
+	Populate bool `protobuf:"varint,5,opt,name=populate,proto3" json:"populate,omitempty"`
+	// Name of a scratch directory to mount instead of a volume. It starts empty, is shared by the
+	// allocation's tasks that name it, counts against the group's disk, and is deleted with the allocation.
+	Scratch       string `protobuf:"bytes,240,opt,name=scratch,proto3" json:"scratch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2163,6 +2166,13 @@ func (x *VolumeMount) GetPopulate() bool {
 		return x.Populate
 	}
 	return false
+}
+
+func (x *VolumeMount) GetScratch() string {
+	if x != nil {
+		return x.Scratch
+	}
+	return ""
 }
 
 // Disruption limits voluntary disruptions of a group: preemption, drains and rebalancing.
@@ -2567,7 +2577,10 @@ type Lifecycle struct {
 	// "poststart": after the main tasks have started. "poststop": after they have exited.
 	Hook string `protobuf:"bytes,1,opt,name=hook,proto3" json:"hook,omitempty"`
 	// Keep the task running until the main tasks have exited.
-	Sidecar       bool `protobuf:"varint,2,opt,name=sidecar,proto3" json:"sidecar,omitempty"`
+	Sidecar bool `protobuf:"varint,2,opt,name=sidecar,proto3" json:"sidecar,omitempty"`
+	// With hook = "prestart": start only after the prestart tasks that are listed before this one
+	// have exited or, if they are sidecars, started.
+	Ordered       bool `protobuf:"varint,240,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2612,6 +2625,13 @@ func (x *Lifecycle) GetHook() string {
 func (x *Lifecycle) GetSidecar() bool {
 	if x != nil {
 		return x.Sidecar
+	}
+	return false
+}
+
+func (x *Lifecycle) GetOrdered() bool {
+	if x != nil {
+		return x.Ordered
 	}
 	return false
 }
@@ -3876,13 +3896,14 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x04type\x18\x02 \x01(\tB\x1a\xea\xe0\x18\x162\x05named2\x04host:\a\"named\"R\x04type\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\tR\x06source\x12O\n" +
 	"\x06access\x18\x04 \x01(\tB7\xea\xe0\x1832\rsingle-writer2\x06shared2\tread-only:\x0f\"single-writer\"R\x06access\x12=\n" +
-	"\fper_instance\x18\x05 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\vperInstance\"\xb6\x01\n" +
-	"\vVolumeMount\x12\x1e\n" +
-	"\x06volume\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06volume\x12(\n" +
+	"\fper_instance\x18\x05 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\vperInstance\"\xcf\x01\n" +
+	"\vVolumeMount\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12(\n" +
 	"\vdestination\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vdestination\x12\x1b\n" +
 	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12\x1e\n" +
 	"\asubpath\x18\x04 \x01(\tB\x04\xf0\xe0\x18\x03R\asubpath\x12 \n" +
-	"\bpopulate\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x03R\bpopulate\"C\n" +
+	"\bpopulate\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x03R\bpopulate\x12\x1f\n" +
+	"\ascratch\x18\xf0\x01 \x01(\tB\x04\xf0\xe0\x18\x03R\ascratch\"C\n" +
 	"\n" +
 	"Disruption\x125\n" +
 	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xac\t\n" +
@@ -3932,10 +3953,11 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x10WorkloadIdentity\x12\"\n" +
 	"\baudience\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\baudience\x127\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
-	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\"`\n" +
+	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\"\x81\x01\n" +
 	"\tLifecycle\x129\n" +
 	"\x04hook\x18\x01 \x01(\tB%\xea\xe0\x18! \x012\bprestart2\tpoststart2\bpoststopR\x04hook\x12\x18\n" +
-	"\asidecar\x18\x02 \x01(\bR\asidecar\"\x94\x04\n" +
+	"\asidecar\x18\x02 \x01(\bR\asidecar\x12\x1f\n" +
+	"\aordered\x18\xf0\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\aordered\"\x94\x04\n" +
 	"\bArtifact\x12\x1e\n" +
 	"\x06source\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06source\x12/\n" +
 	"\vdestination\x18\x02 \x01(\tB\r\xea\xe0\x18\t:\a\"local\"R\vdestination\x12/\n" +
