@@ -731,6 +731,178 @@ func (x *DeleteContainerImageResponse) GetFreedBytes() uint64 {
 	return 0
 }
 
+// BuildContainerImageRequest describes an image of Debian packages.
+type BuildContainerImageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "REPOSITORY:TAG". Empty: a name that is derived from the packages. If the store has an image with
+	// that name for the architectures of all nodes, nothing is built.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// At most 64 packages of Debian 12. Their dependencies and a base system are added.
+	Packages []string `protobuf:"bytes,2,rep,name=packages,proto3" json:"packages,omitempty"`
+	// Download the current versions, even if the store or the server's cache has the image.
+	Refresh bool `protobuf:"varint,3,opt,name=refresh,proto3" json:"refresh,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BuildContainerImageRequest) Reset() {
+	*x = BuildContainerImageRequest{}
+	mi := &file_berth_v1_registry_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BuildContainerImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BuildContainerImageRequest) ProtoMessage() {}
+
+func (x *BuildContainerImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_registry_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BuildContainerImageRequest.ProtoReflect.Descriptor instead.
+func (*BuildContainerImageRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *BuildContainerImageRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BuildContainerImageRequest) GetPackages() []string {
+	if x != nil {
+		return x.Packages
+	}
+	return nil
+}
+
+func (x *BuildContainerImageRequest) GetRefresh() bool {
+	if x != nil {
+		return x.Refresh
+	}
+	return false
+}
+
+func (x *BuildContainerImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// BuildProgress is the state of a build. The last message has the image.
+type BuildProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "waiting" for another build, "resolving", "downloading", "unpacking", "storing" or "done".
+	Step string `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
+	// Architecture that is being built.
+	Arch string `protobuf:"bytes,2,opt,name=arch,proto3" json:"arch,omitempty"`
+	// Completed part of the step, and the number of packages.
+	Percent  uint32          `protobuf:"varint,3,opt,name=percent,proto3" json:"percent,omitempty"`
+	Packages uint32          `protobuf:"varint,4,opt,name=packages,proto3" json:"packages,omitempty"`
+	Image    *ContainerImage `protobuf:"bytes,5,opt,name=image,proto3" json:"image,omitempty"`
+	// Name and digest for a task's config.
+	Reference string `protobuf:"bytes,6,opt,name=reference,proto3" json:"reference,omitempty"`
+	// The store already had the image.
+	Reused        bool `protobuf:"varint,7,opt,name=reused,proto3" json:"reused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BuildProgress) Reset() {
+	*x = BuildProgress{}
+	mi := &file_berth_v1_registry_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BuildProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BuildProgress) ProtoMessage() {}
+
+func (x *BuildProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_registry_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BuildProgress.ProtoReflect.Descriptor instead.
+func (*BuildProgress) Descriptor() ([]byte, []int) {
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *BuildProgress) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *BuildProgress) GetArch() string {
+	if x != nil {
+		return x.Arch
+	}
+	return ""
+}
+
+func (x *BuildProgress) GetPercent() uint32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *BuildProgress) GetPackages() uint32 {
+	if x != nil {
+		return x.Packages
+	}
+	return 0
+}
+
+func (x *BuildProgress) GetImage() *ContainerImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *BuildProgress) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *BuildProgress) GetReused() bool {
+	if x != nil {
+		return x.Reused
+	}
+	return false
+}
+
 // GetManifestRequest names a manifest.
 type GetManifestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -743,7 +915,7 @@ type GetManifestRequest struct {
 
 func (x *GetManifestRequest) Reset() {
 	*x = GetManifestRequest{}
-	mi := &file_berth_v1_registry_proto_msgTypes[7]
+	mi := &file_berth_v1_registry_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +927,7 @@ func (x *GetManifestRequest) String() string {
 func (*GetManifestRequest) ProtoMessage() {}
 
 func (x *GetManifestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[7]
+	mi := &file_berth_v1_registry_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +940,7 @@ func (x *GetManifestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetManifestRequest.ProtoReflect.Descriptor instead.
 func (*GetManifestRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetManifestRequest) GetName() string {
@@ -797,7 +969,7 @@ type ImageManifest struct {
 
 func (x *ImageManifest) Reset() {
 	*x = ImageManifest{}
-	mi := &file_berth_v1_registry_proto_msgTypes[8]
+	mi := &file_berth_v1_registry_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +981,7 @@ func (x *ImageManifest) String() string {
 func (*ImageManifest) ProtoMessage() {}
 
 func (x *ImageManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[8]
+	mi := &file_berth_v1_registry_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +994,7 @@ func (x *ImageManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageManifest.ProtoReflect.Descriptor instead.
 func (*ImageManifest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ImageManifest) GetDigest() string {
@@ -861,7 +1033,7 @@ type PutManifestRequest struct {
 
 func (x *PutManifestRequest) Reset() {
 	*x = PutManifestRequest{}
-	mi := &file_berth_v1_registry_proto_msgTypes[9]
+	mi := &file_berth_v1_registry_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +1045,7 @@ func (x *PutManifestRequest) String() string {
 func (*PutManifestRequest) ProtoMessage() {}
 
 func (x *PutManifestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[9]
+	mi := &file_berth_v1_registry_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +1058,7 @@ func (x *PutManifestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutManifestRequest.ProtoReflect.Descriptor instead.
 func (*PutManifestRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PutManifestRequest) GetName() string {
@@ -931,7 +1103,7 @@ type BlobRequest struct {
 
 func (x *BlobRequest) Reset() {
 	*x = BlobRequest{}
-	mi := &file_berth_v1_registry_proto_msgTypes[10]
+	mi := &file_berth_v1_registry_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +1115,7 @@ func (x *BlobRequest) String() string {
 func (*BlobRequest) ProtoMessage() {}
 
 func (x *BlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[10]
+	mi := &file_berth_v1_registry_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +1128,7 @@ func (x *BlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobRequest.ProtoReflect.Descriptor instead.
 func (*BlobRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BlobRequest) GetRepository() string {
@@ -1010,7 +1182,7 @@ type UploadBlobRequest struct {
 
 func (x *UploadBlobRequest) Reset() {
 	*x = UploadBlobRequest{}
-	mi := &file_berth_v1_registry_proto_msgTypes[11]
+	mi := &file_berth_v1_registry_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1194,7 @@ func (x *UploadBlobRequest) String() string {
 func (*UploadBlobRequest) ProtoMessage() {}
 
 func (x *UploadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[11]
+	mi := &file_berth_v1_registry_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1207,7 @@ func (x *UploadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadBlobRequest.ProtoReflect.Descriptor instead.
 func (*UploadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UploadBlobRequest) GetRepository() string {
@@ -1107,7 +1279,7 @@ type UploadBlobResponse struct {
 
 func (x *UploadBlobResponse) Reset() {
 	*x = UploadBlobResponse{}
-	mi := &file_berth_v1_registry_proto_msgTypes[12]
+	mi := &file_berth_v1_registry_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1291,7 @@ func (x *UploadBlobResponse) String() string {
 func (*UploadBlobResponse) ProtoMessage() {}
 
 func (x *UploadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[12]
+	mi := &file_berth_v1_registry_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1304,7 @@ func (x *UploadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UploadBlobResponse.ProtoReflect.Descriptor instead.
 func (*UploadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UploadBlobResponse) GetUploadId() string {
@@ -1166,7 +1338,7 @@ type RegistryChanged struct {
 
 func (x *RegistryChanged) Reset() {
 	*x = RegistryChanged{}
-	mi := &file_berth_v1_registry_proto_msgTypes[13]
+	mi := &file_berth_v1_registry_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1350,7 @@ func (x *RegistryChanged) String() string {
 func (*RegistryChanged) ProtoMessage() {}
 
 func (x *RegistryChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[13]
+	mi := &file_berth_v1_registry_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1363,7 @@ func (x *RegistryChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryChanged.ProtoReflect.Descriptor instead.
 func (*RegistryChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RegistryChanged) GetNamespace() string {
@@ -1281,7 +1453,7 @@ type RegistryRemoval struct {
 
 func (x *RegistryRemoval) Reset() {
 	*x = RegistryRemoval{}
-	mi := &file_berth_v1_registry_proto_msgTypes[14]
+	mi := &file_berth_v1_registry_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1293,7 +1465,7 @@ func (x *RegistryRemoval) String() string {
 func (*RegistryRemoval) ProtoMessage() {}
 
 func (x *RegistryRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_registry_proto_msgTypes[14]
+	mi := &file_berth_v1_registry_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1306,7 +1478,7 @@ func (x *RegistryRemoval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryRemoval.ProtoReflect.Descriptor instead.
 func (*RegistryRemoval) Descriptor() ([]byte, []int) {
-	return file_berth_v1_registry_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_registry_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RegistryRemoval) GetTags() []string {
@@ -1415,7 +1587,20 @@ const file_berth_v1_registry_proto_rawDesc = "" +
 	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x18\n" +
 	"\adigests\x18\x02 \x03(\tR\adigests\x12\x1f\n" +
 	"\vfreed_bytes\x18\x03 \x01(\x04R\n" +
-	"freedBytes\"F\n" +
+	"freedBytes\"\x84\x01\n" +
+	"\x1aBuildContainerImageRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bpackages\x18\x02 \x03(\tR\bpackages\x12\x18\n" +
+	"\arefresh\x18\x03 \x01(\bR\arefresh\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xd3\x01\n" +
+	"\rBuildProgress\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
+	"\x04arch\x18\x02 \x01(\tR\x04arch\x12\x18\n" +
+	"\apercent\x18\x03 \x01(\rR\apercent\x12\x1a\n" +
+	"\bpackages\x18\x04 \x01(\rR\bpackages\x12.\n" +
+	"\x05image\x18\x05 \x01(\v2\x18.berth.v1.ContainerImageR\x05image\x12\x1c\n" +
+	"\treference\x18\x06 \x01(\tR\treference\x12\x16\n" +
+	"\x06reused\x18\a \x01(\bR\x06reused\"F\n" +
 	"\x12GetManifestRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"Z\n" +
@@ -1468,7 +1653,7 @@ const file_berth_v1_registry_proto_rawDesc = "" +
 	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x1c\n" +
 	"\tmanifests\x18\x02 \x03(\tR\tmanifests\x12\x14\n" +
 	"\x05blobs\x18\x03 \x03(\tR\x05blobs\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x04R\brevision2\xa3\x06\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision2\x9c\a\n" +
 	"\x0fRegistryService\x12y\n" +
 	"\x11GetContainerImage\x12\".berth.v1.GetContainerImageRequest\x1a\x18.berth.v1.ContainerImage\"&\x82\xd3\xe4\x93\x02 \x12\x1e/v1/container-images/{name=**}\x12\x80\x01\n" +
 	"\x13ListContainerImages\x12$.berth.v1.ListContainerImagesRequest\x1a%.berth.v1.ListContainerImagesResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/container-images\x12\x8d\x01\n" +
@@ -1480,7 +1665,8 @@ const file_berth_v1_registry_proto_rawDesc = "" +
 	"\n" +
 	"UploadBlob\x12\x1b.berth.v1.UploadBlobRequest\x1a\x1c.berth.v1.UploadBlobResponse(\x01\x128\n" +
 	"\n" +
-	"DeleteBlob\x12\x15.berth.v1.BlobRequest\x1a\x13.berth.v1.ImageBlobB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"DeleteBlob\x12\x15.berth.v1.BlobRequest\x1a\x13.berth.v1.ImageBlob\x12w\n" +
+	"\x13BuildContainerImage\x12$.berth.v1.BuildContainerImageRequest\x1a\x17.berth.v1.BuildProgress\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/container-images0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_registry_proto_rawDescOnce sync.Once
@@ -1494,7 +1680,7 @@ func file_berth_v1_registry_proto_rawDescGZIP() []byte {
 	return file_berth_v1_registry_proto_rawDescData
 }
 
-var file_berth_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_berth_v1_registry_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_berth_v1_registry_proto_goTypes = []any{
 	(*ContainerImage)(nil),               // 0: berth.v1.ContainerImage
 	(*ImageBlob)(nil),                    // 1: berth.v1.ImageBlob
@@ -1503,51 +1689,56 @@ var file_berth_v1_registry_proto_goTypes = []any{
 	(*GetContainerImageRequest)(nil),     // 4: berth.v1.GetContainerImageRequest
 	(*DeleteContainerImageRequest)(nil),  // 5: berth.v1.DeleteContainerImageRequest
 	(*DeleteContainerImageResponse)(nil), // 6: berth.v1.DeleteContainerImageResponse
-	(*GetManifestRequest)(nil),           // 7: berth.v1.GetManifestRequest
-	(*ImageManifest)(nil),                // 8: berth.v1.ImageManifest
-	(*PutManifestRequest)(nil),           // 9: berth.v1.PutManifestRequest
-	(*BlobRequest)(nil),                  // 10: berth.v1.BlobRequest
-	(*UploadBlobRequest)(nil),            // 11: berth.v1.UploadBlobRequest
-	(*UploadBlobResponse)(nil),           // 12: berth.v1.UploadBlobResponse
-	(*RegistryChanged)(nil),              // 13: berth.v1.RegistryChanged
-	(*RegistryRemoval)(nil),              // 14: berth.v1.RegistryRemoval
-	(*timestamppb.Timestamp)(nil),        // 15: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),          // 16: google.protobuf.Duration
-	(*ImageChunk)(nil),                   // 17: berth.v1.ImageChunk
+	(*BuildContainerImageRequest)(nil),   // 7: berth.v1.BuildContainerImageRequest
+	(*BuildProgress)(nil),                // 8: berth.v1.BuildProgress
+	(*GetManifestRequest)(nil),           // 9: berth.v1.GetManifestRequest
+	(*ImageManifest)(nil),                // 10: berth.v1.ImageManifest
+	(*PutManifestRequest)(nil),           // 11: berth.v1.PutManifestRequest
+	(*BlobRequest)(nil),                  // 12: berth.v1.BlobRequest
+	(*UploadBlobRequest)(nil),            // 13: berth.v1.UploadBlobRequest
+	(*UploadBlobResponse)(nil),           // 14: berth.v1.UploadBlobResponse
+	(*RegistryChanged)(nil),              // 15: berth.v1.RegistryChanged
+	(*RegistryRemoval)(nil),              // 16: berth.v1.RegistryRemoval
+	(*timestamppb.Timestamp)(nil),        // 17: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),          // 18: google.protobuf.Duration
+	(*ImageChunk)(nil),                   // 19: berth.v1.ImageChunk
 }
 var file_berth_v1_registry_proto_depIdxs = []int32{
-	15, // 0: berth.v1.ContainerImage.push_time:type_name -> google.protobuf.Timestamp
-	15, // 1: berth.v1.ContainerImage.untag_time:type_name -> google.protobuf.Timestamp
-	15, // 2: berth.v1.ImageBlob.push_time:type_name -> google.protobuf.Timestamp
-	16, // 3: berth.v1.ListContainerImagesRequest.wait:type_name -> google.protobuf.Duration
+	17, // 0: berth.v1.ContainerImage.push_time:type_name -> google.protobuf.Timestamp
+	17, // 1: berth.v1.ContainerImage.untag_time:type_name -> google.protobuf.Timestamp
+	17, // 2: berth.v1.ImageBlob.push_time:type_name -> google.protobuf.Timestamp
+	18, // 3: berth.v1.ListContainerImagesRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 4: berth.v1.ListContainerImagesResponse.images:type_name -> berth.v1.ContainerImage
-	16, // 5: berth.v1.GetContainerImageRequest.wait:type_name -> google.protobuf.Duration
-	1,  // 6: berth.v1.RegistryChanged.blob_added:type_name -> berth.v1.ImageBlob
-	0,  // 7: berth.v1.RegistryChanged.image_added:type_name -> berth.v1.ContainerImage
-	14, // 8: berth.v1.RegistryChanged.removed:type_name -> berth.v1.RegistryRemoval
-	4,  // 9: berth.v1.RegistryService.GetContainerImage:input_type -> berth.v1.GetContainerImageRequest
-	2,  // 10: berth.v1.RegistryService.ListContainerImages:input_type -> berth.v1.ListContainerImagesRequest
-	5,  // 11: berth.v1.RegistryService.DeleteContainerImage:input_type -> berth.v1.DeleteContainerImageRequest
-	7,  // 12: berth.v1.RegistryService.GetManifest:input_type -> berth.v1.GetManifestRequest
-	9,  // 13: berth.v1.RegistryService.PutManifest:input_type -> berth.v1.PutManifestRequest
-	10, // 14: berth.v1.RegistryService.GetBlob:input_type -> berth.v1.BlobRequest
-	10, // 15: berth.v1.RegistryService.ReadBlob:input_type -> berth.v1.BlobRequest
-	11, // 16: berth.v1.RegistryService.UploadBlob:input_type -> berth.v1.UploadBlobRequest
-	10, // 17: berth.v1.RegistryService.DeleteBlob:input_type -> berth.v1.BlobRequest
-	0,  // 18: berth.v1.RegistryService.GetContainerImage:output_type -> berth.v1.ContainerImage
-	3,  // 19: berth.v1.RegistryService.ListContainerImages:output_type -> berth.v1.ListContainerImagesResponse
-	6,  // 20: berth.v1.RegistryService.DeleteContainerImage:output_type -> berth.v1.DeleteContainerImageResponse
-	8,  // 21: berth.v1.RegistryService.GetManifest:output_type -> berth.v1.ImageManifest
-	0,  // 22: berth.v1.RegistryService.PutManifest:output_type -> berth.v1.ContainerImage
-	1,  // 23: berth.v1.RegistryService.GetBlob:output_type -> berth.v1.ImageBlob
-	17, // 24: berth.v1.RegistryService.ReadBlob:output_type -> berth.v1.ImageChunk
-	12, // 25: berth.v1.RegistryService.UploadBlob:output_type -> berth.v1.UploadBlobResponse
-	1,  // 26: berth.v1.RegistryService.DeleteBlob:output_type -> berth.v1.ImageBlob
-	18, // [18:27] is the sub-list for method output_type
-	9,  // [9:18] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	18, // 5: berth.v1.GetContainerImageRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 6: berth.v1.BuildProgress.image:type_name -> berth.v1.ContainerImage
+	1,  // 7: berth.v1.RegistryChanged.blob_added:type_name -> berth.v1.ImageBlob
+	0,  // 8: berth.v1.RegistryChanged.image_added:type_name -> berth.v1.ContainerImage
+	16, // 9: berth.v1.RegistryChanged.removed:type_name -> berth.v1.RegistryRemoval
+	4,  // 10: berth.v1.RegistryService.GetContainerImage:input_type -> berth.v1.GetContainerImageRequest
+	2,  // 11: berth.v1.RegistryService.ListContainerImages:input_type -> berth.v1.ListContainerImagesRequest
+	5,  // 12: berth.v1.RegistryService.DeleteContainerImage:input_type -> berth.v1.DeleteContainerImageRequest
+	9,  // 13: berth.v1.RegistryService.GetManifest:input_type -> berth.v1.GetManifestRequest
+	11, // 14: berth.v1.RegistryService.PutManifest:input_type -> berth.v1.PutManifestRequest
+	12, // 15: berth.v1.RegistryService.GetBlob:input_type -> berth.v1.BlobRequest
+	12, // 16: berth.v1.RegistryService.ReadBlob:input_type -> berth.v1.BlobRequest
+	13, // 17: berth.v1.RegistryService.UploadBlob:input_type -> berth.v1.UploadBlobRequest
+	12, // 18: berth.v1.RegistryService.DeleteBlob:input_type -> berth.v1.BlobRequest
+	7,  // 19: berth.v1.RegistryService.BuildContainerImage:input_type -> berth.v1.BuildContainerImageRequest
+	0,  // 20: berth.v1.RegistryService.GetContainerImage:output_type -> berth.v1.ContainerImage
+	3,  // 21: berth.v1.RegistryService.ListContainerImages:output_type -> berth.v1.ListContainerImagesResponse
+	6,  // 22: berth.v1.RegistryService.DeleteContainerImage:output_type -> berth.v1.DeleteContainerImageResponse
+	10, // 23: berth.v1.RegistryService.GetManifest:output_type -> berth.v1.ImageManifest
+	0,  // 24: berth.v1.RegistryService.PutManifest:output_type -> berth.v1.ContainerImage
+	1,  // 25: berth.v1.RegistryService.GetBlob:output_type -> berth.v1.ImageBlob
+	19, // 26: berth.v1.RegistryService.ReadBlob:output_type -> berth.v1.ImageChunk
+	14, // 27: berth.v1.RegistryService.UploadBlob:output_type -> berth.v1.UploadBlobResponse
+	1,  // 28: berth.v1.RegistryService.DeleteBlob:output_type -> berth.v1.ImageBlob
+	8,  // 29: berth.v1.RegistryService.BuildContainerImage:output_type -> berth.v1.BuildProgress
+	20, // [20:30] is the sub-list for method output_type
+	10, // [10:20] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_registry_proto_init() }
@@ -1556,8 +1747,8 @@ func file_berth_v1_registry_proto_init() {
 		return
 	}
 	file_berth_v1_image_proto_init()
-	file_berth_v1_registry_proto_msgTypes[11].OneofWrappers = []any{}
-	file_berth_v1_registry_proto_msgTypes[13].OneofWrappers = []any{
+	file_berth_v1_registry_proto_msgTypes[13].OneofWrappers = []any{}
+	file_berth_v1_registry_proto_msgTypes[15].OneofWrappers = []any{
 		(*RegistryChanged_BlobAdded)(nil),
 		(*RegistryChanged_ImageAdded)(nil),
 		(*RegistryChanged_Removed)(nil),
@@ -1568,7 +1759,7 @@ func file_berth_v1_registry_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_registry_proto_rawDesc), len(file_berth_v1_registry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

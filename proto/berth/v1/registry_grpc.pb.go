@@ -30,6 +30,7 @@ const (
 	RegistryService_ReadBlob_FullMethodName             = "/berth.v1.RegistryService/ReadBlob"
 	RegistryService_UploadBlob_FullMethodName           = "/berth.v1.RegistryService/UploadBlob"
 	RegistryService_DeleteBlob_FullMethodName           = "/berth.v1.RegistryService/DeleteBlob"
+	RegistryService_BuildContainerImage_FullMethodName  = "/berth.v1.RegistryService/BuildContainerImage"
 )
 
 // RegistryServiceClient is the client API for RegistryService service.
@@ -58,6 +59,9 @@ type RegistryServiceClient interface {
 	UploadBlob(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[UploadBlobRequest, UploadBlobResponse], error)
 	// DeleteBlob deletes a blob that no manifest lists.
 	DeleteBlob(ctx context.Context, in *BlobRequest, opts ...grpc.CallOption) (*ImageBlob, error)
+	// BuildContainerImage builds an image from Debian packages, and streams its progress. Cancelling the
+	// call cancels the build.
+	BuildContainerImage(ctx context.Context, in *BuildContainerImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BuildProgress], error)
 }
 
 type registryServiceClient struct {
@@ -170,6 +174,25 @@ func (c *registryServiceClient) DeleteBlob(ctx context.Context, in *BlobRequest,
 	return out, nil
 }
 
+func (c *registryServiceClient) BuildContainerImage(ctx context.Context, in *BuildContainerImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BuildProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &RegistryService_ServiceDesc.Streams[2], RegistryService_BuildContainerImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BuildContainerImageRequest, BuildProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type RegistryService_BuildContainerImageClient = grpc.ServerStreamingClient[BuildProgress]
+
 // RegistryServiceServer is the server API for RegistryService service.
 // All implementations must embed UnimplementedRegistryServiceServer
 // for forward compatibility.
@@ -196,6 +219,9 @@ type RegistryServiceServer interface {
 	UploadBlob(grpc.ClientStreamingServer[UploadBlobRequest, UploadBlobResponse]) error
 	// DeleteBlob deletes a blob that no manifest lists.
 	DeleteBlob(context.Context, *BlobRequest) (*ImageBlob, error)
+	// BuildContainerImage builds an image from Debian packages, and streams its progress. Cancelling the
+	// call cancels the build.
+	BuildContainerImage(*BuildContainerImageRequest, grpc.ServerStreamingServer[BuildProgress]) error
 	mustEmbedUnimplementedRegistryServiceServer()
 }
 
@@ -232,6 +258,9 @@ func (UnimplementedRegistryServiceServer) UploadBlob(grpc.ClientStreamingServer[
 }
 func (UnimplementedRegistryServiceServer) DeleteBlob(context.Context, *BlobRequest) (*ImageBlob, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteBlob not implemented")
+}
+func (UnimplementedRegistryServiceServer) BuildContainerImage(*BuildContainerImageRequest, grpc.ServerStreamingServer[BuildProgress]) error {
+	return status.Error(codes.Unimplemented, "method BuildContainerImage not implemented")
 }
 func (UnimplementedRegistryServiceServer) mustEmbedUnimplementedRegistryServiceServer() {}
 func (UnimplementedRegistryServiceServer) testEmbeddedByValue()                         {}
@@ -398,6 +427,17 @@ func _RegistryService_DeleteBlob_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _RegistryService_BuildContainerImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BuildContainerImageRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(RegistryServiceServer).BuildContainerImage(m, &grpc.GenericServerStream[BuildContainerImageRequest, BuildProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type RegistryService_BuildContainerImageServer = grpc.ServerStreamingServer[BuildProgress]
+
 // RegistryService_ServiceDesc is the grpc.ServiceDesc for RegistryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -444,6 +484,11 @@ var RegistryService_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "UploadBlob",
 			Handler:       _RegistryService_UploadBlob_Handler,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "BuildContainerImage",
+			Handler:       _RegistryService_BuildContainerImage_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "berth/v1/registry.proto",

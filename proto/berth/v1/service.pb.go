@@ -186,7 +186,8 @@ type Check struct {
 	// the check's default values. It fails if the image has no HEALTHCHECK.
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
 	// Effect of the result: "readiness" controls traffic and rollouts, "liveness" controls restarts,
-	// and "both" controls all three.
+	// and "both" controls all three. "routing" controls only the traffic of the check's service, which
+	// selects the instances that have a role, such as a database's primary.
 	On string `protobuf:"bytes,3,opt,name=on,proto3" json:"on,omitempty"`
 	// Port to check. Default: the service's.
 	Port     string               `protobuf:"bytes,4,opt,name=port,proto3" json:"port,omitempty"`
@@ -813,11 +814,11 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\faddress_mode\x18\a \x01(\tB\x15\xea\xe0\x18\r2\x04node2\x05alloc\xf0\xe0\x18\x02R\vaddressMode\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa8\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd6\a\n" +
 	"\x05Check\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12]\n" +
-	"\x04type\x18\x02 \x01(\tBI\xea\xe0\x18 2\x04http2\x03tcp2\x04grpc2\x06script2\x05image\xf0\xe0\x18\x03\xfa\xe0\x18\x04http\xfa\xe0\x18\x03tcp\xfa\xe0\x18\x04grpc\xfa\xe0\x18\x06scriptR\x04type\x12<\n" +
-	"\x02on\x18\x03 \x01(\tB,\xea\xe0\x18(2\treadiness2\bliveness2\x04both:\v\"readiness\"R\x02on\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\tBI\xea\xe0\x18 2\x04http2\x03tcp2\x04grpc2\x06script2\x05image\xf0\xe0\x18\x03\xfa\xe0\x18\x04http\xfa\xe0\x18\x03tcp\xfa\xe0\x18\x04grpc\xfa\xe0\x18\x06scriptR\x04type\x12j\n" +
+	"\x02on\x18\x03 \x01(\tBZ\xea\xe0\x1812\treadiness2\bliveness2\x04both2\arouting:\v\"readiness\"\xf0\xe0\x18\x03\xfa\xe0\x18\treadiness\xfa\xe0\x18\bliveness\xfa\xe0\x18\x04bothR\x02on\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\tR\x04port\x12B\n" +
 	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"10s\"R\binterval\x12?\n" +
 	"\atimeout\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\n" +
