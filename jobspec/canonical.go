@@ -29,6 +29,7 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.TenantNetwork.physical": true, // an overlay
 	"berth.v1.OVN.external":           true, // Berth runs OVN
 	"berth.v1.Task.identity":          true, // no identity token
+	"berth.v1.Group.mesh":             true, // no sidecar
 
 	"berth.v1.UpdateStrategy.traffic": true, // canaries get no traffic
 
@@ -74,6 +75,9 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())
 			g.Reschedule.MaxDelay = maxDuration(g.Reschedule.MaxDelay, g.Reschedule.Delay)
+		}
+		if g.Network == nil && g.Mesh != nil {
+			g.Network = &berthv1.Network{}
 		}
 		if g.Network != nil {
 			g.Network.Mode = g.NetworkMode()

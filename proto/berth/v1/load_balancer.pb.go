@@ -174,7 +174,12 @@ type Listener struct {
 	// Time after which an inactive connection is closed.
 	IdleTimeout *durationpb.Duration `protobuf:"bytes,8,opt,name=idle_timeout,json=idleTimeout,proto3" json:"idle_timeout,omitempty"`
 	// Expect the PROXY protocol from clients.
-	AcceptProxy   bool `protobuf:"varint,9,opt,name=accept_proxy,json=acceptProxy,proto3" json:"accept_proxy,omitempty"`
+	AcceptProxy bool `protobuf:"varint,9,opt,name=accept_proxy,json=acceptProxy,proto3" json:"accept_proxy,omitempty"`
+	// Register the listener as a service of the mesh with this name. Its clients then need mutual TLS,
+	// and the service_policy of that name applies.
+	MeshService string `protobuf:"bytes,250,opt,name=mesh_service,json=meshService,proto3" json:"mesh_service,omitempty"`
+	// Addresses and CIDRs of the clients that may connect, at most 64. Default: all.
+	AllowFrom     []string `protobuf:"bytes,251,rep,name=allow_from,json=allowFrom,proto3" json:"allow_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -270,6 +275,20 @@ func (x *Listener) GetAcceptProxy() bool {
 		return x.AcceptProxy
 	}
 	return false
+}
+
+func (x *Listener) GetMeshService() string {
+	if x != nil {
+		return x.MeshService
+	}
+	return ""
+}
+
+func (x *Listener) GetAllowFrom() []string {
+	if x != nil {
+		return x.AllowFrom
+	}
+	return nil
 }
 
 // ListenerTLS selects the source of a listener's certificates. By default the cluster's CA issues
@@ -380,7 +399,12 @@ type Route struct {
 	DrainTimeout *durationpb.Duration `protobuf:"bytes,20,opt,name=drain_timeout,json=drainTimeout,proto3" json:"drain_timeout,omitempty"`
 	// Relative share of traffic by CPU architecture, such as { amd64 = 1, arm64 = 3 }. An
 	// architecture without a weight is used only when no other has a ready instance.
-	ArchWeights   map[string]uint32 `protobuf:"bytes,21,rep,name=arch_weights,json=archWeights,proto3" json:"arch_weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	ArchWeights map[string]uint32 `protobuf:"bytes,21,rep,name=arch_weights,json=archWeights,proto3" json:"arch_weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Eject an instance after this many consecutive errors: 5xx responses, timeouts or failed
+	// connections. If all instances are ejected, all receive traffic. 0: never.
+	EjectAfter uint32 `protobuf:"varint,250,opt,name=eject_after,json=ejectAfter,proto3" json:"eject_after,omitempty"`
+	// With eject_after: how long an instance is ejected, from 1s to 1h. Default: 30s.
+	EjectFor      *durationpb.Duration `protobuf:"bytes,251,opt,name=eject_for,json=ejectFor,proto3" json:"eject_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -558,6 +582,20 @@ func (x *Route) GetDrainTimeout() *durationpb.Duration {
 func (x *Route) GetArchWeights() map[string]uint32 {
 	if x != nil {
 		return x.ArchWeights
+	}
+	return nil
+}
+
+func (x *Route) GetEjectAfter() uint32 {
+	if x != nil {
+		return x.EjectAfter
+	}
+	return 0
+}
+
+func (x *Route) GetEjectFor() *durationpb.Duration {
+	if x != nil {
+		return x.EjectFor
 	}
 	return nil
 }
@@ -1272,7 +1310,7 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x06memory\x10\x01:\b\"256MiB\"R\tmemoryMib\x12\x1d\n" +
 	"\n" +
 	"access_log\x18\n" +
-	" \x01(\bR\taccessLog\"\xcd\x03\n" +
+	" \x01(\bR\taccessLog\"\x91\x04\n" +
 	"\bListener\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12 \n" +
 	"\x04port\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x04port\x128\n" +
@@ -1284,11 +1322,15 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x16max_client_connections\x18\a \x01(\rB\b\xea\xe0\x18\x04H\xc0\x84=R\x14maxClientConnections\x12H\n" +
 	"\fidle_timeout\x18\b \x01(\v2\x19.google.protobuf.DurationB\n" +
 	"\xea\xe0\x18\x06:\x04\"5m\"R\vidleTimeout\x12!\n" +
-	"\faccept_proxy\x18\t \x01(\bR\vacceptProxy\"S\n" +
+	"\faccept_proxy\x18\t \x01(\bR\vacceptProxy\x12\"\n" +
+	"\fmesh_service\x18\xfa\x01 \x01(\tR\vmeshService\x12\x1e\n" +
+	"\n" +
+	"allow_from\x18\xfb\x01 \x03(\tR\tallowFrom\"S\n" +
 	"\vListenerTLS\x12\x18\n" +
 	"\asecrets\x18\x01 \x03(\tR\asecrets\x12\x12\n" +
 	"\x04acme\x18\x02 \x01(\bR\x04acme\x12\x16\n" +
-	"\x06issuer\x18\x03 \x01(\tR\x06issuer\"\xf8\t\n" +
+	"\x06issuer\x18\x03 \x01(\tR\x06issuer\"\xdc\n" +
+	"\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x126\n" +
@@ -1317,7 +1359,10 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\xea\xe0\x18\x06:\x04\"1m\"R\vholdTimeout\x12-\n" +
 	"\bmax_held\x18\x13 \x01(\rB\r\xea\xe0\x18\t:\x03500H\xa0\x8d\x06H\x01R\amaxHeld\x88\x01\x01\x12K\n" +
 	"\rdrain_timeout\x18\x14 \x01(\v2\x19.google.protobuf.DurationB\v\xea\xe0\x18\a:\x05\"30s\"R\fdrainTimeout\x12C\n" +
-	"\farch_weights\x18\x15 \x03(\v2 .berth.v1.Route.ArchWeightsEntryR\varchWeights\x1a:\n" +
+	"\farch_weights\x18\x15 \x03(\v2 .berth.v1.Route.ArchWeightsEntryR\varchWeights\x12)\n" +
+	"\veject_after\x18\xfa\x01 \x01(\rB\a\xea\xe0\x18\x03H\xe8\aR\n" +
+	"ejectAfter\x127\n" +
+	"\teject_for\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\bejectFor\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
@@ -1444,17 +1489,18 @@ var file_berth_v1_load_balancer_proto_depIdxs = []int32{
 	16, // 10: berth.v1.Route.hold_timeout:type_name -> google.protobuf.Duration
 	16, // 11: berth.v1.Route.drain_timeout:type_name -> google.protobuf.Duration
 	13, // 12: berth.v1.Route.arch_weights:type_name -> berth.v1.Route.ArchWeightsEntry
-	14, // 13: berth.v1.RouteRewrite.request_headers:type_name -> berth.v1.RouteRewrite.RequestHeadersEntry
-	15, // 14: berth.v1.RouteRewrite.response_headers:type_name -> berth.v1.RouteRewrite.ResponseHeadersEntry
-	8,  // 15: berth.v1.LoadBalancerStatus.announced:type_name -> berth.v1.AnnouncedAddress
-	9,  // 16: berth.v1.LoadBalancerStatus.certificates:type_name -> berth.v1.CertificateStatus
-	17, // 17: berth.v1.CertificateStatus.expire_time:type_name -> google.protobuf.Timestamp
-	17, // 18: berth.v1.CertificateStatus.renew_time:type_name -> google.protobuf.Timestamp
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	16, // 13: berth.v1.Route.eject_for:type_name -> google.protobuf.Duration
+	14, // 14: berth.v1.RouteRewrite.request_headers:type_name -> berth.v1.RouteRewrite.RequestHeadersEntry
+	15, // 15: berth.v1.RouteRewrite.response_headers:type_name -> berth.v1.RouteRewrite.ResponseHeadersEntry
+	8,  // 16: berth.v1.LoadBalancerStatus.announced:type_name -> berth.v1.AnnouncedAddress
+	9,  // 17: berth.v1.LoadBalancerStatus.certificates:type_name -> berth.v1.CertificateStatus
+	17, // 18: berth.v1.CertificateStatus.expire_time:type_name -> google.protobuf.Timestamp
+	17, // 19: berth.v1.CertificateStatus.renew_time:type_name -> google.protobuf.Timestamp
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_load_balancer_proto_init() }

@@ -72,6 +72,8 @@ func (g *Group) NetworkMode() string {
 		return g.GetNetwork().GetMode()
 	case len(g.GetNetwork().GetAttachments()) > 0:
 		return NetworkTenant
+	case g.GetMesh() != nil:
+		return NetworkBridge
 	case g.GetNetwork() == nil, slices.ContainsFunc(g.GetTasks(), (*Task).HasNetworkStack):
 		return NetworkHost
 	case slices.ContainsFunc(g.GetTasks(), hasTraits[bridgeTraits]):

@@ -740,6 +740,8 @@ type Topic struct {
 	//	*Topic_GangOf
 	//	*Topic_GatewayOf
 	//	*Topic_Instance
+	//	*Topic_Svid
+	//	*Topic_Policy
 	Topic         isTopic_Topic `protobuf_oneof:"topic"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -863,6 +865,24 @@ func (x *Topic) GetInstance() *InstanceName {
 	return nil
 }
 
+func (x *Topic) GetSvid() *SVIDName {
+	if x != nil {
+		if x, ok := x.Topic.(*Topic_Svid); ok {
+			return x.Svid
+		}
+	}
+	return nil
+}
+
+func (x *Topic) GetPolicy() *ServiceName {
+	if x != nil {
+		if x, ok := x.Topic.(*Topic_Policy); ok {
+			return x.Policy
+		}
+	}
+	return nil
+}
+
 type isTopic_Topic interface {
 	isTopic_Topic()
 }
@@ -908,6 +928,15 @@ type Topic_Instance struct {
 	Instance *InstanceName `protobuf:"bytes,17,opt,name=instance,proto3,oneof"`
 }
 
+type Topic_Svid struct {
+	Svid *SVIDName `protobuf:"bytes,250,opt,name=svid,proto3,oneof"`
+}
+
+type Topic_Policy struct {
+	// The service_policy of a service.
+	Policy *ServiceName `protobuf:"bytes,251,opt,name=policy,proto3,oneof"`
+}
+
 func (*Topic_Service) isTopic_Topic() {}
 
 func (*Topic_Address) isTopic_Topic() {}
@@ -925,6 +954,10 @@ func (*Topic_GangOf) isTopic_Topic() {}
 func (*Topic_GatewayOf) isTopic_Topic() {}
 
 func (*Topic_Instance) isTopic_Topic() {}
+
+func (*Topic_Svid) isTopic_Topic() {}
+
+func (*Topic_Policy) isTopic_Topic() {}
 
 // IdentityName selects the workload identity of a task on the agent's own node.
 type IdentityName struct {
@@ -1164,7 +1197,12 @@ type Known struct {
 	Gang         *GangRoster    `protobuf:"bytes,14,opt,name=gang,proto3" json:"gang,omitempty"`
 	Gateway      *GatewayRoutes `protobuf:"bytes,270,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	// For a service with a virtual IP: its network, addresses and first port.
-	VirtualIp     *ServiceInstance `protobuf:"bytes,18,opt,name=virtual_ip,json=virtualIp,proto3" json:"virtual_ip,omitempty"`
+	VirtualIp *ServiceInstance `protobuf:"bytes,18,opt,name=virtual_ip,json=virtualIp,proto3" json:"virtual_ip,omitempty"`
+	// The server sends a new one when half of its lifetime has passed, and when the CA changes.
+	Svid   *SVID          `protobuf:"bytes,250,opt,name=svid,proto3" json:"svid,omitempty"`
+	Policy *ServicePolicy `protobuf:"bytes,251,opt,name=policy,proto3" json:"policy,omitempty"`
+	// For a service: its service_route.
+	Route         *ServiceRoute `protobuf:"bytes,252,opt,name=route,proto3" json:"route,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1272,6 +1310,27 @@ func (x *Known) GetGateway() *GatewayRoutes {
 func (x *Known) GetVirtualIp() *ServiceInstance {
 	if x != nil {
 		return x.VirtualIp
+	}
+	return nil
+}
+
+func (x *Known) GetSvid() *SVID {
+	if x != nil {
+		return x.Svid
+	}
+	return nil
+}
+
+func (x *Known) GetPolicy() *ServicePolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *Known) GetRoute() *ServiceRoute {
+	if x != nil {
+		return x.Route
 	}
 	return nil
 }
@@ -3625,7 +3684,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"G\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa8\x01\n" +
@@ -3668,7 +3727,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x125\n" +
 	"\aupdates\x18\x02 \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\aupdates\"0\n" +
 	"\x05Watch\x12'\n" +
-	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xea\x02\n" +
+	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xc7\x03\n" +
 	"\x05Topic\x121\n" +
 	"\aservice\x18\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\aservice\x12\x1a\n" +
 	"\aaddress\x18\x02 \x01(\tH\x00R\aaddress\x12\x14\n" +
@@ -3679,7 +3738,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\agang_of\x18\x0e \x01(\tH\x00R\x06gangOf\x12 \n" +
 	"\n" +
 	"gateway_of\x18\x8e\x02 \x01(\tH\x00R\tgatewayOf\x124\n" +
-	"\binstance\x18\x11 \x01(\v2\x16.berth.v1.InstanceNameH\x00R\binstanceB\a\n" +
+	"\binstance\x18\x11 \x01(\v2\x16.berth.v1.InstanceNameH\x00R\binstance\x12)\n" +
+	"\x04svid\x18\xfa\x01 \x01(\v2\x12.berth.v1.SVIDNameH\x00R\x04svid\x120\n" +
+	"\x06policy\x18\xfb\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\x06policyB\a\n" +
 	"\x05topic\"=\n" +
 	"\fIdentityName\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
@@ -3693,7 +3754,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xe0\x03\n" +
+	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xe6\x04\n" +
 	"\x05Known\x12%\n" +
 	"\x05topic\x18\x01 \x01(\v2\x0f.berth.v1.TopicR\x05topic\x127\n" +
 	"\tinstances\x18\x02 \x03(\v2\x19.berth.v1.ServiceInstanceR\tinstances\x12\x1b\n" +
@@ -3706,7 +3767,10 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04gang\x18\x0e \x01(\v2\x14.berth.v1.GangRosterR\x04gang\x122\n" +
 	"\agateway\x18\x8e\x02 \x01(\v2\x17.berth.v1.GatewayRoutesR\agateway\x128\n" +
 	"\n" +
-	"virtual_ip\x18\x12 \x01(\v2\x19.berth.v1.ServiceInstanceR\tvirtualIp\"d\n" +
+	"virtual_ip\x18\x12 \x01(\v2\x19.berth.v1.ServiceInstanceR\tvirtualIp\x12#\n" +
+	"\x04svid\x18\xfa\x01 \x01(\v2\x0e.berth.v1.SVIDR\x04svid\x120\n" +
+	"\x06policy\x18\xfb\x01 \x01(\v2\x17.berth.v1.ServicePolicyR\x06policy\x12-\n" +
+	"\x05route\x18\xfc\x01 \x01(\v2\x16.berth.v1.ServiceRouteR\x05route\"d\n" +
 	"\n" +
 	"GangRoster\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
@@ -3943,85 +4007,89 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*Node)(nil),                        // 36: berth.v1.Node
 	(*UsageReport)(nil),                 // 37: berth.v1.UsageReport
 	(*AllocStatusUpdate)(nil),           // 38: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),             // 39: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 40: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 41: berth.v1.GatewayRoutes
-	(*Resource)(nil),                    // 42: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 43: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 44: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 45: berth.v1.Problem
-	(*Job)(nil),                         // 46: berth.v1.Job
-	(*Alloc)(nil),                       // 47: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 48: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                 // 49: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 50: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 51: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 52: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 53: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 54: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 55: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 56: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 57: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 58: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 59: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 60: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 61: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 62: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 63: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 64: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 65: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 66: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 67: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 68: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 69: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),                // 70: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 71: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 72: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 73: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 74: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 75: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 76: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 77: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 78: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 79: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 80: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 81: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 82: berth.v1.Migration
-	(*LogFrame)(nil),                    // 83: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 84: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 85: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 86: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 87: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 88: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 89: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 90: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 91: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 92: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 93: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 94: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 95: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 96: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 97: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 98: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 99: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 100: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 101: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 102: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 103: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 104: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 105: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 106: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 107: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 108: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 109: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 110: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 111: berth.v1.Image
-	(*ImageChunk)(nil),                  // 112: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 113: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 114: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 115: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 116: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 117: berth.v1.CloseVolumeResponse
+	(*SVIDName)(nil),                    // 39: berth.v1.SVIDName
+	(*ServiceInstance)(nil),             // 40: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 41: berth.v1.Variable
+	(*GatewayRoutes)(nil),               // 42: berth.v1.GatewayRoutes
+	(*SVID)(nil),                        // 43: berth.v1.SVID
+	(*ServicePolicy)(nil),               // 44: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                // 45: berth.v1.ServiceRoute
+	(*Resource)(nil),                    // 46: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 47: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 48: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 49: berth.v1.Problem
+	(*Job)(nil),                         // 50: berth.v1.Job
+	(*Alloc)(nil),                       // 51: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 52: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                 // 53: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 54: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 55: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 56: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 57: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 58: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 59: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 60: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 61: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 62: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 63: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 64: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 65: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 66: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 67: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 68: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 69: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 70: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 71: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 72: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 73: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),                // 74: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 75: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 76: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 77: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 78: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 79: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 80: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 81: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 82: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 83: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 84: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 85: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 86: berth.v1.Migration
+	(*LogFrame)(nil),                    // 87: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 88: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 89: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 90: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 91: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 92: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 93: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 94: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 95: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 96: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 97: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 98: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 99: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 100: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 101: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 102: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 103: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 104: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 105: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 106: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 107: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 108: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 109: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 110: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 111: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 112: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 113: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 114: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 115: berth.v1.Image
+	(*ImageChunk)(nil),                  // 116: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 117: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 118: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 119: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 120: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 121: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -4038,132 +4106,137 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	15,  // 11: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
 	12,  // 12: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
 	14,  // 13: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	11,  // 14: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	39,  // 15: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	40,  // 16: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	16,  // 17: berth.v1.Known.zone:type_name -> berth.v1.Known
-	17,  // 18: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	41,  // 19: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
-	39,  // 20: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
-	18,  // 21: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	21,  // 22: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	25,  // 23: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	23,  // 24: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	22,  // 25: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	26,  // 26: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	24,  // 27: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	16,  // 28: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	20,  // 29: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	42,  // 30: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	43,  // 31: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	35,  // 32: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	35,  // 33: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	44,  // 34: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	45,  // 35: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	46,  // 36: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	47,  // 37: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	48,  // 38: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	49,  // 39: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	50,  // 40: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	51,  // 41: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	52,  // 42: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	53,  // 43: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	54,  // 44: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	55,  // 45: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	27,  // 46: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	56,  // 47: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	57,  // 48: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	58,  // 49: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	59,  // 50: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	60,  // 51: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	61,  // 52: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	62,  // 53: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	30,  // 54: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	63,  // 55: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	64,  // 56: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	65,  // 57: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	66,  // 58: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	66,  // 59: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	67,  // 60: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	66,  // 61: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	68,  // 62: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	69,  // 63: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	70,  // 64: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	71,  // 65: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	72,  // 66: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	73,  // 67: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	74,  // 68: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	75,  // 69: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	76,  // 70: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	77,  // 71: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	78,  // 72: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	79,  // 73: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	80,  // 74: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 75: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	81,  // 76: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	82,  // 77: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 78: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 79: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	83,  // 80: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	84,  // 81: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	85,  // 82: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	86,  // 83: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	87,  // 84: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	45,  // 85: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 86: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	88,  // 87: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	89,  // 88: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	90,  // 89: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	91,  // 90: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 91: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 92: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	92,  // 93: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	93,  // 94: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	94,  // 95: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	95,  // 96: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	96,  // 97: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	97,  // 98: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	98,  // 99: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	99,  // 100: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	100, // 101: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	101, // 102: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	102, // 103: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	103, // 104: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	104, // 105: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 106: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 107: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 108: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 109: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 110: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	105, // 111: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	106, // 112: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 113: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	107, // 114: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	108, // 115: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 116: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	109, // 117: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	110, // 118: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	110, // 119: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 120: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 121: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 122: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	87,  // 123: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 124: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	111, // 125: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	112, // 126: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 127: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	113, // 128: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	114, // 129: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 130: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	115, // 131: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	116, // 132: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	117, // 133: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 134: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	121, // [121:135] is the sub-list for method output_type
-	107, // [107:121] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	39,  // 14: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
+	13,  // 15: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
+	11,  // 16: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	40,  // 17: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	41,  // 18: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	16,  // 19: berth.v1.Known.zone:type_name -> berth.v1.Known
+	17,  // 20: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	42,  // 21: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
+	40,  // 22: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	43,  // 23: berth.v1.Known.svid:type_name -> berth.v1.SVID
+	44,  // 24: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
+	45,  // 25: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
+	18,  // 26: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	21,  // 27: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	25,  // 28: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	23,  // 29: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	22,  // 30: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	26,  // 31: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	24,  // 32: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 33: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	20,  // 34: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	46,  // 35: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	47,  // 36: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	35,  // 37: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	35,  // 38: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	48,  // 39: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	49,  // 40: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	50,  // 41: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	51,  // 42: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	52,  // 43: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	53,  // 44: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	54,  // 45: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	55,  // 46: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	56,  // 47: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	57,  // 48: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	58,  // 49: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	59,  // 50: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	27,  // 51: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	60,  // 52: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	61,  // 53: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	62,  // 54: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	63,  // 55: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	64,  // 56: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	65,  // 57: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	66,  // 58: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	30,  // 59: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	67,  // 60: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	68,  // 61: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	69,  // 62: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	70,  // 63: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	70,  // 64: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	71,  // 65: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	70,  // 66: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	72,  // 67: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	73,  // 68: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	74,  // 69: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	75,  // 70: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	76,  // 71: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	77,  // 72: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	78,  // 73: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	79,  // 74: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	80,  // 75: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	81,  // 76: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	82,  // 77: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	83,  // 78: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	84,  // 79: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 80: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	85,  // 81: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	86,  // 82: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	32,  // 83: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	35,  // 84: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	87,  // 85: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	88,  // 86: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	89,  // 87: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	90,  // 88: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	91,  // 89: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	49,  // 90: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	34,  // 91: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	92,  // 92: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	93,  // 93: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	94,  // 94: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	95,  // 95: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	29,  // 96: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	31,  // 97: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	96,  // 98: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	97,  // 99: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	98,  // 100: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	99,  // 101: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	100, // 102: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	101, // 103: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	102, // 104: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	103, // 105: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	104, // 106: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	105, // 107: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	106, // 108: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	107, // 109: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	108, // 110: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	26,  // 111: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 112: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	33,  // 113: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	28,  // 114: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	33,  // 115: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	109, // 116: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	110, // 117: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 118: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	111, // 119: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	112, // 120: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 121: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	113, // 122: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	114, // 123: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	114, // 124: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 125: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	19,  // 126: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	33,  // 127: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	91,  // 128: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	33,  // 129: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	115, // 130: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	116, // 131: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 132: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	117, // 133: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	118, // 134: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 135: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	119, // 136: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	120, // 137: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	121, // 138: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 139: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	126, // [126:140] is the sub-list for method output_type
+	112, // [112:126] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4182,6 +4255,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_machine_api_proto_init()
+	file_berth_v1_mesh_proto_init()
 	file_berth_v1_network_api_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_node_hold_proto_init()
@@ -4213,6 +4287,8 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_GangOf)(nil),
 		(*Topic_GatewayOf)(nil),
 		(*Topic_Instance)(nil),
+		(*Topic_Svid)(nil),
+		(*Topic_Policy)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[19].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),

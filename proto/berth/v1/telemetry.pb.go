@@ -38,6 +38,7 @@ type UsageReport struct {
 	Urgent bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	// Current capacity for best-effort work, if the node's pool offers any.
 	BestEffort    *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	Denied        []*DeniedCalls   `protobuf:"bytes,250,rep,name=denied,proto3" json:"denied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -117,6 +118,13 @@ func (x *UsageReport) GetUrgent() bool {
 func (x *UsageReport) GetBestEffort() *BestEffortOffer {
 	if x != nil {
 		return x.BestEffort
+	}
+	return nil
+}
+
+func (x *UsageReport) GetDenied() []*DeniedCalls {
+	if x != nil {
+		return x.Denied
 	}
 	return nil
 }
@@ -264,13 +272,85 @@ func (x *AllocSample) GetStandby() bool {
 	return false
 }
 
-// ServiceTraffic is the traffic of one load balancer replica to one service. An idle service is
-// reported too, so that idle differs from unknown.
+// DeniedCalls counts the calls from one caller to an instance that no rule of the service's policy allows.
+type DeniedCalls struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	Service string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	// SPIFFE ID of the caller. Empty: it has none.
+	Caller        string `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
+	Count         uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeniedCalls) Reset() {
+	*x = DeniedCalls{}
+	mi := &file_berth_v1_telemetry_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeniedCalls) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeniedCalls) ProtoMessage() {}
+
+func (x *DeniedCalls) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_telemetry_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeniedCalls.ProtoReflect.Descriptor instead.
+func (*DeniedCalls) Descriptor() ([]byte, []int) {
+	return file_berth_v1_telemetry_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DeniedCalls) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
+func (x *DeniedCalls) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DeniedCalls) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *DeniedCalls) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// ServiceTraffic is the traffic of one load balancer replica or mesh sidecar to one service. An idle
+// service is reported too, so that idle differs from unknown.
 type ServiceTraffic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Allocation of the replica.
-	ReplicaId    string               `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Namespace    string               `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Allocation of the replica or sidecar.
+	ReplicaId string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// Namespace of the service.
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Empty for a sidecar.
 	LoadBalancer string               `protobuf:"bytes,3,opt,name=load_balancer,json=loadBalancer,proto3" json:"load_balancer,omitempty"`
 	Service      string               `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	Period       *durationpb.Duration `protobuf:"bytes,5,opt,name=period,proto3" json:"period,omitempty"`
@@ -287,7 +367,7 @@ type ServiceTraffic struct {
 
 func (x *ServiceTraffic) Reset() {
 	*x = ServiceTraffic{}
-	mi := &file_berth_v1_telemetry_proto_msgTypes[3]
+	mi := &file_berth_v1_telemetry_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -299,7 +379,7 @@ func (x *ServiceTraffic) String() string {
 func (*ServiceTraffic) ProtoMessage() {}
 
 func (x *ServiceTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_telemetry_proto_msgTypes[3]
+	mi := &file_berth_v1_telemetry_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -312,7 +392,7 @@ func (x *ServiceTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceTraffic.ProtoReflect.Descriptor instead.
 func (*ServiceTraffic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_telemetry_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_telemetry_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ServiceTraffic) GetReplicaId() string {
@@ -393,7 +473,7 @@ type InstanceTraffic struct {
 
 func (x *InstanceTraffic) Reset() {
 	*x = InstanceTraffic{}
-	mi := &file_berth_v1_telemetry_proto_msgTypes[4]
+	mi := &file_berth_v1_telemetry_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -405,7 +485,7 @@ func (x *InstanceTraffic) String() string {
 func (*InstanceTraffic) ProtoMessage() {}
 
 func (x *InstanceTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_telemetry_proto_msgTypes[4]
+	mi := &file_berth_v1_telemetry_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -418,7 +498,7 @@ func (x *InstanceTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceTraffic.ProtoReflect.Descriptor instead.
 func (*InstanceTraffic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_telemetry_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_telemetry_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *InstanceTraffic) GetAllocId() string {
@@ -453,7 +533,7 @@ var File_berth_v1_telemetry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x18berth/v1/node_pool.proto\x1a\x1egoogle/protobuf/duration.proto\"\xbb\x02\n" +
+	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x18berth/v1/node_pool.proto\x1a\x1egoogle/protobuf/duration.proto\"\xeb\x02\n" +
 	"\vUsageReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12(\n" +
 	"\x04node\x18\x02 \x01(\v2\x14.berth.v1.NodeSampleR\x04node\x12-\n" +
@@ -462,7 +542,8 @@ const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\x06period\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x06period\x12\x16\n" +
 	"\x06urgent\x18\x06 \x01(\bR\x06urgent\x12;\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortOfferR\n" +
-	"bestEffort\"H\n" +
+	"bestEffort\x12.\n" +
+	"\x06denied\x18\xfa\x01 \x03(\v2\x15.berth.v1.DeniedCallsR\x06denied\"H\n" +
 	"\n" +
 	"NodeSample\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
@@ -477,7 +558,12 @@ const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"gpuPercent\x88\x01\x01\x12%\n" +
 	"\x0euptime_seconds\x18\x05 \x01(\rR\ruptimeSeconds\x12\x18\n" +
 	"\astandby\x18\x06 \x01(\bR\astandbyB\x0e\n" +
-	"\f_gpu_percent\"\xc0\x02\n" +
+	"\f_gpu_percent\"p\n" +
+	"\vDeniedCalls\x12\x19\n" +
+	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12\x16\n" +
+	"\x06caller\x18\x03 \x01(\tR\x06caller\x12\x14\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xc0\x02\n" +
 	"\x0eServiceTraffic\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x1c\n" +
@@ -507,30 +593,32 @@ func file_berth_v1_telemetry_proto_rawDescGZIP() []byte {
 	return file_berth_v1_telemetry_proto_rawDescData
 }
 
-var file_berth_v1_telemetry_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_berth_v1_telemetry_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_berth_v1_telemetry_proto_goTypes = []any{
 	(*UsageReport)(nil),         // 0: berth.v1.UsageReport
 	(*NodeSample)(nil),          // 1: berth.v1.NodeSample
 	(*AllocSample)(nil),         // 2: berth.v1.AllocSample
-	(*ServiceTraffic)(nil),      // 3: berth.v1.ServiceTraffic
-	(*InstanceTraffic)(nil),     // 4: berth.v1.InstanceTraffic
-	(*durationpb.Duration)(nil), // 5: google.protobuf.Duration
-	(*BestEffortOffer)(nil),     // 6: berth.v1.BestEffortOffer
+	(*DeniedCalls)(nil),         // 3: berth.v1.DeniedCalls
+	(*ServiceTraffic)(nil),      // 4: berth.v1.ServiceTraffic
+	(*InstanceTraffic)(nil),     // 5: berth.v1.InstanceTraffic
+	(*durationpb.Duration)(nil), // 6: google.protobuf.Duration
+	(*BestEffortOffer)(nil),     // 7: berth.v1.BestEffortOffer
 }
 var file_berth_v1_telemetry_proto_depIdxs = []int32{
 	1, // 0: berth.v1.UsageReport.node:type_name -> berth.v1.NodeSample
 	2, // 1: berth.v1.UsageReport.allocs:type_name -> berth.v1.AllocSample
-	3, // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
-	5, // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
-	6, // 4: berth.v1.UsageReport.best_effort:type_name -> berth.v1.BestEffortOffer
-	5, // 5: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
-	4, // 6: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
-	5, // 7: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	4, // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
+	6, // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
+	7, // 4: berth.v1.UsageReport.best_effort:type_name -> berth.v1.BestEffortOffer
+	3, // 5: berth.v1.UsageReport.denied:type_name -> berth.v1.DeniedCalls
+	6, // 6: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
+	5, // 7: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
+	6, // 8: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_telemetry_proto_init() }
@@ -546,7 +634,7 @@ func file_berth_v1_telemetry_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_telemetry_proto_rawDesc), len(file_berth_v1_telemetry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

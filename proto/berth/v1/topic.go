@@ -21,6 +21,10 @@ func (t *Topic) Key() string {
 		return "identity:" + t.Identity.GetAllocId() + "/" + t.Identity.GetTask()
 	case *Topic_Instance:
 		return "instance:" + t.Instance.GetNamespace() + "/" + t.Instance.GetName() + "@" + t.Instance.GetAddress()
+	case *Topic_Svid:
+		return "svid:" + t.Svid.GetAllocId() + "/" + t.Svid.GetTask() + "/" + t.Svid.GetPeer()
+	case *Topic_Policy:
+		return "policy:" + t.Policy.GetNamespace() + "/" + t.Policy.GetService()
 	case *Topic_Zone:
 		return "zone"
 	}
