@@ -1682,7 +1682,9 @@ type Group struct {
 	MaxParallel uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
 	// Run a batch group on CPU and memory that other work does not use. It reserves neither, runs at idle
 	// priority, and is evicted and requeued when the node needs them.
-	BestEffort    bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	BestEffort bool `protobuf:"varint,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	// Join the service mesh. The group needs a network namespace; the default mode is then "bridge".
+	Mesh          *Mesh `protobuf:"bytes,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1939,6 +1941,13 @@ func (x *Group) GetBestEffort() bool {
 		return x.BestEffort
 	}
 	return false
+}
+
+func (x *Group) GetMesh() *Mesh {
+	if x != nil {
+		return x.Mesh
+	}
+	return nil
 }
 
 // GroupDependency delays a group until another group of its job has started or completed.
@@ -2266,7 +2275,7 @@ type Task struct {
 	PayloadFile string `protobuf:"bytes,18,opt,name=payload_file,json=payloadFile,proto3" json:"payload_file,omitempty"`
 	// Where the group's volumes appear in the task.
 	VolumeMounts []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
-	// Provides a short-lived JWT that identifies the task, in the file $BERTH_IDENTITY_FILE.
+	// Provides a short-lived JWT or X.509 certificate that identifies the task.
 	Identity *WorkloadIdentity `protobuf:"bytes,50,opt,name=identity,proto3" json:"identity,omitempty"`
 	// Set if admission added the task. Such a task is ignored in a submitted job.
 	Injected      *Injection `protobuf:"bytes,190,opt,name=injected,proto3" json:"injected,omitempty"`
@@ -2515,13 +2524,16 @@ func (x *Injection) GetMinHealthyTime() *durationpb.Duration {
 	return nil
 }
 
-// WorkloadIdentity requests a JWT for a task.
+// WorkloadIdentity requests a JWT, an X.509 certificate or both for a task.
 type WorkloadIdentity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The services that the token is intended for (the aud claim).
+	// Provide a JWT for these services (the aud claim), in the file $BERTH_IDENTITY_FILE.
 	Audience []string `protobuf:"bytes,1,rep,name=audience,proto3" json:"audience,omitempty"`
-	// Lifetime of each token, from 10s to 24h. The file is replaced after half of it.
-	Ttl           *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Lifetime of each token and certificate, from 10s to 24h. Each is replaced after half of it.
+	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Provide an X.509 SPIFFE identity, in the files $BERTH_SVID_FILE and $BERTH_BUNDLE_FILE, and
+	// through the Workload API at $SPIFFE_ENDPOINT_SOCKET.
+	X509          bool `protobuf:"varint,250,opt,name=x509,proto3" json:"x509,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2568,6 +2580,13 @@ func (x *WorkloadIdentity) GetTtl() *durationpb.Duration {
 		return x.Ttl
 	}
 	return nil
+}
+
+func (x *WorkloadIdentity) GetX509() bool {
+	if x != nil {
+		return x.X509
+	}
+	return false
 }
 
 // Lifecycle sets when a task runs relative to the group's main tasks.
@@ -3631,7 +3650,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x13\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x13\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3823,7 +3842,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\r\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa9\x0e\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -3882,7 +3901,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03H\x01R\fstandbyCount\x88\x01\x01\x12/\n" +
 	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x12&\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\n" +
-	"bestEffort\x1a7\n" +
+	"bestEffort\x12)\n" +
+	"\x04mesh\x18\xfa\x01 \x01(\v2\x0e.berth.v1.MeshB\x04\xf0\xe0\x18\x03R\x04mesh\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
@@ -3949,11 +3969,12 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tInjection\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12C\n" +
-	"\x10min_healthy_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eminHealthyTime\"o\n" +
-	"\x10WorkloadIdentity\x12\"\n" +
-	"\baudience\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\baudience\x127\n" +
+	"\x10min_healthy_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eminHealthyTime\"\x82\x01\n" +
+	"\x10WorkloadIdentity\x12\x1a\n" +
+	"\baudience\x18\x01 \x03(\tR\baudience\x127\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
-	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\"\x81\x01\n" +
+	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\x12\x19\n" +
+	"\x04x509\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04x509\"\x81\x01\n" +
 	"\tLifecycle\x129\n" +
 	"\x04hook\x18\x01 \x01(\tB%\xea\xe0\x18! \x012\bprestart2\tpoststart2\bpoststopR\x04hook\x12\x18\n" +
 	"\asidecar\x18\x02 \x01(\bR\asidecar\x12\x1f\n" +
@@ -4147,9 +4168,10 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*TopologyPolicy)(nil),        // 52: berth.v1.TopologyPolicy
 	(*Service)(nil),               // 53: berth.v1.Service
 	(*BackupPolicy)(nil),          // 54: berth.v1.BackupPolicy
-	(*VolumeSpec)(nil),            // 55: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 56: google.protobuf.Struct
-	(*Resources)(nil),             // 57: berth.v1.Resources
+	(*Mesh)(nil),                  // 55: berth.v1.Mesh
+	(*VolumeSpec)(nil),            // 56: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 57: google.protobuf.Struct
+	(*Resources)(nil),             // 58: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -4211,45 +4233,46 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	16, // 56: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
 	5,  // 57: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
 	54, // 58: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	55, // 59: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	56, // 60: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	37, // 61: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	57, // 62: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	42, // 63: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	46, // 64: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26, // 65: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33, // 66: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	38, // 67: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23, // 68: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	46, // 69: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24, // 70: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25, // 71: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18, // 72: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22, // 73: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21, // 74: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	46, // 75: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	46, // 76: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	39, // 77: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	40, // 78: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	46, // 79: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	46, // 80: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	46, // 81: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	46, // 82: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	46, // 83: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 84: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	46, // 85: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	46, // 86: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	46, // 87: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	46, // 88: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32, // 89: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31, // 90: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	41, // 91: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30, // 92: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	93, // [93:93] is the sub-list for method output_type
-	93, // [93:93] is the sub-list for method input_type
-	93, // [93:93] is the sub-list for extension type_name
-	93, // [93:93] is the sub-list for extension extendee
-	0,  // [0:93] is the sub-list for field type_name
+	55, // 59: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	56, // 60: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	57, // 61: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	37, // 62: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	58, // 63: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	42, // 64: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	46, // 65: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26, // 66: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33, // 67: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	38, // 68: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23, // 69: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	46, // 70: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24, // 71: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25, // 72: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18, // 73: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22, // 74: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21, // 75: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	46, // 76: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	46, // 77: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	39, // 78: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	40, // 79: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	46, // 80: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	46, // 81: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	46, // 82: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	46, // 83: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	46, // 84: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 85: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	46, // 86: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	46, // 87: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	46, // 88: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	46, // 89: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32, // 90: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31, // 91: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	41, // 92: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30, // 93: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4258,6 +4281,7 @@ func file_berth_v1_job_proto_init() {
 		return
 	}
 	file_berth_v1_constraint_proto_init()
+	file_berth_v1_mesh_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()

@@ -92,7 +92,10 @@ type Service struct {
 	// Address to advertise and check. "node": the node's address and port. "alloc": the
 	// allocation's own address and the port's `to`. Default: "node", unless the group's CNI network
 	// has no port mapping.
-	AddressMode   string `protobuf:"bytes,7,opt,name=address_mode,json=addressMode,proto3" json:"address_mode,omitempty"`
+	AddressMode string `protobuf:"bytes,7,opt,name=address_mode,json=addressMode,proto3" json:"address_mode,omitempty"`
+	// In a group with a mesh block, the protocol that the port serves: "http" (the default; HTTP/1.1
+	// and WebSocket), "http2" (without TLS, such as gRPC) or "tcp".
+	Protocol      string `protobuf:"bytes,250,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -172,6 +175,13 @@ func (x *Service) GetChecks() []*Check {
 func (x *Service) GetAddressMode() string {
 	if x != nil {
 		return x.AddressMode
+	}
+	return ""
+}
+
+func (x *Service) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
 	}
 	return ""
 }
@@ -520,7 +530,9 @@ type ServiceInstance struct {
 	// For a canary: the percentage of the load balancers' requests that all canaries share.
 	CanaryPercent uint32 `protobuf:"varint,44,opt,name=canary_percent,json=canaryPercent,proto3" json:"canary_percent,omitempty"`
 	// CPU architecture of the node. Set only in answers to agents.
-	Arch          string `protobuf:"bytes,45,opt,name=arch,proto3" json:"arch,omitempty"`
+	Arch string `protobuf:"bytes,45,opt,name=arch,proto3" json:"arch,omitempty"`
+	// The instance accepts mutual TLS from the service mesh. Set only in answers to agents.
+	Mesh          bool `protobuf:"varint,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -744,6 +756,13 @@ func (x *ServiceInstance) GetArch() string {
 	return ""
 }
 
+func (x *ServiceInstance) GetMesh() bool {
+	if x != nil {
+		return x.Mesh
+	}
+	return false
+}
+
 // TenantAddress is an IP address on a tenant network.
 type TenantAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -801,7 +820,7 @@ var File_berth_v1_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x02\n" +
+	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x83\x03\n" +
 	"\aService\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x12\n" +
@@ -811,7 +830,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\x04meta\x18\x05 \x03(\v2\x1b.berth.v1.Service.MetaEntryR\x04meta\x124\n" +
 	"\x06checks\x18\x06 \x03(\v2\x0f.berth.v1.CheckB\v\xea\xe0\x18\a\n" +
 	"\x05checkR\x06checks\x128\n" +
-	"\faddress_mode\x18\a \x01(\tB\x15\xea\xe0\x18\r2\x04node2\x05alloc\xf0\xe0\x18\x02R\vaddressMode\x1a7\n" +
+	"\faddress_mode\x18\a \x01(\tB\x15\xea\xe0\x18\r2\x04node2\x05alloc\xf0\xe0\x18\x02R\vaddressMode\x127\n" +
+	"\bprotocol\x18\xfa\x01 \x01(\tB\x1a\xea\xe0\x18\x122\x04http2\x05http22\x03tcp\xf0\xe0\x18\x03R\bprotocol\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd6\a\n" +
@@ -855,7 +875,7 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apending\x10\x00\x12\v\n" +
 	"\apassing\x10\x01\x12\v\n" +
 	"\afailing\x10\x02\x12\v\n" +
-	"\aunknown\x10\x03\"\xa7\a\n" +
+	"\aunknown\x10\x03\"\xc2\a\n" +
 	"\x0fServiceInstance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x19\n" +
@@ -885,7 +905,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apassing\x18* \x01(\bB\x04\xf0\xe0\x18\x03R\apassing\x12\x1e\n" +
 	"\astandby\x18+ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
 	"\x0ecanary_percent\x18, \x01(\rB\x04\xf0\xe0\x18\x03R\rcanaryPercent\x12\x18\n" +
-	"\x04arch\x18- \x01(\tB\x04\xf0\xe0\x18\x03R\x04arch\x1a7\n" +
+	"\x04arch\x18- \x01(\tB\x04\xf0\xe0\x18\x03R\x04arch\x12\x19\n" +
+	"\x04mesh\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04mesh\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"C\n" +
