@@ -77,7 +77,7 @@ func allocsBelow(work string) []string {
 func cgroupsBelow(work string) []string {
 	var all []string
 	for _, id := range allocsBelow(work) {
-		for _, pattern := range []string{"/sys/fs/cgroup/berth.slice/", "/sys/fs/cgroup/*/berth.slice/"} {
+		for _, pattern := range []string{"/sys/fs/cgroup/berth.slice*/", "/sys/fs/cgroup/*/berth.slice*/"} {
 			groups, _ := filepath.Glob(pattern + id + "*")
 			all = append(all, groups...)
 		}

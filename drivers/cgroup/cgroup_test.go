@@ -127,6 +127,23 @@ func TestIdle(t *testing.T) {
 	}
 }
 
+func TestParentOfBestEffortTasksIsIdleUnlessOneMustExit(t *testing.T) {
+	const parent = "unified/sys/berth-idle/"
+	h, root := fakeHost(t, map[string]string{"unified": "cpu"})
+	if err := h.TaskGroup("id/web", true).Make(); err != nil {
+		t.Fatal(err)
+	}
+	files := []string{parent + "id.web/cpu.weight", parent + "cpu.idle"}
+	for _, want := range []string{"1", "0"} {
+		if err := os.WriteFile(filepath.Join(root, parent, "id.web/cpu.idle"), []byte("1"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if got := applyLimits(t, h, root, files, Limits{CPUMilli: 500, Idle: want == "1"})["cpu.idle"]; got != want {
+			t.Errorf("the parent's cpu.idle = %q, want %q", got, want)
+		}
+	}
+}
+
 func TestLimitsV1(t *testing.T) {
 	h, root := fakeHost(t, map[string]string{"cpu": "cpu,cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio", "freezer": "freezer"})
 	if h.Version() != "v1" || strings.Join(h.Missing(), " ") != "cpuset hugetlb" {

@@ -124,6 +124,7 @@ func (g *Group) Remove() error {
 	for i := range g.host.hierarchies {
 		errs = append(errs, remove(g.dir(&g.host.hierarchies[i])))
 	}
+	g.host.updateIdle()
 	return errors.Join(errs...)
 }
 

@@ -42,6 +42,7 @@ type Host struct {
 	parent      string
 	hierarchies []hierarchy
 	undelegated *Host // the same hierarchies under DefaultParent; nil without delegation
+	idle        bool  // the parent holds best-effort tasks
 }
 
 // hierarchy is one mounted cgroup file system.
@@ -222,6 +223,9 @@ func (h *Host) makeParent() error {
 			hier.delegate(dir)
 		}
 	}
+	if h.idle {
+		return nil
+	}
 	// Give the parent the weight of all the host's CPUs. With the default weight of one CPU, a few
 	// busy processes elsewhere would starve all tasks.
 	all := &setter{g: &Group{host: h, name: "."}}
@@ -273,7 +277,8 @@ func (hier *hierarchy) inheritedList(dir, file string) ([]byte, error) {
 func (h *Host) Destroy() error {
 	var errs []error
 	for i := range h.hierarchies {
-		errs = append(errs, remove(h.hierarchies[i].mount+"/"+h.parent))
+		dir := h.hierarchies[i].mount + "/" + h.parent
+		errs = append(errs, remove(dir), remove(dir+idleSuffix))
 	}
 	return errors.Join(errs...)
 }

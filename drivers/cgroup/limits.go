@@ -51,6 +51,7 @@ func (g *Group) Set(l Limits) error {
 		s.write("io", "blkio.prio.class", "io.prio.class", "idle")
 	}
 	s.hugepages(l.Hugepages)
+	g.host.updateIdle()
 	return s.err
 }
 

@@ -66,6 +66,7 @@ func (h *Host) tryPrune(names []string) bool {
 			_ = os.Remove(h.Group(name).dir(&h.hierarchies[i]))
 		}
 		_ = os.Remove(h.hierarchies[i].mount + "/" + h.parent)
+		_ = os.Remove(h.hierarchies[i].mount + "/" + h.parent + idleSuffix)
 	}
 	return true
 }

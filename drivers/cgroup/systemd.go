@@ -28,7 +28,7 @@ func (h *Host) hasDelegation() bool {
 // vacateUnit moves the unit's placeholder process to a leaf. A v2 cgroup cannot enable
 // controllers for its children while it contains processes.
 func (h *Host) vacateUnit(hier *hierarchy) error {
-	if !hier.v2 || h.parent != delegatedParent {
+	if !hier.v2 || strings.TrimSuffix(h.parent, idleSuffix) != delegatedParent {
 		return nil
 	}
 	unit := hier.mount + "/" + workloadsUnit
@@ -49,8 +49,16 @@ func (h *Host) vacateUnit(hier *hierarchy) error {
 // was started without delegation stays under DefaultParent until it exits: moving it would not
 // move its memory charges, and its shim knows the old paths.
 func (h *Host) owner(name string) *Host {
-	if h.undelegated != nil && strings.Contains(name, "/") && h.undelegated.Group(name).Exists() {
-		return h.undelegated
+	if !strings.Contains(name, "/") {
+		return h
+	}
+	if h.undelegated != nil {
+		if g := h.undelegated.Group(name); g.Exists() {
+			return g.host
+		}
+	}
+	if g := (&Group{host: h.idleHost(), name: escape(name)}); g.Exists() {
+		return g.host
 	}
 	return h
 }

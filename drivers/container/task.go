@@ -64,7 +64,7 @@ func (d *Driver) open(t *drivers.Task) (*task, error) {
 	if err != nil {
 		return nil, toProblem("find the cgroup hierarchies", err)
 	}
-	c := &task{id: containerID(t), dir: t.Dirs.State, host: host, group: host.Group(t.ID), logger: newLogger(t, host, d.cfg.LogProgram)}
+	c := &task{id: containerID(t), dir: t.Dirs.State, host: host, group: host.TaskGroup(t.ID, t.BestEffort != nil), logger: newLogger(t, host, d.cfg.LogProgram)}
 	data, err := os.ReadFile(filepath.Join(c.dir, recordFile))
 	if err != nil && !os.IsNotExist(err) {
 		return nil, toProblem("read the container's state", err)

@@ -169,7 +169,7 @@ func (d *Driver) track(t *drivers.Task, reap func()) (*task, error) {
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "", "%w", err)
 	}
-	tracked := &task{id: t.ID, dir: stateDir(t.Dirs.State), env: environment(t), group: host.Group(t.ID), reap: reap}
+	tracked := &task{id: t.ID, dir: stateDir(t.Dirs.State), env: environment(t), group: host.TaskGroup(t.ID, t.BestEffort != nil), reap: reap}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.tasks[t.ID] = tracked

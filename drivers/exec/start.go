@@ -117,7 +117,7 @@ func (d *Driver) makeGroup(t *drivers.Task, spec *shim.Spec) error {
 	if err != nil {
 		return err
 	}
-	group, shims := host.Group(t.ID), host.Group(shimGroup)
+	group, shims := host.TaskGroup(t.ID, t.BestEffort != nil), host.Group(shimGroup)
 	if err := errors.Join(shims.Make(), group.Make()); err != nil {
 		return unavailable("creating the task's cgroup", err)
 	}

@@ -94,7 +94,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 		return nil, unavailable("detecting cgroups", err)
 	}
 	defer host.Hold()()
-	group := host.Group(t.ID)
+	group := host.TaskGroup(t.ID, t.BestEffort != nil)
 	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}

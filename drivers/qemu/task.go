@@ -62,7 +62,7 @@ func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, err
 		return vm, nil
 	}
 	vm := &task{
-		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, latest: t, config: c, group: host.Group(t.ID),
+		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, latest: t, config: c, group: host.TaskGroup(t.ID, t.BestEffort != nil),
 		watchers: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), exited: make(chan struct{}),
 		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1),
 	}

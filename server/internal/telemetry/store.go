@@ -105,9 +105,7 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 	for _, r := range reports {
 		if period := r.GetPeriod().AsDuration(); period > 0 && period <= maxPeriod {
 			s.recordNode(r, now, period)
-			for _, sample := range r.GetAllocs() {
-				s.recordAlloc(view, r.GetNodeId(), sample, now, period)
-			}
+			s.recordAllocs(view, r, now, period)
 		}
 		s.recordOffer(r, now)
 		demand = append(demand, s.recordTraffic(view, r, now)...)
@@ -135,11 +133,25 @@ func (s *Store) recordNode(r *berthv1.UsageReport, now time.Time, period time.Du
 	h.add(now, period, bucket{sums: [sumCount]float32{sumReporters: 1, sumCPU: float32(n.GetCpuMilli()), sumMemory: float32(n.GetMemoryMib())}})
 }
 
-func (s *Store) recordAlloc(view *state.View, node string, a *berthv1.AllocSample, now time.Time, period time.Duration) {
-	row := view.AllocRow(a.GetAllocId())
-	if !row.Exists() || row.NodeID() != node || row.Ended() {
+// recordAllocs walks the node's allocations, which is several times faster than finding each by its ID.
+func (s *Store) recordAllocs(view *state.View, r *berthv1.UsageReport, now time.Time, period time.Duration) {
+	if len(r.GetAllocs()) == 0 {
 		return
 	}
+	samples := make(map[state.AllocID]*berthv1.AllocSample, len(r.GetAllocs()))
+	for _, sample := range r.GetAllocs() {
+		if id, ok := state.ParseAllocID(sample.GetAllocId()); ok {
+			samples[id] = sample
+		}
+	}
+	for row := range view.AllocRowsByNode(r.GetNodeId()) {
+		if sample := samples[row.ID()]; sample != nil && !row.Ended() {
+			s.recordAlloc(view, row, sample, now, period)
+		}
+	}
+}
+
+func (s *Store) recordAlloc(view *state.View, row *state.AllocRow, a *berthv1.AllocSample, now time.Time, period time.Duration) {
 	sample := Sample{
 		CPUMilli: a.GetCpuMilli(), MemoryMiB: uint32(min(a.GetMemoryMib(), 1<<31)), GPUPercent: -1, Standby: a.GetStandby(),
 		Uptime: time.Duration(a.GetUptimeSeconds()) * time.Second, expires: now.Add(stalePeriods * period).UnixNano(),
