@@ -92,6 +92,7 @@ require (
 )
 
 require github.com/spiffe/go-spiffe/v2 v2.8.1
+require github.com/strongswan/govici v0.8.0 // indirect
 
 require (
 	github.com/json-iterator/go v1.1.12 // indirect

@@ -235,7 +235,9 @@ type Node struct {
 	// Checks that cannot run, with the reason as their message. They are not faults.
 	UnknownConditions []*NodeCondition `protobuf:"bytes,102,rep,name=unknown_conditions,json=unknownConditions,proto3" json:"unknown_conditions,omitempty"`
 	// Capacity for best-effort work. The leader sets it from measurements, after a large change.
-	BestEffort    *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	BestEffort *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	// State of the BGP speakers, VPN tunnels and NAT64 gateways on the node.
+	Sites         []*SiteReport `protobuf:"bytes,260,rep,name=sites,proto3" json:"sites,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -518,6 +520,13 @@ func (x *Node) GetUnknownConditions() []*NodeCondition {
 func (x *Node) GetBestEffort() *BestEffortOffer {
 	if x != nil {
 		return x.BestEffort
+	}
+	return nil
+}
+
+func (x *Node) GetSites() []*SiteReport {
+	if x != nil {
+		return x.Sites
 	}
 	return nil
 }
@@ -1995,7 +2004,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbf\x0e\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x0e\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2041,7 +2050,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\acrashes\x18e \x03(\v2\x13.berth.v1.NodeCrashR\acrashes\x12F\n" +
 	"\x12unknown_conditions\x18f \x03(\v2\x17.berth.v1.NodeConditionR\x11unknownConditions\x12;\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortOfferR\n" +
-	"bestEffort\x1a=\n" +
+	"bestEffort\x12+\n" +
+	"\x05sites\x18\x84\x02 \x03(\v2\x14.berth.v1.SiteReportR\x05sites\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2266,8 +2276,9 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*NodeCondition)(nil),         // 29: berth.v1.NodeCondition
 	(*NodeCrash)(nil),             // 30: berth.v1.NodeCrash
 	(*BestEffortOffer)(nil),       // 31: berth.v1.BestEffortOffer
-	(*Hugepages)(nil),             // 32: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 33: berth.v1.Alloc
+	(*SiteReport)(nil),            // 32: berth.v1.SiteReport
+	(*Hugepages)(nil),             // 33: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 34: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2290,30 +2301,31 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	30, // 17: berth.v1.Node.crashes:type_name -> berth.v1.NodeCrash
 	29, // 18: berth.v1.Node.unknown_conditions:type_name -> berth.v1.NodeCondition
 	31, // 19: berth.v1.Node.best_effort:type_name -> berth.v1.BestEffortOffer
-	24, // 20: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	24, // 21: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	24, // 22: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 23: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 24: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 25: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 26: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 27: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 28: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	32, // 29: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 30: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	22, // 31: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 32: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	23, // 33: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 34: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 35: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 36: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	33, // 37: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	32, // 38: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	32, // 20: berth.v1.Node.sites:type_name -> berth.v1.SiteReport
+	24, // 21: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	24, // 22: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	24, // 23: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 24: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 25: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 26: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 27: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 28: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 29: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	33, // 30: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 31: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	22, // 32: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 33: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	23, // 34: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 35: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 36: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 37: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	34, // 38: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	33, // 39: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2327,6 +2339,7 @@ func file_berth_v1_node_proto_init() {
 	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_site_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_volume_proto_init()
 	type x struct{}
