@@ -11,6 +11,13 @@ const (
 	MaxIdentityTTL = 24 * time.Hour
 )
 
+const (
+	// ScrapeAudience is the audience of an identity that reads metrics.
+	ScrapeAudience = "berth"
+	// ScrapeAll is the value of WorkloadIdentity.scrape that covers every namespace.
+	ScrapeAll = "all"
+)
+
 // IdentityTopic returns the topic of a task's workload identity.
 func IdentityTopic(allocID, task string) *Topic {
 	return &Topic{Topic: &Topic_Identity{Identity: &IdentityName{AllocId: allocID, Task: task}}}
