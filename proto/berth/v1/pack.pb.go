@@ -209,7 +209,10 @@ func (x *PackPort) GetPrefer() uint32 {
 type PackImage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names of the packages. Their dependencies are included.
-	Packages      []string `protobuf:"bytes,1,rep,name=packages,proto3" json:"packages,omitempty"`
+	Packages []string `protobuf:"bytes,1,rep,name=packages,proto3" json:"packages,omitempty"`
+	// An image of the cluster's store whose layers are added, such as the value of a variable that
+	// `berth pack install -upload` sets.
+	Overlay       string `protobuf:"bytes,230,opt,name=overlay,proto3" json:"overlay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +252,13 @@ func (x *PackImage) GetPackages() []string {
 		return x.Packages
 	}
 	return nil
+}
+
+func (x *PackImage) GetOverlay() string {
+	if x != nil {
+		return x.Overlay
+	}
+	return ""
 }
 
 // PackSecret is a value that is stored in the variable INSTALLATION/NAME, as the item "value". It is
@@ -2052,9 +2062,10 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\x04portR\x05ports\"N\n" +
 	"\bPackPort\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12$\n" +
-	"\x06prefer\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x06prefer\"/\n" +
+	"\x06prefer\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x06prefer\"J\n" +
 	"\tPackImage\x12\"\n" +
-	"\bpackages\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bpackages\"\xd8\x01\n" +
+	"\bpackages\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\bpackages\x12\x19\n" +
+	"\aoverlay\x18\xe6\x01 \x01(\tR\aoverlay\"\xd8\x01\n" +
 	"\n" +
 	"PackSecret\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12 \n" +
