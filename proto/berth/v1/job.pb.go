@@ -2533,7 +2533,10 @@ type WorkloadIdentity struct {
 	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Provide an X.509 SPIFFE identity, in the files $BERTH_SVID_FILE and $BERTH_BUNDLE_FILE, and
 	// through the Workload API at $SPIFFE_ENDPOINT_SOCKET.
-	X509          bool `protobuf:"varint,250,opt,name=x509,proto3" json:"x509,omitempty"`
+	X509 bool `protobuf:"varint,250,opt,name=x509,proto3" json:"x509,omitempty"`
+	// Lets the token read Berth's metrics and Prometheus targets: those of the cluster and of the
+	// job's "namespace", or of "all" namespaces. The audience must be ["berth"].
+	Scrape        string `protobuf:"bytes,230,opt,name=scrape,proto3" json:"scrape,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2587,6 +2590,13 @@ func (x *WorkloadIdentity) GetX509() bool {
 		return x.X509
 	}
 	return false
+}
+
+func (x *WorkloadIdentity) GetScrape() string {
+	if x != nil {
+		return x.Scrape
+	}
+	return ""
 }
 
 // Lifecycle sets when a task runs relative to the group's main tasks.
@@ -3969,12 +3979,13 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tInjection\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12C\n" +
-	"\x10min_healthy_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eminHealthyTime\"\x82\x01\n" +
+	"\x10min_healthy_time\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0eminHealthyTime\"\xb5\x01\n" +
 	"\x10WorkloadIdentity\x12\x1a\n" +
 	"\baudience\x18\x01 \x03(\tR\baudience\x127\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
 	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\x12\x19\n" +
-	"\x04x509\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04x509\"\x81\x01\n" +
+	"\x04x509\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04x509\x121\n" +
+	"\x06scrape\x18\xe6\x01 \x01(\tB\x18\xea\xe0\x18\x102\tnamespace2\x03all\xf0\xe0\x18\x03R\x06scrape\"\x81\x01\n" +
 	"\tLifecycle\x129\n" +
 	"\x04hook\x18\x01 \x01(\tB%\xea\xe0\x18! \x012\bprestart2\tpoststart2\bpoststopR\x04hook\x12\x18\n" +
 	"\asidecar\x18\x02 \x01(\bR\asidecar\x12\x1f\n" +

@@ -1202,7 +1202,9 @@ type Known struct {
 	Svid   *SVID          `protobuf:"bytes,250,opt,name=svid,proto3" json:"svid,omitempty"`
 	Policy *ServicePolicy `protobuf:"bytes,251,opt,name=policy,proto3" json:"policy,omitempty"`
 	// For a service: its service_route.
-	Route         *ServiceRoute `protobuf:"bytes,252,opt,name=route,proto3" json:"route,omitempty"`
+	Route *ServiceRoute `protobuf:"bytes,252,opt,name=route,proto3" json:"route,omitempty"`
+	// For an identity that may scrape: how to reach the servers.
+	Api           *HttpEndpoints `protobuf:"bytes,230,opt,name=api,proto3" json:"api,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1335,6 +1337,76 @@ func (x *Known) GetRoute() *ServiceRoute {
 	return nil
 }
 
+func (x *Known) GetApi() *HttpEndpoints {
+	if x != nil {
+		return x.Api
+	}
+	return nil
+}
+
+// HttpEndpoints describes the servers' HTTP API.
+type HttpEndpoints struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sorted by name.
+	Servers []*HttpEndpoints_Server `protobuf:"bytes,1,rep,name=servers,proto3" json:"servers,omitempty"`
+	Tls     bool                    `protobuf:"varint,2,opt,name=tls,proto3" json:"tls,omitempty"`
+	// The trusted CA certificates of a secured cluster, in PEM.
+	Ca            string `protobuf:"bytes,3,opt,name=ca,proto3" json:"ca,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HttpEndpoints) Reset() {
+	*x = HttpEndpoints{}
+	mi := &file_berth_v1_session_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HttpEndpoints) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HttpEndpoints) ProtoMessage() {}
+
+func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
+func (*HttpEndpoints) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *HttpEndpoints) GetServers() []*HttpEndpoints_Server {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *HttpEndpoints) GetTls() bool {
+	if x != nil {
+		return x.Tls
+	}
+	return false
+}
+
+func (x *HttpEndpoints) GetCa() string {
+	if x != nil {
+		return x.Ca
+	}
+	return ""
+}
+
 // GangRoster describes a gang to one of its members.
 type GangRoster struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1349,7 +1421,7 @@ type GangRoster struct {
 
 func (x *GangRoster) Reset() {
 	*x = GangRoster{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1361,7 +1433,7 @@ func (x *GangRoster) String() string {
 func (*GangRoster) ProtoMessage() {}
 
 func (x *GangRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1374,7 +1446,7 @@ func (x *GangRoster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangRoster.ProtoReflect.Descriptor instead.
 func (*GangRoster) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GangRoster) GetRank() uint32 {
@@ -1414,7 +1486,7 @@ type GangMember struct {
 
 func (x *GangMember) Reset() {
 	*x = GangMember{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1498,7 @@ func (x *GangMember) String() string {
 func (*GangMember) ProtoMessage() {}
 
 func (x *GangMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1511,7 @@ func (x *GangMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GangMember.ProtoReflect.Descriptor instead.
 func (*GangMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GangMember) GetAddress() string {
@@ -1489,7 +1561,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1573,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1586,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -1667,7 +1739,7 @@ type ResourceUpdate struct {
 
 func (x *ResourceUpdate) Reset() {
 	*x = ResourceUpdate{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1751,7 @@ func (x *ResourceUpdate) String() string {
 func (*ResourceUpdate) ProtoMessage() {}
 
 func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1764,7 @@ func (x *ResourceUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceUpdate.ProtoReflect.Descriptor instead.
 func (*ResourceUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ResourceUpdate) GetComplete() bool {
@@ -1741,7 +1813,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1825,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1838,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -1825,7 +1897,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1909,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1922,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1885,7 +1957,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +1969,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +1982,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1936,7 +2008,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2020,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[24]
+	mi := &file_berth_v1_session_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2033,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1990,7 +2062,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2002,7 +2074,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[25]
+	mi := &file_berth_v1_session_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2015,7 +2087,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -2113,7 +2185,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2197,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[26]
+	mi := &file_berth_v1_session_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2210,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -2752,7 +2824,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2764,7 +2836,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[27]
+	mi := &file_berth_v1_session_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2777,7 +2849,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -2808,7 +2880,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +2892,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[28]
+	mi := &file_berth_v1_session_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +2905,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -2868,7 +2940,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +2952,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[29]
+	mi := &file_berth_v1_session_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +2965,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -2921,7 +2993,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3005,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[30]
+	mi := &file_berth_v1_session_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3018,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -2981,7 +3053,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2993,7 +3065,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[31]
+	mi := &file_berth_v1_session_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3006,7 +3078,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -3091,7 +3163,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3175,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[32]
+	mi := &file_berth_v1_session_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3188,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -3165,7 +3237,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +3249,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[33]
+	mi := &file_berth_v1_session_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +3262,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -3638,7 +3710,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3650,7 +3722,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[34]
+	mi := &file_berth_v1_session_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3663,7 +3735,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -3678,6 +3750,68 @@ func (x *RelayOrder) GetOrder() *StreamOrder {
 		return x.Order
 	}
 	return nil
+}
+
+// Server is a server that has not left the cluster.
+type HttpEndpoints_Server struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// HOST:PORT.
+	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Alive         bool   `protobuf:"varint,3,opt,name=alive,proto3" json:"alive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HttpEndpoints_Server) Reset() {
+	*x = HttpEndpoints_Server{}
+	mi := &file_berth_v1_session_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HttpEndpoints_Server) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HttpEndpoints_Server) ProtoMessage() {}
+
+func (x *HttpEndpoints_Server) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HttpEndpoints_Server.ProtoReflect.Descriptor instead.
+func (*HttpEndpoints_Server) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17, 0}
+}
+
+func (x *HttpEndpoints_Server) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HttpEndpoints_Server) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *HttpEndpoints_Server) GetAlive() bool {
+	if x != nil {
+		return x.Alive
+	}
+	return false
 }
 
 var File_berth_v1_session_proto protoreflect.FileDescriptor
@@ -3754,7 +3888,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xe6\x04\n" +
+	"\bvariable\x18\x02 \x01(\tR\bvariable\"\x92\x05\n" +
 	"\x05Known\x12%\n" +
 	"\x05topic\x18\x01 \x01(\v2\x0f.berth.v1.TopicR\x05topic\x127\n" +
 	"\tinstances\x18\x02 \x03(\v2\x19.berth.v1.ServiceInstanceR\tinstances\x12\x1b\n" +
@@ -3770,7 +3904,16 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"virtual_ip\x18\x12 \x01(\v2\x19.berth.v1.ServiceInstanceR\tvirtualIp\x12#\n" +
 	"\x04svid\x18\xfa\x01 \x01(\v2\x0e.berth.v1.SVIDR\x04svid\x120\n" +
 	"\x06policy\x18\xfb\x01 \x01(\v2\x17.berth.v1.ServicePolicyR\x06policy\x12-\n" +
-	"\x05route\x18\xfc\x01 \x01(\v2\x16.berth.v1.ServiceRouteR\x05route\"d\n" +
+	"\x05route\x18\xfc\x01 \x01(\v2\x16.berth.v1.ServiceRouteR\x05route\x12*\n" +
+	"\x03api\x18\xe6\x01 \x01(\v2\x17.berth.v1.HttpEndpointsR\x03api\"\xb9\x01\n" +
+	"\rHttpEndpoints\x128\n" +
+	"\aservers\x18\x01 \x03(\v2\x1e.berth.v1.HttpEndpoints.ServerR\aservers\x12\x10\n" +
+	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\x0e\n" +
+	"\x02ca\x18\x03 \x01(\tR\x02ca\x1aL\n" +
+	"\x06Server\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05alive\x18\x03 \x01(\bR\x05alive\"d\n" +
 	"\n" +
 	"GangRoster\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x12\n" +
@@ -3966,7 +4109,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
 	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
@@ -3985,258 +4128,262 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*InstanceName)(nil),                // 14: berth.v1.InstanceName
 	(*VariableName)(nil),                // 15: berth.v1.VariableName
 	(*Known)(nil),                       // 16: berth.v1.Known
-	(*GangRoster)(nil),                  // 17: berth.v1.GangRoster
-	(*GangMember)(nil),                  // 18: berth.v1.GangMember
-	(*ServerMessage)(nil),               // 19: berth.v1.ServerMessage
-	(*ResourceUpdate)(nil),              // 20: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                     // 21: berth.v1.Welcome
-	(*HeartbeatAck)(nil),                // 22: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                   // 23: berth.v1.ReportAck
-	(*Redirect)(nil),                    // 24: berth.v1.Redirect
-	(*Assignments)(nil),                 // 25: berth.v1.Assignments
-	(*StreamOrder)(nil),                 // 26: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),               // 27: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),            // 28: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),             // 29: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),               // 30: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                   // 31: berth.v1.MoveFrame
-	(*HandedOver)(nil),                  // 32: berth.v1.HandedOver
-	(*StreamFrame)(nil),                 // 33: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                  // 34: berth.v1.RelayOrder
-	(*durationpb.Duration)(nil),         // 35: google.protobuf.Duration
-	(*Node)(nil),                        // 36: berth.v1.Node
-	(*UsageReport)(nil),                 // 37: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),           // 38: berth.v1.AllocStatusUpdate
-	(*SVIDName)(nil),                    // 39: berth.v1.SVIDName
-	(*ServiceInstance)(nil),             // 40: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 41: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 42: berth.v1.GatewayRoutes
-	(*SVID)(nil),                        // 43: berth.v1.SVID
-	(*ServicePolicy)(nil),               // 44: berth.v1.ServicePolicy
-	(*ServiceRoute)(nil),                // 45: berth.v1.ServiceRoute
-	(*Resource)(nil),                    // 46: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 47: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 48: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 49: berth.v1.Problem
-	(*Job)(nil),                         // 50: berth.v1.Job
-	(*Alloc)(nil),                       // 51: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 52: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                 // 53: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 54: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 55: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 56: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 57: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 58: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 59: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 60: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 61: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 62: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 63: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 64: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 65: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 66: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 67: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 68: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 69: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 70: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 71: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 72: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 73: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),                // 74: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 75: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 76: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 77: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 78: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 79: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 80: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 81: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 82: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 83: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 84: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 85: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 86: berth.v1.Migration
-	(*LogFrame)(nil),                    // 87: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 88: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 89: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 90: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 91: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 92: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 93: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 94: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 95: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 96: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 97: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 98: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 99: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 100: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 101: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 102: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 103: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 104: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 105: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 106: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 107: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 108: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 109: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 110: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 111: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 112: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 113: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 114: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 115: berth.v1.Image
-	(*ImageChunk)(nil),                  // 116: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 117: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 118: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 119: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 120: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 121: berth.v1.CloseVolumeResponse
+	(*HttpEndpoints)(nil),               // 17: berth.v1.HttpEndpoints
+	(*GangRoster)(nil),                  // 18: berth.v1.GangRoster
+	(*GangMember)(nil),                  // 19: berth.v1.GangMember
+	(*ServerMessage)(nil),               // 20: berth.v1.ServerMessage
+	(*ResourceUpdate)(nil),              // 21: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                     // 22: berth.v1.Welcome
+	(*HeartbeatAck)(nil),                // 23: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                   // 24: berth.v1.ReportAck
+	(*Redirect)(nil),                    // 25: berth.v1.Redirect
+	(*Assignments)(nil),                 // 26: berth.v1.Assignments
+	(*StreamOrder)(nil),                 // 27: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),               // 28: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),            // 29: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),             // 30: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),               // 31: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                   // 32: berth.v1.MoveFrame
+	(*HandedOver)(nil),                  // 33: berth.v1.HandedOver
+	(*StreamFrame)(nil),                 // 34: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                  // 35: berth.v1.RelayOrder
+	(*HttpEndpoints_Server)(nil),        // 36: berth.v1.HttpEndpoints.Server
+	(*durationpb.Duration)(nil),         // 37: google.protobuf.Duration
+	(*Node)(nil),                        // 38: berth.v1.Node
+	(*UsageReport)(nil),                 // 39: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),           // 40: berth.v1.AllocStatusUpdate
+	(*SVIDName)(nil),                    // 41: berth.v1.SVIDName
+	(*ServiceInstance)(nil),             // 42: berth.v1.ServiceInstance
+	(*Variable)(nil),                    // 43: berth.v1.Variable
+	(*GatewayRoutes)(nil),               // 44: berth.v1.GatewayRoutes
+	(*SVID)(nil),                        // 45: berth.v1.SVID
+	(*ServicePolicy)(nil),               // 46: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                // 47: berth.v1.ServiceRoute
+	(*Resource)(nil),                    // 48: berth.v1.Resource
+	(*ResourceRef)(nil),                 // 49: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),       // 50: google.protobuf.Timestamp
+	(*Problem)(nil),                     // 51: berth.v1.Problem
+	(*Job)(nil),                         // 52: berth.v1.Job
+	(*Alloc)(nil),                       // 53: berth.v1.Alloc
+	(*BackupAccess)(nil),                // 54: berth.v1.BackupAccess
+	(*LogsRequest)(nil),                 // 55: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 56: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 57: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 58: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 59: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 60: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 61: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 62: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 63: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 64: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 65: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 66: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 67: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 68: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 69: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 70: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 71: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 72: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 73: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 74: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 75: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),                // 76: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 77: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 78: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 79: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 80: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 81: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 82: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 83: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 84: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 85: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 86: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 87: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 88: berth.v1.Migration
+	(*LogFrame)(nil),                    // 89: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 90: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 91: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 92: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 93: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 94: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 95: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 96: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 97: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 98: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 99: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 100: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 101: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 102: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 103: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 104: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 105: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 106: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 107: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 108: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 109: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 110: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 111: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 112: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 113: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 114: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 115: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 116: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 117: berth.v1.Image
+	(*ImageChunk)(nil),                  // 118: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 119: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 120: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 121: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 122: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 123: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
-	35,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
+	37,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
 	7,   // 1: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
 	8,   // 2: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
 	9,   // 3: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	36,  // 4: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	38,  // 4: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	10,  // 5: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	37,  // 6: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
-	36,  // 7: berth.v1.Hello.node:type_name -> berth.v1.Node
-	38,  // 8: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	39,  // 6: berth.v1.AgentMessage.usage:type_name -> berth.v1.UsageReport
+	38,  // 7: berth.v1.Hello.node:type_name -> berth.v1.Node
+	40,  // 8: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
 	11,  // 9: berth.v1.Watch.topics:type_name -> berth.v1.Topic
 	13,  // 10: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
 	15,  // 11: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
 	12,  // 12: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
 	14,  // 13: berth.v1.Topic.instance:type_name -> berth.v1.InstanceName
-	39,  // 14: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
+	41,  // 14: berth.v1.Topic.svid:type_name -> berth.v1.SVIDName
 	13,  // 15: berth.v1.Topic.policy:type_name -> berth.v1.ServiceName
 	11,  // 16: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	40,  // 17: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	41,  // 18: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	42,  // 17: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	43,  // 18: berth.v1.Known.variable:type_name -> berth.v1.Variable
 	16,  // 19: berth.v1.Known.zone:type_name -> berth.v1.Known
-	17,  // 20: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
-	42,  // 21: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
-	40,  // 22: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
-	43,  // 23: berth.v1.Known.svid:type_name -> berth.v1.SVID
-	44,  // 24: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
-	45,  // 25: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
-	18,  // 26: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
-	21,  // 27: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	25,  // 28: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	23,  // 29: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	22,  // 30: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	26,  // 31: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	24,  // 32: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	16,  // 33: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	20,  // 34: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
-	46,  // 35: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
-	47,  // 36: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
-	35,  // 37: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	35,  // 38: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
-	48,  // 39: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	49,  // 40: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	50,  // 41: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	51,  // 42: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	52,  // 43: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	53,  // 44: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	54,  // 45: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	55,  // 46: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	56,  // 47: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	57,  // 48: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	58,  // 49: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	59,  // 50: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	27,  // 51: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	60,  // 52: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	61,  // 53: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	62,  // 54: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	63,  // 55: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	64,  // 56: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	65,  // 57: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	66,  // 58: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	30,  // 59: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	67,  // 60: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	68,  // 61: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	69,  // 62: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	70,  // 63: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	70,  // 64: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	71,  // 65: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	70,  // 66: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	72,  // 67: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	73,  // 68: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	74,  // 69: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	75,  // 70: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	76,  // 71: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	77,  // 72: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	78,  // 73: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	79,  // 74: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	80,  // 75: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	81,  // 76: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	82,  // 77: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	83,  // 78: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	84,  // 79: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 80: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	85,  // 81: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	86,  // 82: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	32,  // 83: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	35,  // 84: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	87,  // 85: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	88,  // 86: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	89,  // 87: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	90,  // 88: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	91,  // 89: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	49,  // 90: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	34,  // 91: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	92,  // 92: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	93,  // 93: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	94,  // 94: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	95,  // 95: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	29,  // 96: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	31,  // 97: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	96,  // 98: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	97,  // 99: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	98,  // 100: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	99,  // 101: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	100, // 102: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	101, // 103: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	102, // 104: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	103, // 105: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	104, // 106: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	105, // 107: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	106, // 108: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	107, // 109: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	108, // 110: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	26,  // 111: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 112: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	33,  // 113: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	28,  // 114: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	33,  // 115: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	109, // 116: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	110, // 117: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 118: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	111, // 119: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	112, // 120: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 121: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	113, // 122: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	114, // 123: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	114, // 124: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 125: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	19,  // 126: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	33,  // 127: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	91,  // 128: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	33,  // 129: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	115, // 130: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	116, // 131: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 132: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	117, // 133: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	118, // 134: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 135: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	119, // 136: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	120, // 137: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	121, // 138: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 139: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	126, // [126:140] is the sub-list for method output_type
-	112, // [112:126] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	18,  // 20: berth.v1.Known.gang:type_name -> berth.v1.GangRoster
+	44,  // 21: berth.v1.Known.gateway:type_name -> berth.v1.GatewayRoutes
+	42,  // 22: berth.v1.Known.virtual_ip:type_name -> berth.v1.ServiceInstance
+	45,  // 23: berth.v1.Known.svid:type_name -> berth.v1.SVID
+	46,  // 24: berth.v1.Known.policy:type_name -> berth.v1.ServicePolicy
+	47,  // 25: berth.v1.Known.route:type_name -> berth.v1.ServiceRoute
+	17,  // 26: berth.v1.Known.api:type_name -> berth.v1.HttpEndpoints
+	36,  // 27: berth.v1.HttpEndpoints.servers:type_name -> berth.v1.HttpEndpoints.Server
+	19,  // 28: berth.v1.GangRoster.members:type_name -> berth.v1.GangMember
+	22,  // 29: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	26,  // 30: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	24,  // 31: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	23,  // 32: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	27,  // 33: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	25,  // 34: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	16,  // 35: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	21,  // 36: berth.v1.ServerMessage.resources:type_name -> berth.v1.ResourceUpdate
+	48,  // 37: berth.v1.ResourceUpdate.resources:type_name -> berth.v1.Resource
+	49,  // 38: berth.v1.ResourceUpdate.removed:type_name -> berth.v1.ResourceRef
+	37,  // 39: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	37,  // 40: berth.v1.Welcome.usage_period:type_name -> google.protobuf.Duration
+	50,  // 41: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	51,  // 42: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	52,  // 43: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	53,  // 44: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	54,  // 45: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
+	55,  // 46: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	56,  // 47: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	57,  // 48: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	58,  // 49: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	59,  // 50: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	60,  // 51: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	61,  // 52: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	28,  // 53: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	62,  // 54: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	63,  // 55: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	64,  // 56: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	65,  // 57: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	66,  // 58: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	67,  // 59: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	68,  // 60: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	31,  // 61: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	69,  // 62: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	70,  // 63: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	71,  // 64: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	72,  // 65: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	72,  // 66: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	73,  // 67: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	72,  // 68: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	74,  // 69: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	75,  // 70: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	76,  // 71: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	77,  // 72: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	78,  // 73: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	79,  // 74: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	80,  // 75: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	81,  // 76: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	82,  // 77: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	83,  // 78: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	84,  // 79: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	85,  // 80: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	86,  // 81: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 82: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	87,  // 83: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	88,  // 84: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	33,  // 85: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	37,  // 86: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	89,  // 87: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	90,  // 88: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	91,  // 89: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	92,  // 90: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	93,  // 91: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	51,  // 92: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	35,  // 93: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	94,  // 94: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	95,  // 95: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	96,  // 96: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	97,  // 97: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	30,  // 98: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	32,  // 99: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	98,  // 100: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	99,  // 101: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	100, // 102: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	101, // 103: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	102, // 104: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	103, // 105: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	104, // 106: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	105, // 107: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	106, // 108: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	107, // 109: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	108, // 110: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	109, // 111: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	110, // 112: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	27,  // 113: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 114: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	34,  // 115: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	29,  // 116: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	34,  // 117: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	111, // 118: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	112, // 119: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 120: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	113, // 121: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	114, // 122: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 123: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	115, // 124: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	116, // 125: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	116, // 126: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 127: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 128: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	34,  // 129: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	93,  // 130: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	34,  // 131: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	117, // 132: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	118, // 133: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 134: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	119, // 135: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	120, // 136: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 137: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	121, // 138: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	122, // 139: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	123, // 140: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 141: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	128, // [128:142] is the sub-list for method output_type
+	114, // [114:128] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4290,7 +4437,7 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_Svid)(nil),
 		(*Topic_Policy)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[19].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[20].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -4300,7 +4447,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Known)(nil),
 		(*ServerMessage_Resources)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[26].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[27].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -4340,13 +4487,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_Drain)(nil),
 		(*StreamOrder_ClearConditions)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[31].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[32].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[33].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[34].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -4382,7 +4529,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
