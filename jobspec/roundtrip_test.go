@@ -436,7 +436,7 @@ func (g generator) services(group *berthv1.Group) {
 func (g generator) files(task *berthv1.Task) {
 	task.Lifecycle, task.Leader, task.PayloadFile = nil, false, ""
 	if id := task.Identity; id != nil {
-		id.Audience, id.Ttl = []string{"vault"}, durationpb.New(berthv1.MinIdentityTTL)
+		id.Audience, id.Ttl = []string{berthv1.ScrapeAudience}, durationpb.New(berthv1.MinIdentityTTL)
 	}
 	for i, a := range task.Artifacts {
 		a.Source, a.Destination, a.Checksum = "https://example.com/a", fmt.Sprint("local/", i), ""

@@ -55,6 +55,10 @@ func (c *checker) identity(t *berthv1.Task, at string) {
 	if slices.Contains(id.GetAudience(), "") {
 		c.add(at+".audience", "name the service that verifies the token", "audience contains an empty string")
 	}
+	// Another audience could present the token to Berth.
+	if id.GetScrape() != "" && !slices.Equal(id.GetAudience(), []string{berthv1.ScrapeAudience}) {
+		c.add(at+".audience", `set audience = ["berth"]`, "an identity that scrapes cannot have another audience")
+	}
 	if slices.ContainsFunc(t.GetTemplates(), func(x *berthv1.Template) bool { return path.Clean(templateTarget(x)) == identityTarget }) {
 		c.add(at, "choose another destination", "a template would overwrite the token in identity.jwt")
 	}

@@ -21,6 +21,8 @@ func TestSecretRules(t *testing.T) {
 		{template("${BERTH_TASK_DIR}/a") + template("a"), "two templates"},
 		{template("${BERTH_SECRETS_DIR}/identity.jwt") + identity, "would overwrite"},
 		{"identity {}\n", "audience"},
+		{"identity {\naudience = [\"berth\"]\nscrape = \"all\"\n}\n", ""},
+		{"identity {\naudience = [\"berth\", \"a\"]\nscrape = \"all\"\n}\n", "another audience"},
 		{"identity {\naudience = [\"a\"]\nttl = \"25h\"\n}\n", "out of range"},
 	} {
 		job, err := Parse([]byte("job \"j\" {\ngroup \"g\" {\ntask \"t\" {\ndriver = \"mock\"\n"+c.blocks+"}\n}\n}\n"), Options{Filename: "j.hcl"})

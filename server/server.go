@@ -120,6 +120,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
 		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
+		Endpoints: s.httpEndpoints,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages, c.ImageCopier = s.images, s.images.Files(), s.images

@@ -51,6 +51,7 @@ func (r *renderState) functions() template.FuncMap {
 		"tryService": func(name string, tags ...string) (any, error) { return r.service(name, tags, false) },
 		"var":        func(name string) (map[string]string, error) { return r.variable(name, true) },
 		"tryVar":     func(name string) (map[string]string, error) { return r.variable(name, false) },
+		"api":        r.api,
 		"env":        func(name string) string { return r.in.Env[name] },
 
 		"join": join, "split": split, "replace": replace, "indent": indent,

@@ -39,6 +39,8 @@ type Input struct {
 	Env map[string]string
 	// Namespace is where services and variables are looked up.
 	Namespace string
+	// Scraper is the topic of the task's identity if that sets scrape, and otherwise nil.
+	Scraper *berthv1.Topic
 	// Know returns a topic's data, or nil if none has arrived yet.
 	Know func(*berthv1.Topic) *berthv1.Known
 }

@@ -172,3 +172,20 @@ func TestErrorsOmitValues(t *testing.T) {
 		}
 	}
 }
+
+func TestAPI(t *testing.T) {
+	const text = `{{ with api }}{{ .ca }}{{ range .servers }} {{ (api).scheme }}://{{ .address }} {{ .alive }}{{ end }}{{ end }}`
+	in := input()
+	if _, err := Render(&berthv1.Template{}, text, in); err == nil || !strings.Contains(err.Error(), "does not set scrape") {
+		t.Errorf("without an identity: %v", err)
+	}
+	known := &berthv1.Known{}
+	in.Scraper, in.Know = berthv1.IdentityTopic("a", "t"), func(*berthv1.Topic) *berthv1.Known { return known }
+	if out, err := Render(&berthv1.Template{}, text, in); err != nil || len(out.Missing) != 1 {
+		t.Errorf("without servers: missing %q, %v", out.Missing, err)
+	}
+	known.Api = &berthv1.HttpEndpoints{Tls: true, Ca: "PEM", Servers: []*berthv1.HttpEndpoints_Server{{Address: "s1:7460", Alive: true}}}
+	if out, err := Render(&berthv1.Template{}, text, in); err != nil || string(out.Text) != "PEM https://s1:7460 true" {
+		t.Errorf("got %q, %v", out.Text, err)
+	}
+}

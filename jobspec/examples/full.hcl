@@ -356,6 +356,7 @@ job "example" {
       # identity {
       #   audience = ["vault"]
       #   ttl      = "1h"
+      #   scrape   = "namespace" # read Berth's metrics; needs audience = ["berth"]
       # }
 
       # Rendered before the task starts, and again when its inputs change.

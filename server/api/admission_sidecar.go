@@ -54,7 +54,7 @@ func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
 	defer func(audited string) { c.namespace = audited }(c.namespace)
 	group := &berthv1.Group{Name: "*", Tasks: inject.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)}
 	for _, namespace := range namespaces {
-		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.authorizeGroup(namespace, group, acl.Sensitive)); err != nil {
+		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.authorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
 			return err
 		}
 	}

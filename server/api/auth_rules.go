@@ -27,6 +27,8 @@ type rule struct {
 	audit   bool
 	// needsCredentials refuses anonymous calls in every mode.
 	needsCredentials bool
+	// scrapers accepts workload identities as well as tokens.
+	scrapers bool
 }
 
 type requestCheck func(ctx context.Context, c *call, req proto.Message) error

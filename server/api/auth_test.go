@@ -256,3 +256,15 @@ func TestPrivilegedJob(t *testing.T) {
 	c.rest(c.token("operator"), "POST", "/v1/jobs", job("")).want(t, 200)
 	c.rest(developer, "POST", "/v1/jobs/shop/revert", `{"namespace":"shop","version":2}`).contains(t, 403, `"privileged"`)
 }
+
+func TestScrapingNeedsWhatItGrants(t *testing.T) {
+	c := newSecuredCluster(t)
+	c.addTenants()
+	job := func(scope string) string {
+		return `{"job":{"namespace":"shop","name":"m","groups":[{"name":"g","tasks":[{"name":"t","driver":"exec","config":{"command":"true"},` +
+			`"identity":{"audience":["berth"],"scrape":"` + scope + `"}}]}]}}`
+	}
+	c.rest(c.token("admin:shop"), "POST", "/v1/jobs", job("all")).contains(t, 403, "in every namespace")
+	c.rest(c.token("developer:shop"), "POST", "/v1/jobs", job("namespace")).want(t, 200)
+	c.rest(c.token("developer"), "POST", "/v1/jobs", job("all")).want(t, 200)
+}

@@ -93,7 +93,10 @@ func (c *call) authenticate(ctx context.Context) error {
 	if !strings.EqualFold(scheme, "Bearer") {
 		return problem.New(problem.Unauthenticated, "", "malformed Authorization header").WithRemedy("send `Authorization: Bearer TOKEN`")
 	}
-	token, err := c.api.findSecret(ctx, strings.TrimSpace(secret))
+	if secret = strings.TrimSpace(secret); c.rule.scrapers && isJWT(secret) {
+		return c.authenticateScraper(secret)
+	}
+	token, err := c.api.findSecret(ctx, secret)
 	if err != nil {
 		return err
 	}

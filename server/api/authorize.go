@@ -110,10 +110,18 @@ func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.
 // authorizeJob checks the capabilities that the content of a canonical job requires. Injected tasks
 // were authorized with their source.
 func authorizeJob(ctx context.Context, job *berthv1.Job) error {
-	if permissionsOf(ctx).Allows(acl.Sensitive, job.GetNamespace()) {
+	c := callFrom(ctx)
+	if c == nil {
 		return nil
 	}
-	c := callFrom(ctx)
+	for _, group := range job.WithoutInjected().GetGroups() {
+		if err := c.authorizeScrapers(group); err != nil {
+			return err
+		}
+	}
+	if c.permissions.Allows(acl.Sensitive, job.GetNamespace()) {
+		return nil
+	}
 	for _, group := range job.WithoutInjected().GetGroups() {
 		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return err

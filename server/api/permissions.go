@@ -271,11 +271,11 @@ var permissions = map[string]rule{
 	"InternalService/CopyImage":          peerOnly(identity.Server),
 	"InternalService/SendImage":          peerOnly(identity.Server),
 
-	"GET /v1/metrics":      inCluster(acl.ClusterRead),
+	"GET /v1/metrics":      inCluster(acl.ClusterRead).orScraper(),
 	"GET /v1/openapi.json": public(),
 
-	"GET /v1/prometheus/agents":   inCluster(acl.ClusterRead),
-	"GET /v1/prometheus/services": authenticated(), // lists only the namespaces that the caller may read
+	"GET /v1/prometheus/agents":   inCluster(acl.ClusterRead).orScraper(),
+	"GET /v1/prometheus/services": authenticated().orScraper(), // lists only the namespaces that the caller may read
 
 	"GET " + jwksPath:      public(),
 	"GET " + discoveryPath: public(),

@@ -110,6 +110,8 @@ type Config struct {
 	}
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
 	Keyring *keyring.Keyring
+	// Endpoints describes the HTTP API for tasks that scrape it. May be nil.
+	Endpoints func() *berthv1.HttpEndpoints
 	// Telemetry receives the agents' measurements on the leader. Without it, agents send none.
 	Telemetry *telemetry.Store
 	// ChassisSigner issues a node's certificate for OVN. May be nil.

@@ -9,6 +9,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
+// endpointsPoll is how often the servers' addresses are compared. They come from gossip, which a
+// state watch does not cover.
+const endpointsPoll = 5 * time.Second
+
 // addSecrets decrypts the variable in data, or adds its identity token. If it returns false,
 // data must not be sent: the agent would conclude that the variable was deleted.
 func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
@@ -20,6 +24,9 @@ func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 	if name := topic.GetIdentity(); name != nil {
 		f.tokens[topic.Key()], err = keys.Identity(view, f.s.nodeID, name, f.tokens[topic.Key()])
 		data.IdentityToken = f.tokens[topic.Key()].JWT
+		if endpoints := f.s.server.cfg.Endpoints; endpoints != nil && data.GetIdentityToken() != "" && keyring.ScrapeScope(view, name) != "" {
+			data.Api = endpoints()
+		}
 	} else {
 		data.Variable, err = keys.Decrypt(view, data.GetVariable())
 	}
@@ -37,8 +44,11 @@ func (f *follower) nextRenewal(sent map[string]*berthv1.Known) <-chan time.Time 
 		return nil
 	}
 	wait := berthv1.MaxIdentityTTL
-	for _, token := range f.tokens {
+	for key, token := range f.tokens {
 		wait = min(wait, time.Until(token.RenewAt))
+		if sent[key].GetApi() != nil {
+			wait = min(wait, endpointsPoll)
+		}
 	}
 	return time.After(wait)
 }

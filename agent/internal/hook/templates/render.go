@@ -114,8 +114,12 @@ func (r *renderer) input(t *hook.Task) template.Input {
 			"port": int(containerPort), "host_port": int(p.GetPort()), "ip": ip, "address": net.JoinHostPort(ip, strconv.Itoa(int(p.GetPort()))),
 		}
 	}
+	var scraper *berthv1.Topic
+	if t.Spec.GetIdentity().GetScrape() != "" {
+		scraper = berthv1.IdentityTopic(t.ID, t.Spec.GetName())
+	}
 	return template.Input{
-		Namespace: t.Assigned.GetNamespace(), Env: env, Know: r.sub.Get,
+		Namespace: t.Assigned.GetNamespace(), Env: env, Know: r.sub.Get, Scraper: scraper,
 		Values: map[string]any{
 			"env": env,
 			"node": map[string]any{
