@@ -74,7 +74,7 @@ func (f *follower) settleFor(allocs []*berthv1.Alloc) time.Duration {
 
 func hasReadinessCheck(g *berthv1.Group) bool {
 	return slices.ContainsFunc(g.GetServices(), func(s *berthv1.Service) bool {
-		return slices.ContainsFunc(s.GetChecks(), func(c *berthv1.Check) bool { return c.GetOn() != "liveness" })
+		return slices.ContainsFunc(s.GetChecks(), func(c *berthv1.Check) bool { return c.GetOn() != "liveness" && c.GetOn() != berthv1.CheckRouting })
 	})
 }
 

@@ -106,7 +106,7 @@ func healthyRunID(g *berthv1.Group, s *healthStrategy, c groupSnapshot, states m
 	for _, service := range g.GetServices() {
 		for _, check := range service.GetChecks() {
 			st := c.checks[checkKey{service.GetName(), check.GetName()}]
-			if !isReadiness(check) {
+			if !isReadiness(check) || check.GetOn() == berthv1.CheckRouting {
 				continue
 			}
 			if st.Status != berthv1.CheckState_passing {

@@ -18,6 +18,7 @@ import (
 type checkKey struct{ service, check string }
 
 // isReadiness and isLiveness report whether a check affects readiness and liveness respectively.
+// A routing check affects the readiness of its service, but not the instance's health.
 func isReadiness(c *berthv1.Check) bool { return c.GetOn() != "liveness" }
 func isLiveness(c *berthv1.Check) bool  { return c.GetOn() == "liveness" || c.GetOn() == "both" }
 

@@ -32,7 +32,7 @@ func (l *Loop) reduce(j *job, b *batch, id string) {
 // passing reports whether every service of an allocation could take traffic.
 func passing(view *state.View, allocID string) bool {
 	for i := range view.ServicesOfAlloc(allocID) {
-		if !i.GetReportedReady() {
+		if !i.GetReportedReady() && !i.LacksOnlyRole() {
 			return false
 		}
 	}

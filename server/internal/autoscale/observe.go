@@ -55,7 +55,7 @@ func noneReady(view *state.View, job *berthv1.Job, g *berthv1.Group) (placed boo
 		}
 		ready := row.Status() != berthv1.Alloc_pending
 		for service := range view.ServicesOfAlloc(row.ID().String()) {
-			ready = ready && service.GetReportedReady()
+			ready = ready && (service.GetReportedReady() || service.LacksOnlyRole())
 		}
 		if ready {
 			return false

@@ -32,7 +32,7 @@ func (a *Autoscaler) runningInstances(view *state.View, job *berthv1.Job, g *ber
 		in.starting = row.Canary() || in.sample.Standby || in.sample.Uptime < warmup(g.GetScaling())
 		if !in.starting && in.sample.Uptime < maxStartup {
 			for service := range view.ServicesOfAlloc(row.ID().String()) {
-				in.starting = in.starting || !service.GetReady()
+				in.starting = in.starting || !service.GetReady() && !service.LacksOnlyRole()
 			}
 		}
 		all = append(all, in)

@@ -203,12 +203,12 @@ func staysUp(g *berthv1.Group, name string) bool {
 // examineServices reports the service instances that get no traffic.
 func (t *tally) examineServices(f *finding) {
 	for i := range t.View.ServicesOfAlloc(f.alloc.GetId()) {
-		if i.GetReady() || i.GetStandby() && i.GetPassing() {
+		if i.GetReady() || i.GetStandby() && i.GetPassing() || i.LacksOnlyRole() {
 			continue
 		}
 		f.report(starting, "", i.GetReason())
 		for _, c := range i.GetChecks() {
-			if c.GetOn() != "liveness" && c.GetStatus() == berthv1.CheckState_failing {
+			if c.GetOn() != "liveness" && c.GetOn() != berthv1.CheckRouting && c.GetStatus() == berthv1.CheckState_failing {
 				f.report(faulty, "", fmt.Sprintf("check %s is failing: %s", c.GetCheck(), c.GetOutput()))
 			}
 		}

@@ -197,7 +197,7 @@ func (p *policy) available(a *berthv1.Alloc) bool {
 		return a.GetStatus() == berthv1.Alloc_running
 	}
 	for i := range p.view.ServicesOfAlloc(a.GetId()) {
-		if !i.GetReportedReady() {
+		if !i.GetReportedReady() && !i.LacksOnlyRole() {
 			return false
 		}
 	}
