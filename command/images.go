@@ -19,7 +19,7 @@ import (
 func (a *app) imageCommands() *cobra.Command {
 	return a.Group("image", "Manage VM and container images stored in the cluster",
 		"A job references a VM image by name (image = \"debian-12\"), and a container image as \"images.berth/NAMESPACE/NAME:TAG\". Nodes download both from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
-		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch(), a.imageSearch(), a.imageCheck())
+		a.imageImport(), a.imageBuild(), a.imageList(), a.imageInspect(), a.imageDelete(), a.imagePrefetch(), a.imageSearch(), a.imageCheck())
 }
 
 func (a *app) imageImport() *cobra.Command {

@@ -38,6 +38,8 @@ type Config struct {
 	Auth api.AuthConfig
 	// IdentityIssuer is the iss claim of workload identities. Default: spiffe://CLUSTER_ID.
 	IdentityIssuer string
+	// ImageBuildCache is a directory that keeps the layers of built images. Empty: they are not kept.
+	ImageBuildCache string
 	// TraceCollector, if set, receives a trace for each allocation while this server is the leader.
 	TraceCollector *otlp.Collector
 	// Dispatch sets the timing of agent heartbeats.

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/debimage"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api"
 	"github.com/berthd/berth/server/consensus"
@@ -130,8 +131,10 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 
 func (s *Server) newAPI() (err error) {
 	var files *images.Store
+	var builder *debimage.Builder
 	if s.images != nil {
 		files = s.images.Files()
+		builder = debimage.NewBuilder(filepath.Join(s.cfg.Consensus.DataDir, "image-build"), s.cfg.ImageBuildCache)
 	}
 	s.api, err = api.New(api.Config{
 		Auth:  s.cfg.Auth,
@@ -139,7 +142,7 @@ func (s *Server) newAPI() (err error) {
 		Keyring: s.keyring, ExportKeys: s.exportKeys, Telemetry: s.telemetry,
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
-		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
+		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 		OnDemandOVN: s.onDemandOVN(), Process: s.process(),
 	})
 	if err != nil {

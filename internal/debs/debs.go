@@ -1,6 +1,6 @@
 // Package debs downloads Debian packages and unpacks them into a directory. It uses the host's
 // mirrors and keys with private apt state, so it needs no root, runs no package scripts and works
-// for any architecture. The ramdisk builder and test guests use it.
+// for any architecture. The ramdisk builder, the image builder and test guests use it.
 package debs
 
 import (
@@ -8,11 +8,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Unpack extracts packages into dir, without their dependencies. A kernel metapackage such as
@@ -35,23 +37,32 @@ func With(ctx context.Context, arch, dir string, use func(*Apt) error) error {
 	}
 	work := filepath.Join(dir, "apt")
 	defer os.RemoveAll(work)
-	for _, d := range []string{"state/lists/partial", "cache/archives/partial"} {
-		if err := os.MkdirAll(filepath.Join(work, d), 0o755); err != nil {
-			return err
-		}
-	}
-	if err := os.WriteFile(filepath.Join(work, "status"), nil, 0o644); err != nil {
+	a, err := newApt(arch, work)
+	if err != nil {
 		return err
 	}
-	a := &Apt{target: dir, work: work, options: []string{
-		"-o", "APT::Architecture=" + arch, "-o", "APT::Architectures=" + arch, "-o", "APT::Sandbox::User=",
-		"-o", "Dir::State=" + filepath.Join(work, "state"), "-o", "Dir::State::status=" + filepath.Join(work, "status"),
-		"-o", "Dir::Cache=" + filepath.Join(work, "cache"), "-o", "Acquire::Languages=none", "-q",
-	}}
+	a.target = dir
 	if _, err := a.apt(ctx, "apt-get", "update", "--error-on=any"); err != nil {
 		return err
 	}
 	return use(a)
+}
+
+// newApt creates the private state below work, which must be absolute.
+func newApt(arch, work string) (*Apt, error) {
+	for _, d := range []string{"state/lists/partial", "cache/archives/partial"} {
+		if err := os.MkdirAll(filepath.Join(work, d), 0o755); err != nil {
+			return nil, err
+		}
+	}
+	if err := os.WriteFile(filepath.Join(work, "status"), nil, 0o644); err != nil {
+		return nil, err
+	}
+	return &Apt{work: work, options: []string{
+		"-o", "APT::Architecture=" + arch, "-o", "APT::Architectures=" + arch, "-o", "APT::Sandbox::User=",
+		"-o", "Dir::State=" + filepath.Join(work, "state"), "-o", "Dir::State::status=" + filepath.Join(work, "status"),
+		"-o", "Dir::Cache=" + filepath.Join(work, "cache"), "-o", "Acquire::Languages=none", "-q",
+	}}, nil
 }
 
 // Has reports whether a package can be downloaded.
@@ -100,17 +111,29 @@ func (a *Apt) apt(ctx context.Context, program string, args ...string) (string, 
 
 // run returns a program's output. An error includes the end of its standard error.
 func (a *Apt) run(ctx context.Context, program string, args ...string) (string, error) {
+	var stdout bytes.Buffer
+	if err := runIn(ctx, a.work, &stdout, program, args...); err != nil {
+		return "", err
+	}
+	return stdout.String(), nil
+}
+
+func runIn(ctx context.Context, dir string, stdout io.Writer, program string, args ...string) error {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env = a.work, append(os.Environ(), "LC_ALL=C")
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "LC_ALL=C")
+	var stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = stdout, &stderr
+	cmd.WaitDelay = 5 * time.Second // apt's download processes may outlive a cancelled apt-get
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrNotFound) {
-		return "", fmt.Errorf("%s is not installed", program)
+		return fmt.Errorf("%s is not installed", program)
 	}
 	if err != nil {
 		text := strings.TrimSpace(stderr.String())
-		return "", fmt.Errorf("%s: %w: %s", program, err, text[max(0, len(text)-300):])
+		for len(text) > 400 && strings.Contains(text, "\n") {
+			_, text, _ = strings.Cut(text, "\n")
+		}
+		return fmt.Errorf("%s: %w: %.400s", program, err, text)
 	}
-	return stdout.String(), nil
+	return nil
 }

@@ -27,6 +27,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
@@ -100,6 +101,8 @@ type Config struct {
 	Images *images.Store
 	// ImageKeeper copies the files of Images between servers. If it is nil, container images are not supported.
 	ImageKeeper *images.Keeper
+	// ImageBuilder builds container images from Debian packages. If it is nil, builds are refused.
+	ImageBuilder *debimage.Builder
 
 	// Process describes the daemon in diagnostics. May be nil.
 	Process *Process
@@ -197,7 +200,7 @@ func New(c Config) (*API, error) {
 	a.initAutoscaler(c.Telemetry)
 	a.initBalance()
 	a.initRepairs()
-	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Propose: a.propose}
+	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Builder: c.ImageBuilder, Propose: a.propose}
 	a.initImagePolicies()
 	a.webhooks = webhook.New(a.keyring.Decrypt, a.logger, a.registry)
 	a.registry.MustRegister(inject.Collector{Store: a.store})

@@ -122,6 +122,7 @@ var permissions = map[string]rule{
 	"RegistryService/PutManifest":          inNamespace(acl.ImagePush),
 	"RegistryService/DeleteBlob":           inNamespace(acl.ImagePush),
 	"RegistryService/DeleteContainerImage": inNamespace(acl.ImagePush),
+	"RegistryService/BuildContainerImage":  inNamespace(acl.ImagePush),
 
 	"NamespaceService/ListNamespaces":    authenticated(),
 	"NamespaceService/GetNamespace":      onNamespace(acl.Read),

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server"
 	"github.com/berthd/berth/server/consensus"
@@ -52,7 +53,7 @@ func (d *daemon) newServer(ctx context.Context) error {
 	version.Region = cfg.Region
 	server.TuneGC()
 	s, err := server.New(server.Config{
-		IdentityIssuer: cfg.Server.IdentityIssuer, TraceCollector: collector,
+		IdentityIssuer: cfg.Server.IdentityIssuer, ImageBuildCache: d.imageBuildCache(), TraceCollector: collector,
 		Consensus: consensus.Config{
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
 			Listener: listeners["raft"], RaftAdvertise: advertised.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,
@@ -216,4 +217,12 @@ func (d *daemon) clientTLS() (*tls.Config, error) {
 		cfg.Certificates = []tls.Certificate{pair}
 	}
 	return cfg, nil
+}
+
+// imageBuildCache returns the configured cache. A development server, whose store is temporary, has one by default.
+func (d *daemon) imageBuildCache() string {
+	if d.cfg.Server.ImageBuildCache == "" && d.opts.Dev {
+		return debimage.UserCache()
+	}
+	return d.cfg.Server.ImageBuildCache
 }

@@ -19,6 +19,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/internal/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -32,6 +33,8 @@ type Registry struct {
 	Store *state.Store
 	// Files is nil on a server without a data directory, which refuses pushes.
 	Files *images.Keeper
+	// Builder is nil on a server that builds no images.
+	Builder *debimage.Builder
 	// Propose commits an entry, and returns the FSM's error if it was rejected.
 	Propose func(context.Context, func(*berthv1.LogEntry)) (fsm.Result, error)
 
