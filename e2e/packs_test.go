@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/internal/testkit/suite"
+)
+
+// quickPackTest is the script of testdata/packs that also runs outside the full suite.
+const quickPackTest = "testdata/packs/postgresql.sh"
+
+// TestPackPostgreSQL installs PostgreSQL on a development agent, and restores it to a point in time.
+func TestPackPostgreSQL(t *testing.T) {
+	t.Parallel()
+	runPackTest(t, quickPackTest)
+}
+
+// TestPacks runs each other script in testdata/packs in its own lab.
+func TestPacks(t *testing.T) {
+	suite.Full(t)
+	scripts, _ := filepath.Glob("testdata/packs/*.sh")
+	for _, script := range scripts {
+		if script != quickPackTest {
+			t.Run(strings.TrimSuffix(filepath.Base(script), ".sh"), func(t *testing.T) { runPackTest(t, script) })
+		}
+	}
+}
+
+// runPackTest runs a script with cloudlab/packtest.
+func runPackTest(t *testing.T, script string) {
+	if why := unable(); why != "" {
+		t.Skip(why)
+	}
+	for _, program := range []string{"ip", "ethtool", "pgrep", "containerd", "runc", "apt-get", "mkfs.xfs"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("%s is not in PATH; make test provides it", program)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 45*time.Minute)
+	defer cancel()
+	var output bytes.Buffer
+	cmd := exec.CommandContext(ctx, "cloudlab/packtest", script)
+	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.Stdout = io.MultiWriter(t.Output(), &output)
+	cmd.Stderr = cmd.Stdout
+	err := cmd.Run()
+	if cmd.ProcessState.ExitCode() == 77 {
+		t.Skip(output.String())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}

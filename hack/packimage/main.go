@@ -1,0 +1,86 @@
+// Packimage builds images of Debian packages into the user's cache, for labs without internet access.
+//
+// Each line of the input is "PACKAGE..." or "PACK:NAME [VARIABLE=VALUE]...". The output repeats the line,
+// followed by a tab and a directory with the image's files.
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/berthd/berth/internal/debimage"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func main() {
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		dir, err := prepare(context.Background(), strings.Fields(lines.Text()))
+		if err != nil {
+			log.Fatalf("%s: %v", lines.Text(), err)
+		}
+		fmt.Printf("%s\t%s\n", lines.Text(), dir)
+	}
+}
+
+func prepare(ctx context.Context, words []string) (string, error) {
+	packages, err := packagesOf(words)
+	if err != nil {
+		return "", err
+	}
+	cache := debimage.UserCache()
+	if err := os.MkdirAll(cache, 0o755); err != nil {
+		return "", err
+	}
+	scratch, err := os.MkdirTemp(cache, "part-")
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(scratch)
+	step := ""
+	layer, err := debimage.NewBuilder(scratch, cache).Build(ctx, debimage.Request{Packages: packages, Arch: runtime.GOARCH, Progress: func(p *berthv1.BuildProgress) {
+		if p.GetStep() != step {
+			step = p.GetStep()
+			log.Println(step, packages)
+		}
+	}})
+	if err != nil {
+		return "", err
+	}
+	defer layer.Content.Close()
+	dir := filepath.Join(cache, layer.Digest.Encoded())
+	if _, err := os.Stat(dir); err == nil {
+		return dir, nil
+	}
+	if err := unpack(ctx, layer, scratch); err != nil {
+		return "", err
+	}
+	if err := os.Rename(scratch, dir); err != nil && !os.IsExist(err) { // another process was faster
+		return "", err
+	}
+	return dir, os.Chmod(dir, 0o755)
+}
+
+func unpack(ctx context.Context, layer *debimage.Layer, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	archive, err := zstd.NewReader(layer.Content)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	tar := exec.CommandContext(ctx, "tar", "-x", "--warning=no-timestamp", "-C", dir)
+	tar.Stdin, tar.Stderr = archive, os.Stderr
+	return tar.Run()
+}
+
+func packagesOf(words []string) ([]string, error) { return words, nil }
