@@ -2,6 +2,7 @@ package jobspec
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -41,6 +42,9 @@ func (d *decoder) blocks(msg protoreflect.Message, f *schema.Field, member *tree
 
 func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string) {
 	m := f.Message()
+	if m.Label != nil {
+		member = withComputedLabel(member, m.Label.Name)
+	}
 	switch {
 	case m.Label == nil && len(member.Labels) > 0:
 		d.fail(member.Labels[0].Pos, path, "", "%s takes no label", f.Name)
@@ -53,6 +57,22 @@ func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tr
 	default:
 		d.element(msg, f, &member.Labels[0], member.Value, member.Pos, path)
 	}
+}
+
+// withComputedLabel returns a block without labels as if the named attribute were its label. Unlike a
+// label, an attribute can be an expression.
+func withComputedLabel(m *tree.Member, attribute string) *tree.Member {
+	label := m.Value.Get(attribute)
+	if !m.Block || len(m.Labels) > 0 || label == nil || !slices.Contains([]tree.Kind{tree.String, tree.Number, tree.Invalid}, label.Value.Kind) {
+		return m
+	}
+	labelled, body := *m, *m.Value
+	body.Members = slices.DeleteFunc(slices.Clone(body.Members), func(other *tree.Member) bool { return other == label })
+	if label.Value.Kind == tree.Invalid {
+		body.Kind = tree.Invalid
+	}
+	labelled.Labels, labelled.Value = []tree.Label{{Text: label.Value.Text, Pos: label.Value.Pos}}, &body
+	return &labelled
 }
 
 // element decodes one element of a repeated message field and appends it.

@@ -136,7 +136,9 @@ func (p *documentParser) parse() {
 	default:
 		r, blocks := syntax.ReadBlocks(p.src, p.opts.forReader(), p.found, p.kindNames())
 		for _, b := range blocks {
-			p.add(r.Block(b))
+			for _, m := range r.Expand(b) {
+				p.add(m)
+			}
 		}
 	}
 }
@@ -184,7 +186,12 @@ func (p *documentParser) add(m *tree.Member) {
 	d := newDecoder(m.Block)
 	d.found = p.found
 	doc := &Document{Kind: m.Name, file: p.opts.Filename, positions: d.positions}
+	if m.Name != "job" {
+		m = withComputedLabel(m, "name")
+	}
 	switch {
+	case m.Block && m.Value.Kind == tree.Invalid: // its label has no value
+		return
 	case m.Value.Kind != tree.Null && !d.isObject(m.Value, "", m.Name):
 		return
 	case m.Name == "job":

@@ -37,8 +37,8 @@ const (
 	YAML Syntax = "yaml"
 )
 
-// File is a variable file: JSON or KEY=value lines if its extension is .json or .env, otherwise
-// HCL.
+// File is a variable file: JSON, YAML or KEY=value lines if its extension is .json, .yaml, .yml
+// or .env, otherwise HCL.
 type File struct {
 	Name string
 	Data []byte

@@ -15,6 +15,9 @@ import (
 
 // readFile reads a file that a spec names, relative to Dir.
 func (o *Options) readFile(name string) ([]byte, error) {
+	if o.Pack != nil {
+		return o.Pack.readFile(name)
+	}
 	if o.Dir == "" {
 		return nil, fmt.Errorf("a server cannot read files for a spec; submit the job with the berth command, which reads them locally")
 	}
@@ -51,6 +54,10 @@ func (r *HCLReader) fileExists() function.Function {
 		Params: []function.Parameter{{Name: "path", Type: cty.String}},
 		Type:   function.StaticReturnType(cty.Bool),
 		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
+			if r.opts.Pack != nil {
+				_, err := r.opts.readFile(args[0].AsString())
+				return cty.BoolVal(err == nil), nil
+			}
 			if r.opts.Dir == "" {
 				_, err := r.opts.readFile("")
 				return cty.False, err

@@ -20,23 +20,29 @@ type HCLReader struct {
 	meter *meter
 	ctx   *hcl.EvalContext
 	scope scope
-	bound []string // top-level names defined by the caller of an Evaluator
+	bound []string // top-level names in addition to var and local
+	// declared holds the variables in source order.
+	declared []*variable
 }
 
 // ReadHCL returns the job block, or nil if there is none or src has syntax errors.
 func ReadHCL(src []byte, opts *Options, found *Findings) *tree.Member {
-	r, jobs := ReadBlocks(src, opts, found, []string{"job"})
+	r, blocks := ReadBlocks(src, opts, found, []string{"job"})
 	if r == nil {
 		return nil
+	}
+	var jobs []*tree.Member
+	for _, b := range blocks {
+		jobs = append(jobs, r.Expand(b)...)
 	}
 	if len(jobs) == 0 {
 		found.Add(tree.Pos{}, "", `begin with job "name" { ... }`, "the file has no job block")
 		return nil
 	}
-	for _, b := range jobs[1:] {
-		found.Add(posOf(b.TypeRange), "", "use one file per job", "more than one job block")
+	for _, job := range jobs[1:] {
+		found.Add(job.Pos, "", "use one file per job", "more than one job block")
 	}
-	return r.Block(jobs[0])
+	return jobs[0]
 }
 
 // ReadBlocks evaluates the variables and locals of a file, and returns its blocks of the given
@@ -48,18 +54,21 @@ func ReadBlocks(src []byte, opts *Options, found *Findings, kinds []string) (r *
 	}
 	r = &HCLReader{found: found, opts: opts, meter: &meter{remaining: MaxWork}}
 	r.ctx = &hcl.EvalContext{Variables: map[string]cty.Value{}}
+	if opts.Pack != nil {
+		r.ctx.Variables["pack"], r.bound = opts.Pack.object(), []string{"pack"}
+	}
 	var variables, locals []*hclsyntax.Block
 	for _, b := range body.Blocks {
 		switch {
-		case slices.Contains(kinds, b.Type):
+		case slices.Contains(kinds, BlockType(b)):
 			blocks = append(blocks, b)
 		case b.Type == "variable":
 			variables = append(variables, b)
 		case b.Type == "locals":
 			locals = append(locals, b)
 		default:
-			found.Add(posOf(b.TypeRange), "", DidYouMean(b.Type, slices.Concat(kinds, []string{"variable", "locals"})),
-				"unknown top-level block %q", b.Type)
+			found.Add(posOf(b.TypeRange), "", DidYouMean(BlockType(b), slices.Concat(kinds, []string{"variable", "locals"})),
+				"unknown top-level block %q", BlockType(b))
 		}
 	}
 	for _, a := range sortedAttributes(body) {
@@ -107,7 +116,7 @@ func addDiags(found *Findings, diags hcl.Diagnostics) {
 		// The first sentence is the error and the rest is the hint.
 		text, hint, _ := strings.Cut(strings.Join(strings.Fields(text), " "), ". ")
 		if strings.HasPrefix(text, "Template sequences are not allowed") {
-			hint = `block labels must be constant; to compute a job's name, use job { name = "vm-${var.n}" ... }`
+			hint = `block labels must be constant; to compute a name, omit the label, as in job { name = "vm-${var.n}" ... }`
 		}
 		found.Add(pos, "", lowerFirst(hint), "%s", lowerFirst(text))
 	}
@@ -129,8 +138,7 @@ func sortedAttributes(b *hclsyntax.Body) []*hclsyntax.Attribute {
 	return list
 }
 
-// Block evaluates a block.
-func (r *HCLReader) Block(b *hclsyntax.Block) *tree.Member {
+func (r *HCLReader) block(b *hclsyntax.Block) *tree.Member {
 	m := &tree.Member{Name: b.Type, Pos: posOf(b.TypeRange), Block: true, Value: r.body(b.Body)}
 	m.Value.Pos = m.Pos
 	for i, label := range b.Labels {
@@ -149,7 +157,7 @@ func (r *HCLReader) body(b *hclsyntax.Body) *tree.Node {
 			n.Members = append(n.Members, &tree.Member{Name: a.Name, Pos: posOf(a.NameRange), Value: r.expr(a.Expr)})
 			continue
 		}
-		n.Members = append(n.Members, r.Block(blocks[0]))
+		n.Members = append(n.Members, r.Expand(blocks[0])...)
 		blocks = blocks[1:]
 	}
 	return n

@@ -3,6 +3,7 @@ package syntax
 import (
 	"bytes"
 	"fmt"
+	"path"
 	"regexp"
 	"strings"
 
@@ -24,7 +25,11 @@ type variable struct {
 	value    cty.Value // NilVal until assigned
 	set      bool
 	// defaultType is the type of a non-null default, or NilType.
-	defaultType cty.Type
+	defaultType  cty.Type
+	defaultValue cty.Value // NilVal if there is none
+	explicit     bool      // value is not the default's
+	description  string
+	options      []cty.Value
 }
 
 // keepsText reports whether command-line text should stay a string even though it parses as an
@@ -62,9 +67,33 @@ func (r *HCLReader) variables(blocks []*hclsyntax.Block) {
 			r.found.Add(posOf(b.LabelRanges[0]), "", "", "duplicate variable %q", name)
 		default:
 			declared[name] = r.declare(b)
-			r.scope.variables[name] = true
+			r.scope.variables[name], r.declared = true, append(r.declared, declared[name])
 		}
 	}
+	r.assignAll(declared)
+	values := map[string]cty.Value{}
+	for _, name := range sortedKeys(declared) {
+		v := declared[name]
+		values[name] = v.value
+		if v.value == cty.NilVal {
+			if !v.set && (r.opts.Pack == nil || !r.opts.Pack.Partial) {
+				r.found.Add(posOf(v.block.LabelRanges[0]), "var."+name, fmt.Sprintf("set it with -var %s=...", name), "variable %q has no value and no default", name)
+			}
+			values[name] = cty.DynamicVal
+		}
+	}
+	r.ctx.Variables["var"] = cty.ObjectVal(values)
+	for _, name := range sortedKeys(declared) {
+		if declared[name].value != cty.NilVal {
+			r.checkOptions(declared[name])
+			r.validations(declared[name])
+		}
+	}
+}
+
+// assignAll assigns the values that override the defaults.
+func (r *HCLReader) assignAll(declared map[string]*variable) {
+	r.assignStored(declared)
 	for _, name := range sortedKeys(r.opts.EnvVariables) {
 		if v := declared[name]; v != nil {
 			r.fromText(v, name, r.opts.EnvVariables[name])
@@ -78,24 +107,7 @@ func (r *HCLReader) variables(blocks []*hclsyntax.Block) {
 		if v != nil {
 			r.fromText(v, name, r.opts.Variables[name])
 		} else if !r.opts.Elsewhere[name] {
-			r.found.Add(tree.Pos{}, "", DidYouMean(name, sortedKeys(declared)), "variable %q is set but not declared in the spec", name)
-		}
-	}
-	values := map[string]cty.Value{}
-	for _, name := range sortedKeys(declared) {
-		v := declared[name]
-		values[name] = v.value
-		if v.value == cty.NilVal {
-			if !v.set {
-				r.found.Add(posOf(v.block.LabelRanges[0]), "", fmt.Sprintf("set it with -var %s=...", name), "variable %q has no value and no default", name)
-			}
-			values[name] = cty.DynamicVal
-		}
-	}
-	r.ctx.Variables["var"] = cty.ObjectVal(values)
-	for _, name := range sortedKeys(declared) {
-		if declared[name].value != cty.NilVal {
-			r.validations(declared[name])
+			r.found.Add(tree.Pos{}, "var."+name, DidYouMean(name, sortedKeys(declared)), "variable %q is set but not declared in the spec", name)
 		}
 	}
 }
@@ -112,14 +124,14 @@ func (r *HCLReader) declare(b *hclsyntax.Block) *variable {
 			v.set = true
 		}
 	}
-	allowed := []string{"type", "default", "description", "validation"}
+	allowed := []string{"type", "default", "description", "options", "validation"}
 	for _, a := range sortedAttributes(b.Body) {
 		switch a.Name {
 		case "type":
 		case "default":
 			if value, ok := r.eval(a.Expr, &hcl.EvalContext{Functions: r.ctx.Functions}); ok {
 				r.assign(v, b.Labels[0], value, posOf(a.Expr.Range()))
-				if !value.IsNull() {
+				if v.defaultValue, v.explicit = v.value, false; !value.IsNull() {
 					v.defaultType = value.Type()
 				}
 			}
@@ -127,7 +139,11 @@ func (r *HCLReader) declare(b *hclsyntax.Block) *variable {
 		case "description":
 			if value, ok := r.eval(a.Expr, &hcl.EvalContext{}); ok && value.Type() != cty.String {
 				r.found.Add(posOf(a.Expr.Range()), "", "", "description must be a string")
+			} else if ok && !value.IsNull() {
+				v.description = value.AsString()
 			}
+		case "options":
+			r.readOptions(v, a)
 		default:
 			r.found.Add(posOf(a.NameRange), "", DidYouMean(a.Name, allowed), "unknown attribute %q in variable %q", a.Name, b.Labels[0])
 		}
@@ -148,14 +164,14 @@ func (r *HCLReader) assign(v *variable, name string, value cty.Value, pos tree.P
 	}
 	converted, err := convert.Convert(value, v.typ)
 	if err != nil {
-		r.found.Add(pos, "", "", "variable %q must be of type %s: %v", name, v.typ.FriendlyNameForConstraint(), err)
+		r.found.Add(pos, "var."+name, "", "variable %q must be of type %s: %v", name, v.typ.FriendlyNameForConstraint(), err)
 		return
 	}
 	if !r.meter.charge(converted) {
 		r.meter.checkExhausted(r.found, v.block.TypeRange)
 		return
 	}
-	v.value = converted
+	v.value, v.explicit = converted, true
 }
 
 // fromText assigns a value from the command line or the environment. A string variable takes the
@@ -174,7 +190,7 @@ func (r *HCLReader) fromText(v *variable, name, text string) {
 			return
 		}
 		v.set = true
-		r.found.Add(pos, "", "", "the value of variable %q is not a valid %s", name, v.typ.FriendlyNameForConstraint())
+		r.found.Add(pos, "var."+name, "", "the value of variable %q is not a valid %s", name, v.typ.FriendlyNameForConstraint())
 	}
 	if len(text) > MaxSource || !boundHCL([]byte(text), file, found) {
 		fail()
@@ -217,8 +233,8 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 				set(key, tree.Pos{}, cty.NilVal)
 			}
 		}
-	case strings.HasSuffix(strings.ToLower(f.Name), ".json"):
-		root := ReadJSON(f.Data, found)
+	case dataReader(f.Name) != nil:
+		root := dataReader(f.Name)(f.Data, found)
 		if root != nil && root.Kind != tree.Object {
 			found.Add(root.Pos, "", "", "a variable file must contain an object, not %s", root.Kind)
 		} else if root != nil {
@@ -244,6 +260,17 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 		}
 	}
 	r.found.adopt(found, f.Name, f.Data)
+}
+
+// dataReader returns the reader for a variable file in JSON or YAML, and otherwise nil.
+func dataReader(name string) func([]byte, *Findings) *tree.Node {
+	switch strings.ToLower(path.Ext(name)) {
+	case ".json":
+		return ReadJSON
+	case ".yaml", ".yml":
+		return ReadYAML
+	}
+	return nil
 }
 
 // envVariables returns the values of a .env file. It returns nil for other files, and for a .env
@@ -309,7 +336,7 @@ func (r *HCLReader) validations(v *variable) {
 		if passed, err := convert.Convert(result, cty.Bool); err != nil || passed.IsNull() {
 			r.found.Add(posOf(condition.Expr.Range()), "", "", "condition must be true or false")
 		} else if passed.False() {
-			r.found.Add(posOf(v.block.LabelRanges[0]), "", "", "variable %q: %s", v.block.Labels[0], r.validationMessage(b))
+			r.found.Add(posOf(v.block.LabelRanges[0]), "var."+v.block.Labels[0], "", "variable %q: %s", v.block.Labels[0], r.validationMessage(b))
 		}
 	}
 }

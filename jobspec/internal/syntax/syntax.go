@@ -31,6 +31,8 @@ type Options struct {
 	VarFiles                []File
 	// Elsewhere holds the variables that other files declare, whose values are not errors.
 	Elsewhere map[string]bool
+	// Pack is set if the source belongs to a pack.
+	Pack *Pack
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
