@@ -387,7 +387,7 @@ func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 		if u != nil {
 			u.MaxParallel = rapid.SampledFrom([]string{"", "1", "25%"}).Draw(g.t, "max_parallel")
 			u.Canary, u.MinHealthyTime, u.HealthyDeadline, u.ProgressDeadline = "", nil, nil, nil
-			u.Traffic = nil // needs canaries; full.hcl covers it
+			u.Traffic, u.Order = nil, nil // they need canaries and services; full.hcl covers them
 		}
 	}
 	if s := group.Scaling; s != nil {

@@ -59,6 +59,7 @@ func (c *checker) job(job *berthv1.Job) {
 	c.runTime(job)
 	c.training(job)
 	c.update(job.GetType(), job.GetUpdate(), "update")
+	c.updateOrder(job, job.GetUpdate(), "update.order")
 	c.keys(job.GetMeta(), "meta")
 	c.constraints(job.GetConstraints(), "", true)
 	c.affinities(job.GetAffinities(), "")

@@ -49,6 +49,7 @@ func (c *checker) launch(job *berthv1.Job) {
 // groupPolicies checks a group's update, scaling and stateful blocks.
 func (c *checker) groupPolicies(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.update(job.GetType(), g.GetUpdate(), path+".update")
+	c.updateOrder(job, g.GetUpdate(), path+".update.order")
 	c.canaries(job, g, path)
 	c.standby(job, g, path+".scaling.standby")
 	c.bestEffort(job, g, path)
@@ -104,6 +105,20 @@ func (c *checker) update(t berthv1.Job_Type, u *berthv1.UpdateStrategy, path str
 	}
 	if u.ProgressDeadline != nil && progress > 0 && progress <= deadline {
 		c.add(path+".progress_deadline", "set it to 0 to fail the rollout on the first unhealthy instance", "progress_deadline must be longer than healthy_deadline")
+	}
+}
+
+// updateOrder checks that the services that order a rollout are the job's.
+func (c *checker) updateOrder(job *berthv1.Job, u *berthv1.UpdateStrategy, path string) {
+	for i, name := range u.GetOrder() {
+		declares := func(g *berthv1.Group) bool {
+			return slices.ContainsFunc(g.GetServices(), func(s *berthv1.Service) bool { return s.GetName() == name })
+		}
+		if !slices.ContainsFunc(job.GetGroups(), declares) {
+			c.add(path, "declare it with a check that passes for the instances in that role", "the job has no service %q", name)
+		} else if slices.Contains(u.GetOrder()[:i], name) {
+			c.add(path, "", "service %q is listed twice", name)
+		}
 	}
 }
 

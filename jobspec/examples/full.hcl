@@ -55,6 +55,7 @@ job "example" {
     promote           = "manual" # with berth deployment promote; or "healthy"
     promote_after     = "0s"     # with "healthy": time that canaries must stay healthy
     auto_revert       = true     # on failure, revert to the last successful version
+    order             = ["web"]  # replace last the instances that are ready in these services
 
     # Give the canaries a share of the load balancers' requests, and revert if they are worse.
     traffic {

@@ -39,6 +39,16 @@ func passing(view *state.View, allocID string) bool {
 	return true
 }
 
+// serves reports whether an allocation is ready in a service.
+func serves(view *state.View, allocID, service string) bool {
+	for i := range view.ServicesOfAlloc(allocID) {
+		if i.GetService() == service {
+			return i.GetReady()
+		}
+	}
+	return false
+}
+
 // hasStandby reports whether any group of a job wants standby instances.
 func hasStandby(spec *berthv1.Job) bool {
 	return slices.ContainsFunc(spec.GetGroups(), func(g *berthv1.Group) bool { return spec.StandbyOf(g) > 0 })

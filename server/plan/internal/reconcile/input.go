@@ -44,6 +44,8 @@ type Input struct {
 	Held func(source string) bool
 	// Passing reports whether all services of an allocation could take traffic. It may be nil.
 	Passing func(allocID string) bool
+	// Serves reports whether an allocation is ready in a service. It may be nil.
+	Serves func(allocID, service string) bool
 	// FitsInPlace reports whether an ask's predecessor can be resized on its node. It may be nil.
 	FitsInPlace func(*Ask) bool
 	Now         time.Time

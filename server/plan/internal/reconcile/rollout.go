@@ -50,12 +50,40 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 		}
 		missing++ // unavailable either way
 	}
-	for _, a := range up {
+	for _, a := range r.nextRole(g, up, missing) {
 		if missing < parallel {
 			r.disrupt(g, a)
 			missing++
 		}
 	}
+}
+
+// nextRole returns the old instances whose role comes first in update.order. Instances with a listed
+// role wait until no index is unavailable, so that a primary has healthy successors.
+func (r *reconciler) nextRole(g *group, old []*berthv1.Alloc, unavailable int) (next []*berthv1.Alloc) {
+	order := g.rollout.strategy.GetOrder()
+	if len(order) == 0 || r.Serves == nil {
+		return old
+	}
+	lowest := len(order)
+	for _, a := range old {
+		rank := 0
+		for i, service := range order {
+			if r.Serves(a.GetId(), service) {
+				rank = i + 1
+			}
+		}
+		if rank < lowest {
+			lowest, next = rank, nil
+		}
+		if rank == lowest {
+			next = append(next, a)
+		}
+	}
+	if lowest > 0 && unavailable > 0 {
+		return nil
+	}
+	return next
 }
 
 // staggerElapsed reports whether the stagger delay allows replacements now.

@@ -95,10 +95,11 @@ func TestRolloutTranscripts(t *testing.T) {
 //
 //	case TITLE           resets the state to one node, "up"
 //	node NAME [full fixed]   as in resize_test.go
-//	job [type= stateful=ORDER count= env= memory= parallel= stagger= canary= promote= after= progress= health= auto_revert plain gang check= tag= steps=]
+//	job [type= stateful=ORDER count= env= memory= parallel= stagger= canary= promote= after= progress= health= auto_revert plain gang check= tag= steps= order=]
 //	                     submits the next version
 //	healthy [INDEX...]   instances of the newest version become healthy (default: all; c0 is a canary)
 //	unhealthy, fails, dies   likewise: becomes unhealthy; its tasks fail; its node goes down
+//	role INDEX SERVICE   only the instance with this index is ready in the service
 //	go DURATION          advances the clock
 //	promote, pause, resume, fail    operator actions
 //	serve canary|stable [requests= errors= latency=]   reports finished requests (traffic_test.go)
@@ -136,6 +137,10 @@ func (s *scenario) run(line string, out *strings.Builder) {
 		s.world.run(line, out)
 	case "job":
 		s.submit(strategyOf(s.world, o))
+	case "role":
+		s.in.Serves = func(id, service string) bool {
+			return service == parts[2] && slices.ContainsFunc(s.allocs, func(a *berthv1.Alloc) bool { return a.GetId() == id && fmt.Sprint(a.GetIndex()) == parts[1] })
+		}
 	case "go":
 		s.in.Now = s.in.Now.Add(s.duration(parts[1]))
 	case "healthy", "unhealthy", "fails", "dies":
@@ -172,7 +177,7 @@ func strategyOf(w *world, o map[string]string) *berthv1.Job {
 		g.Services = []*berthv1.Service{{Name: "web", Tags: []string{o["tag"]}, Checks: []*berthv1.Check{{Type: "http", Path: o["check"]}}}}
 	}
 	if o["plain"] == "" {
-		g.Update = &berthv1.UpdateStrategy{MaxParallel: cmp.Or(o["parallel"], "1"), Canary: o["canary"], Promote: o["promote"], Health: cmp.Or(o["health"], "checks"),
+		g.Update = &berthv1.UpdateStrategy{MaxParallel: cmp.Or(o["parallel"], "1"), Order: strings.Fields(o["order"]), Canary: o["canary"], Promote: o["promote"], Health: cmp.Or(o["health"], "checks"),
 			AutoRevert: o["auto_revert"] != "", Stagger: durationpb.New(w.duration(o["stagger"])), PromoteAfter: durationpb.New(w.duration(o["after"])),
 			ProgressDeadline: durationpb.New(w.duration(cmp.Or(o["progress"], "10m"))), Traffic: trafficOf(w, o)}
 	}
