@@ -97,7 +97,7 @@ linters:
             - unicode
         server:
           list-mode: lax
-          files: ["**/server/**", "!$test"]
+          files: ["**/server/**", "!**/server/internal/packs/**", "!$test"]
           allow: [github.com/berthd/berth/drivers/egress] # the addresses that a job can make Berth dial
           deny:
             - {pkg: github.com/berthd/berth/agent, desc: "servers and agents share only the protos"}

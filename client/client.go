@@ -75,6 +75,7 @@ type Client struct {
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
 	ImageUses    berthv1.ImageUseServiceClient
+	Packs        berthv1.PackServiceClient
 	Incidents    berthv1.IncidentServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
@@ -138,6 +139,7 @@ func New(cfg Config) (*Client, error) {
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
 		ImageUses:    berthv1.NewImageUseServiceClient(conn),
+		Packs:        berthv1.NewPackServiceClient(conn),
 		Incidents:    berthv1.NewIncidentServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),

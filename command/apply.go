@@ -3,24 +3,15 @@ package command
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/berthd/berth/command/internal/apply"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/apply"
 	"github.com/berthd/berth/problem"
-)
-
-const (
-	applyPollInterval = 250 * time.Millisecond
-	// applySettleTime is how long a changed job must stay ready. A task that crashes is ready at first,
-	// and so is a load balancer whose replicas have yet to reject its configuration.
-	applySettleTime = 2 * time.Second
 )
 
 // fileFlags select the files that declare objects.
@@ -48,7 +39,7 @@ func (a *app) readObjects(cluster *apply.Cluster, f *fileFlags) ([]*apply.Change
 	if err != nil {
 		return nil, err
 	}
-	files, err := apply.ReadFiles(f.paths, a.In)
+	files, err := readSpecFiles(f.paths, a.In)
 	if err != nil {
 		return nil, err
 	}
@@ -193,48 +184,20 @@ func (r *applyRun) write(ctx context.Context, c *apply.Change) error {
 		}
 	}
 	if r.line(c.ID, r.done(c.Action()), ""); r.dryRun {
-		r.printDiff(c.Diff)
+		r.PrintDiff(c.Diff)
 	}
 	return nil
 }
 
 // await waits for every object, including unchanged ones, and prints each new status.
 func (r *applyRun) await(ctx context.Context, changes []*apply.Change) error {
-	deadline := time.Now().Add(r.wait)
-	shown, readySince := map[apply.ID]string{}, map[apply.ID]time.Time{}
-	for waiting := slices.DeleteFunc(slices.Clone(changes), func(c *apply.Change) bool { return c.Skipped }); len(waiting) > 0; {
-		var rest []*apply.Change
-		for _, c := range waiting {
-			o, err := c.Current(ctx)
-			if err != nil {
-				return err
-			}
-			if !o.Ready || readySince[c.ID].IsZero() {
-				readySince[c.ID] = time.Now()
-			}
-			settling := c.Writes() && (c.Kind == "job" || c.Kind == resource.LoadBalancer.Name)
-			done := o.Ready && (!settling || time.Since(readySince[c.ID]) >= applySettleTime)
-			if status := o.Status + o.Reason; status != shown[c.ID] && (!o.Ready || done && (settling || shown[c.ID] != "")) {
-				shown[c.ID] = status
-				r.line(c.ID, o.Status, cmp.Or(o.Reason, o.Summary))
-			}
-			if o.Failed || !o.Ready && time.Now().After(deadline) {
-				return problem.New(problem.Unavailable, "", "%s is not ready: %s", c.ID, cmp.Or(o.Reason, o.Status)).
-					WithRemedy("every object was written; inspect this one with berth describe -n %s %s %s", cmp.Or(c.Namespace, "default"), c.Kind, cli.ShellQuote(c.Name))
-			}
-			if !done {
-				rest = append(rest, c)
-			}
-		}
-		if waiting = rest; len(waiting) > 0 {
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(applyPollInterval):
-			}
-		}
+	w := &apply.Waiter{Timeout: r.wait, OnStatus: func(o *apply.Object) { r.line(o.ID, o.Status, cmp.Or(o.Reason, o.Summary)) }}
+	o, err := w.Wait(ctx, changes)
+	if o != nil {
+		return problem.New(problem.Unavailable, "", "%s is not ready: %s", o.ID, cmp.Or(o.Reason, o.Status)).
+			WithRemedy("every object was written; inspect this one with berth describe -n %s %s %s", cmp.Or(o.Namespace, "default"), o.Kind, cli.ShellQuote(o.Name))
 	}
-	return nil
+	return err
 }
 
 func (r *applyRun) pruneSet(ctx context.Context) error {

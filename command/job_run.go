@@ -59,7 +59,7 @@ func (a *app) printPlan(job *berthv1.Job, spec string, r *berthv1.PlanJobRespons
 	default:
 		a.Printf("%s would change:\n", job.GetName())
 	}
-	a.printDiff(r.GetDiff())
+	a.PrintDiff(r.GetDiff())
 	for _, g := range r.GetGroups() {
 		a.Printf("%s: %s\n", g.GetGroup(), formatPlanned(g))
 		a.printBlocked(g)

@@ -210,7 +210,7 @@ func (a *app) jobHistory() *cobra.Command {
 			return cli.ShowList(a.App, &o, r.GetVersions(), func() error {
 				for _, v := range r.GetVersions() {
 					a.Printf("v%d  %s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()))
-					a.printDiff(v.GetDiff())
+					a.PrintDiff(v.GetDiff())
 				}
 				return nil
 			})
@@ -219,28 +219,6 @@ func (a *app) jobHistory() *cobra.Command {
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return cmd
-}
-
-// printDiff prints changed fields: + added, - removed, ~ modified.
-func (a *app) printDiff(diff []*berthv1.FieldDiff) {
-	for _, d := range diff {
-		switch d.GetKind() {
-		case berthv1.FieldDiff_added:
-			a.Printf("  %s\n", a.Paint(ui.Good, "+ "+formatField(d.GetPath(), d.GetNew())))
-		case berthv1.FieldDiff_removed:
-			a.Printf("  %s\n", a.Paint(ui.Bad, "- "+formatField(d.GetPath(), d.GetOld())))
-		default:
-			a.Printf("  %s\n", a.Paint(ui.Warn, "~ "+d.GetPath()+" = "+ui.OneLine(d.GetOld())+" -> "+ui.OneLine(d.GetNew())))
-		}
-	}
-}
-
-// formatField formats a field and its value. Blocks have no value.
-func formatField(path, value string) string {
-	if value == "" {
-		return path
-	}
-	return path + " = " + ui.OneLine(value)
 }
 
 func (a *app) jobInspect() *cobra.Command {

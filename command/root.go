@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/command/internal/network"
 	"github.com/berthd/berth/command/internal/node"
 	"github.com/berthd/berth/command/internal/operator"
+	"github.com/berthd/berth/command/internal/packs"
 )
 
 // section is a heading of the top-level help and its commands.
@@ -23,7 +24,7 @@ func (a *app) sections() []section {
 	list := func(commands ...*cobra.Command) []*cobra.Command { return commands }
 	return []section{
 		{"Common commands", list(a.jobRun(), a.statusCommand(), a.psCommand(), a.topCommand(), a.jobLogs(), a.jobExec(), a.jobRestart(), a.jobStop(), a.explainCommand())},
-		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand())},
+		{"Declared configuration", list(a.applyCommand(), a.getCommand(), a.describeCommand(), a.deleteCommand(), packs.Commands(a.App))},
 		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.sidecarCommands(), a.serviceCommands(), network.Commands(a.App))},
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
 		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},

@@ -58,6 +58,9 @@ var callRules = map[string]callRule{
 	"NodeService/SetNodeEligibility": {harmless: "affects only new placements"},
 	"NodeService/SetNodeTaints":      {harmless: "moves an instance as a drain does"},
 
+	"PackService/ChangePack":    {harmless: "acts only through other calls"},
+	"PackService/RunPackAction": {harmless: "acts only through other calls"},
+
 	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},
 	"NodeService/ClearNodeConditions": {harmless: "affects only new placements"},
 

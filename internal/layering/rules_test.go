@@ -40,7 +40,7 @@ var rules = []rule{
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, dry runs and simulations"},
 	{from: []string{"server"}, forbid: []string{"module"},
-		except: []string{"internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/ovn", "internal/haproxy", "internal/ocirepo", "internal/debimage", "drivers/egress", "internal/atomicfile", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
+		except: []string{"client", "internal/apply", "internal/pack", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/ovn", "internal/haproxy", "internal/ocirepo", "internal/debimage", "drivers/egress", "internal/atomicfile", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
 		why:    "servers run no workloads, and share only the protos with agents and clients"},
 	{from: []string{"agent"}, forbid: []string{"module"},
 		except: []string{"internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/ovn", "internal/haproxy", "internal/atomicfile", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "drivers", "plugins", "internal/envfile", "internal/placeholder", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/csidir", "packaging/systemd"},
@@ -62,8 +62,10 @@ var rules = []rule{
 		why: "tests and tools are not part of the product"},
 
 	// Forbidden even transitively.
-	{from: []string{"server"}, forbid: []string{"agent", "drivers", "plugins", "client"}, except: []string{"drivers/egress"},
+	{from: []string{"server"}, forbid: []string{"agent", "drivers", "plugins"}, except: []string{"drivers/egress"},
 		why: "servers and agents can run different versions, so they share only the protos"},
+	{from: []string{"server"}, but: []string{"server/internal/packs"}, forbid: []string{"client"}, except: []string{"server/internal/packs"},
+		why: "only packs act as a client of the API, with the caller's credentials (docs/adr/0041)"},
 	{from: []string{"agent", "drivers", "plugins"}, forbid: []string{"server", "scheduler", "jobspec", "client"},
 		why: "servers and agents can run different versions, so they share only the protos"},
 	{from: []string{"drivers", "plugins"}, forbid: []string{"agent"},

@@ -67,6 +67,8 @@ type Info struct {
 	// Feature is what a kind with a FixedName enables, in the plural, and EnabledBy is the command
 	// that creates the resource.
 	Feature, EnabledBy string
+	// ManagedBy is the command that writes the resources, if the generic API must refuse to.
+	ManagedBy string
 }
 
 // Kind declares a kind whose spec is T. The (spec) options of T provide defaults and simple checks.
@@ -138,6 +140,7 @@ func (k *Kind[T]) Describe() *berthv1.ResourceKind {
 	d := &berthv1.ResourceKind{
 		Name: k.Name, Description: k.Description, Scope: string(k.Scope), FixedName: k.FixedName, Persistent: k.Persistent,
 		Message: string(proto.MessageName(k.Example)), Example: Encode(k.Example), ReadCapability: k.Read, WriteCapability: k.Write,
+		ManagedBy: k.ManagedBy,
 	}
 	for _, c := range k.Columns {
 		d.Columns = append(d.Columns, c.Title)

@@ -34,6 +34,8 @@ func init() {
 		Network,
 		NodePool,
 		OVN,
+		Pack,
+		PackArchive,
 		RebalancePolicy,
 		Remediation,
 		Router,

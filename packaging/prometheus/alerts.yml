@@ -216,6 +216,13 @@ groups:
         annotations:
           summary: Most nodes of a pool have the same condition, which is a shared fault or a false alarm.
 
+      - alert: BerthPackUnfinished
+        expr: berth_packs{state=~"failed|interrupted"} > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The last operation on {{ $value }} packs is {{ $labels.state }}. Run berth pack list -A.
+
       - alert: BerthNodeCheckUnknown
         expr: berth_nodes_with_unknown_condition > 0
         for: 30m

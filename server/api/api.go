@@ -38,6 +38,7 @@ import (
 	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/packs"
 	"github.com/berthd/berth/server/internal/rebalancer"
 	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/internal/repair"
@@ -143,6 +144,7 @@ type API struct {
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
 	webhooks   *webhook.Reviewer
+	packs      *packs.Manager
 	exportKeys func() []byte
 	process    *Process
 	cluster    berthv1.ClusterServiceServer
@@ -202,6 +204,7 @@ func New(c Config) (*API, error) {
 	a.initRepairs()
 	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Builder: c.ImageBuilder, Propose: a.propose}
 	a.initImagePolicies()
+	a.initPacks()
 	a.webhooks = webhook.New(a.keyring.Decrypt, a.logger, a.registry)
 	a.registry.MustRegister(inject.Collector{Store: a.store})
 	if a.leaderWait == 0 {
@@ -264,6 +267,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
 	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
+	berthv1.RegisterPackServiceServer(r, packService{a: a})
 	berthv1.RegisterImageUseServiceServer(r, imageUseService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})

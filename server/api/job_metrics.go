@@ -26,7 +26,7 @@ var (
 func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	jobs := prometheus.NewRegistry()
 	if a.leadership.IsLeader() {
-		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()}, imagepolicy.StatusCollector{View: a.store.View()})
+		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()}, a.packs, imagepolicy.StatusCollector{View: a.store.View()})
 		jobs.MustRegister(unchecked{certificates.Collector(a.store.View(), func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{a.containers.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
 		jobs.MustRegister(unchecked{maintain.Collector(a.store.View())})

@@ -34,7 +34,12 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 			return s.withRestore(ctx, sub, id)
 		}
 		sub.warnings = inheritedDiskWarnings(view, sub.stored())
-		return s.admitted(ctx, sub)
+		r, err := s.admitted(ctx, sub)
+		if q.GetRetry() && r.stored != nil {
+			d := newestDeployment(view, r.stored)
+			r.retry = d.GetJobVersion() == r.stored.GetVersion() && d.GetStatus() == berthv1.Deployment_failed
+		}
+		return r, err
 	})
 	if err != nil {
 		return nil, err
@@ -62,6 +67,8 @@ type registration struct {
 	restore *berthv1.DiskRestore
 	// updatedBy is the source of injected tasks whose update the version rolls out, or "".
 	updatedBy string
+	// retry is set if an unchanged spec creates a version, which repeats a failed rollout.
+	retry bool
 	// warnings are those of admission.
 	warnings []string
 }
@@ -94,7 +101,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if err := s.a.limitShare(ctx, job.GetNamespace()); err != nil {
 			return nil, err
 		}
-		rerun := stored.Failed() && r.scaling == nil
+		rerun := stored.Failed() && r.scaling == nil || r.retry
 		if stored != nil && !stored.GetStopped() && !rerun && sameSpec(job, stored) {
 			eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
 			return &berthv1.RegisterJobResponse{

@@ -53,6 +53,8 @@ var localMethods = map[string]bool{
 	"DeviceService/PartitionDevice":    true,
 	"MachineService/AttachMachine":     true,
 	"KeyringService/ExportServerKeys":  true,
+	"PackService/ListCatalogue":        true,
+	"PackService/RunPackAction":        true,
 	"OperatorService/GetDiagnostics":   true,
 	"StatusService/GetMembers":         true,
 	"StatusService/JoinServers":        true,

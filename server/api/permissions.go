@@ -89,6 +89,13 @@ var permissions = map[string]rule{
 	"ResourceService/SetResource":    onResource(true),
 	"ResourceService/DeleteResource": onResource(true),
 
+	// The calls that these make for the caller are authorized again.
+	"PackService/ListCatalogue": authenticated(),
+	"PackService/ListPacks":     listing(acl.Read),
+	"PackService/GetPack":       inNamespace(acl.Read),
+	"PackService/ChangePack":    inNamespace(acl.Submit),
+	"PackService/RunPackAction": inNamespace(acl.Read).audited(),
+
 	"RecycleService/ListRetainedDisks":   listing(acl.Read),
 	"RecycleService/RestoreRetainedDisk": onRetainedDisk(),
 	"RecycleService/DeleteRetainedDisk":  onRetainedDisk(),

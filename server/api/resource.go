@@ -101,7 +101,7 @@ func usersOf(ctx context.Context, view *state.View, ref *berthv1.ResourceRef) (u
 }
 
 func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*berthv1.SetResourceResponse, error) {
-	kind, ref, err := locateResource(q)
+	kind, ref, err := locateWritable(q)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +197,7 @@ func (s resourceService) change(ctx context.Context, kind resource.Definition, c
 }
 
 func (s resourceService) DeleteResource(ctx context.Context, q *berthv1.DeleteResourceRequest) (*berthv1.DeleteResourceResponse, error) {
-	kind, ref, err := locateResource(q)
+	kind, ref, err := locateWritable(q)
 	if err != nil {
 		return nil, err
 	}

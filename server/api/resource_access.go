@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/repair"
@@ -35,6 +36,15 @@ func locateResource(q resourceRequest) (resource.Definition, *berthv1.ResourceRe
 		ref.Namespace = anyNamespace
 	}
 	return kind, ref, nil
+}
+
+// locateWritable is like locateResource, but refuses a kind that another service writes.
+func locateWritable(q resourceRequest) (resource.Definition, *berthv1.ResourceRef, error) {
+	kind, ref, err := locateResource(q)
+	if err == nil && kind.About().ManagedBy != "" {
+		err = problem.New(problem.Invalid, "kind", "resources of the kind %s cannot be changed directly", q.GetKind()).WithRemedy("use %s", kind.About().ManagedBy)
+	}
+	return kind, ref, err
 }
 
 // onResource requires the capability that the request's kind declares. A list of all namespaces is

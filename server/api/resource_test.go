@@ -47,6 +47,9 @@ func (c *securedCluster) addReferences(t *testing.T, kind resource.Definition) {
 // records, snapshots, feature gating and namespace deletion.
 func TestEveryKind(t *testing.T) {
 	for _, kind := range resource.Kinds() {
+		if kind.About().ManagedBy != "" { // see TestPackRecordsAreReadOnly
+			continue
+		}
 		t.Run(kind.About().Name, func(t *testing.T) {
 			info, level := kind.About(), berthv1.FeatureLevel()
 			if acl.Named(info.Read).String() != info.Read || acl.Named(info.Write).String() != info.Write || info.Since < 3 || info.Description == "" {

@@ -39,7 +39,7 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 		s.home = p.byID[home]
 	}
 	for _, change := range p.Changes {
-		s.declared = append(s.declared, change.key())
+		s.declared = append(s.declared, change.Key())
 	}
 	stored, err := c.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.ApplySet.Name, Name: name})
 	if err != nil && !problem.Is(err, problem.NotFound) {
@@ -129,7 +129,7 @@ func (s *Set) Save(ctx context.Context) error {
 func (s *Set) write(ctx context.Context, dryRun bool) error {
 	members := slices.Clone(s.declared)
 	for _, o := range slices.Backward(s.Obsolete) {
-		members = append(members, o.key())
+		members = append(members, o.Key())
 	}
 	q := &berthv1.SetResourceRequest{
 		Kind: resource.ApplySet.Name, Name: s.name, Spec: resource.Encode(&berthv1.ApplySet{Members: members}),

@@ -1,5 +1,6 @@
 // Package apply compares declared objects with a cluster and writes the differences, for `berth
-// apply`, `get`, `describe` and `delete`. It uses only the public API, with the caller's permissions.
+// apply`, `get`, `describe` and `delete`, and for packs. It uses only the public API, with the
+// caller's permissions.
 package apply
 
 import (
@@ -10,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/near"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -25,10 +25,11 @@ func (id ID) String() string {
 	if id.Namespace == "" || id.Namespace == "default" {
 		return id.Kind + "/" + id.Name
 	}
-	return id.key()
+	return id.Key()
 }
 
-func (id ID) key() string { return id.Kind + "/" + id.Namespace + "/" + id.Name }
+// Key returns the ID as "KIND/NAMESPACE/NAME".
+func (id ID) Key() string { return id.Kind + "/" + id.Namespace + "/" + id.Name }
 
 // Object is an object in the cluster.
 type Object struct {
@@ -114,6 +115,16 @@ func New(c *client.Client) *Cluster {
 	return &Cluster{api: c, Kinds: slices.Concat(own[:1], limits, generic, own[1:], []*Kind{job})}
 }
 
+// DocumentKinds returns the kinds that files may declare in addition to jobs.
+func DocumentKinds() (kinds []jobspec.DocumentKind) {
+	for _, k := range New(nil).Kinds {
+		if k.Name != "job" {
+			kinds = append(kinds, k.DocumentKind)
+		}
+	}
+	return kinds
+}
+
 // Kind returns a kind by its name or plural.
 func (c *Cluster) Kind(name string) (*Kind, error) {
 	name = strings.NewReplacer("-", "_", "variable", "var", "policies", "policy").Replace(strings.ToLower(name))
@@ -125,8 +136,8 @@ func (c *Cluster) Kind(name string) (*Kind, error) {
 		names = append(names, k.Name)
 	}
 	err := problem.New(problem.Invalid, "kind", "unknown kind %q", name)
-	if similar := near.Word(name, names); similar != "" {
-		return nil, err.WithRemedy("did you mean %q?", similar)
+	if hint := didYouMean(name, names); hint != "" {
+		return nil, err.WithRemedy("%s", hint)
 	}
 	return nil, err.WithRemedy("use one of %s", strings.Join(names, ", "))
 }

@@ -96,11 +96,15 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 			return err
 		}
 	}
-	r, err := h.Jobs.PlanJob(ctx, &berthv1.PlanJobRequest{Job: job, Diff: true})
-	c.Diff, c.Warnings = r.GetDiff(), r.GetWarnings()
+	var err error
+	if !c.Unbuilt {
+		var r *berthv1.PlanJobResponse
+		r, err = h.Jobs.PlanJob(ctx, &berthv1.PlanJobRequest{Job: job, Diff: true})
+		c.Diff, c.Warnings = r.GetDiff(), r.GetWarnings()
+	}
 	namespace := ID{Kind: "namespace", Name: c.Namespace}
 	// The servers judge the job by objects that this plan has yet to write. They check it again then.
-	if problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
+	if c.Unbuilt || problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
 		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil || p.changesKind(resource.AdmissionWebhook.Name)) ||
 		problem.Is(err, problem.Invalid) && p.changesKind(resource.Sidecar.Name) || p.outdatesCount(c, err) {
 		c.Diff, c.Warnings, err = jobspec.Diff(live.WithoutInjected(), admitted), jobspec.Warnings(job), h.validate(ctx, job)
@@ -109,6 +113,9 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	}
 	if live.GetStopped() {
 		c.Diff = append(c.Diff, &berthv1.FieldDiff{Kind: berthv1.FieldDiff_edited, Path: "stopped", Old: "true", New: "false"})
+	}
+	if c.Retry && len(c.Diff) == 0 && c.Live != nil && c.Live.Status == berthv1.JobFailed {
+		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_edited, Path: "status", Old: berthv1.JobFailed, New: "retried"}}
 	}
 	return cmp.Or(err, h.checkVolumes(ctx, c, p))
 }
@@ -142,7 +149,7 @@ func (h jobs) checkVolumes(ctx context.Context, c *Change, p *Plan) error {
 
 func (h jobs) write(ctx context.Context, c *Change) error {
 	_, err := h.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{
-		Job: c.spec.(*berthv1.Job), Check: true, CheckRevision: stored[*berthv1.Job](c.Live).GetSpecRevision(),
+		Job: c.spec.(*berthv1.Job), Check: true, CheckRevision: stored[*berthv1.Job](c.Live).GetSpecRevision(), Retry: c.Retry,
 	})
 	return err
 }
@@ -161,4 +168,7 @@ func (o *Object) KeepsDisks() bool {
 
 // Exported reports whether an export of all objects includes this one. Applying a stopped job
 // would start it.
-func (o *Object) Exported() bool { return o.Status != stopped && o.Status != "deleting" }
+func (o *Object) Exported() bool {
+	def := resource.Lookup(o.Kind)
+	return o.Status != stopped && o.Status != "deleting" && (def == nil || def.About().ManagedBy == "")
+}

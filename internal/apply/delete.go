@@ -69,6 +69,21 @@ func (d *Deleter) Delete(ctx context.Context, o *Object) error {
 	return nil
 }
 
+// Wait returns once the deleted objects are gone, or have exceeded their time to stop.
+func (d *Deleter) Wait(ctx context.Context) error {
+	for d.dropGone(ctx); len(d.leaving) > 0; d.dropGone(ctx) {
+		if first := d.leaving[0]; !first.reported && d.OnWait != nil {
+			first.reported = true
+			d.OnWait(first.Object)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(releasePollInterval):
+		}
+	}
+	return ctx.Err()
+}
+
 // addLeavingUsers adds the users of a resource that an earlier command has deleted.
 func (d *Deleter) addLeavingUsers(ctx context.Context, o *Object) {
 	r, _ := o.Stored.(*berthv1.Resource)

@@ -10,7 +10,7 @@ import (
 
 // Prune deletes an obsolete object, or returns why it is kept. Save then records the result.
 func (s *Set) Prune(ctx context.Context, o *Object, dryRun bool) (kept string, _ error) {
-	if other, ok := s.others[o.key()]; ok {
+	if other, ok := s.others[o.Key()]; ok {
 		s.remove(o)
 		return "it is a member of " + other.String(), nil
 	}

@@ -1,4 +1,4 @@
-package apply
+package command
 
 import (
 	"io"
@@ -12,26 +12,26 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// maxFiles is the number of files that one command reads.
-const maxFiles = 1000
+// maxSpecFiles is the number of files that one command reads.
+const maxSpecFiles = 1000
 
-// ReadFiles reads files, the spec files directly in directories, and "-" from stdin.
-func ReadFiles(paths []string, stdin io.Reader) (files []jobspec.File, _ error) {
+// readSpecFiles reads files, the spec files directly in directories, and "-" from stdin.
+func readSpecFiles(paths []string, stdin io.Reader) (files []jobspec.File, _ error) {
 	for _, path := range paths {
 		names := []string{path}
 		if entries, err := os.ReadDir(path); err == nil && path != "-" {
 			names = nil
 			for _, e := range entries {
-				if isSpec(e.Name()) && !e.IsDir() {
+				if isSpecName(e.Name()) && !e.IsDir() {
 					names = append(names, filepath.Join(path, e.Name()))
 				}
 			}
 		}
-		if len(files)+len(names) > maxFiles {
-			return nil, problem.New(problem.Invalid, path, "more than %d files", maxFiles).WithRemedy("apply them in several parts")
+		if len(files)+len(names) > maxSpecFiles {
+			return nil, problem.New(problem.Invalid, path, "more than %d files", maxSpecFiles).WithRemedy("apply them in several parts")
 		}
 		for _, name := range names {
-			f, err := readFile(name, stdin)
+			f, err := readSpecFile(name, stdin)
 			if err != nil {
 				return nil, problem.New(problem.Invalid, name, "cannot read the file: %w", ui.PathCause(err))
 			}
@@ -41,13 +41,13 @@ func ReadFiles(paths []string, stdin io.Reader) (files []jobspec.File, _ error) 
 	return files, nil
 }
 
-// isSpec skips hidden files, such as editors' locks, and variable files such as prod.vars.hcl.
-func isSpec(name string) bool {
+// isSpecName skips hidden files, such as editors' locks, and variable files such as prod.vars.hcl.
+func isSpecName(name string) bool {
 	name = strings.ToLower(name)
 	return slices.Contains([]string{".hcl", ".json", ".yaml", ".yml"}, filepath.Ext(name)) && !strings.HasPrefix(name, ".") && !strings.Contains(name, ".vars.")
 }
 
-func readFile(name string, in io.Reader) (jobspec.File, error) {
+func readSpecFile(name string, in io.Reader) (jobspec.File, error) {
 	if name == "-" {
 		name = "stdin"
 	} else {

@@ -13,8 +13,8 @@ import (
 
 type volumes struct{ *client.Client }
 
-// volumeObject returns nil for a host volume, which an agent's configuration declares.
-func volumeObject(v *berthv1.Volume) *Object {
+// VolumeObject converts a volume. It returns nil for a host volume, which an agent's configuration declares.
+func VolumeObject(v *berthv1.Volume) *Object {
 	if v.GetType() != berthv1.VolumeNamed {
 		return nil
 	}
@@ -28,7 +28,7 @@ func volumeObject(v *berthv1.Volume) *Object {
 
 func (h volumes) get(ctx context.Context, id ID) (*Object, error) {
 	// GetVolume would refuse a name that several nodes have as a host volume.
-	all, err := collect(volumeObject, func(token string) ([]*berthv1.Volume, string, error) {
+	all, err := collect(VolumeObject, func(token string) ([]*berthv1.Volume, string, error) {
 		r, err := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Prefix: id.Name, PageToken: token})
 		return r.GetVolumes(), r.GetNextPageToken(), err
 	})
@@ -41,7 +41,7 @@ func (h volumes) get(ctx context.Context, id ID) (*Object, error) {
 }
 
 func (h volumes) list(ctx context.Context, namespace string) ([]*Object, error) {
-	return collect(volumeObject, func(token string) ([]*berthv1.Volume, string, error) {
+	return collect(VolumeObject, func(token string) ([]*berthv1.Volume, string, error) {
 		r, err := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: namespace, PageToken: token})
 		return r.GetVolumes(), r.GetNextPageToken(), err
 	})

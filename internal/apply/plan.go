@@ -23,6 +23,10 @@ type Change struct {
 	Warnings []string
 	// Skipped is set if the declaration lacks the secret values that the object needs.
 	Skipped bool
+	// Unbuilt, if set before planning, compares a job without admission, because its image does not exist yet.
+	Unbuilt bool
+	// Retry, if set before planning, submits an unchanged job again if it or its rollout has failed.
+	Retry bool
 
 	kind *Kind
 	doc  *jobspec.Document
@@ -31,6 +35,9 @@ type Change struct {
 	// planned lists the declared resources that may refer back to this one.
 	planned []*berthv1.ResourceRef
 }
+
+// Spec returns the declared spec.
+func (c *Change) Spec() proto.Message { return c.spec }
 
 // Writes reports whether the object must be created or updated.
 func (c *Change) Writes() bool { return !c.Skipped && (c.Live == nil || len(c.Diff) > 0) }
@@ -111,14 +118,15 @@ func (p *Plan) checkIn(namespace string) string {
 
 // Read parses files. It returns their objects in the order in which they must be written.
 func (c *Cluster) Read(files []jobspec.File, opts jobspec.Options) ([]*Change, error) {
-	var kinds []jobspec.DocumentKind
-	for _, k := range c.Kinds[:len(c.Kinds)-1] { // jobs are implied
-		kinds = append(kinds, k.DocumentKind)
-	}
-	docs, err := jobspec.ParseDocuments(files, opts, kinds)
+	docs, err := jobspec.ParseDocuments(files, opts, DocumentKinds())
 	if err != nil {
 		return nil, err
 	}
+	return c.Changes(docs)
+}
+
+// Changes is like Read for parsed documents, which it modifies.
+func (c *Cluster) Changes(docs []*jobspec.Document) ([]*Change, error) {
 	var changes []*Change
 	var found []*problem.Error
 	byID := map[ID]*Change{}

@@ -1,0 +1,7 @@
+#!/bin/sh
+set -eu
+echo "$UNIT" >>/data/starts
+sync /data/starts
+trap exit TERM
+sleep infinity &
+wait $!

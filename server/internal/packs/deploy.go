@@ -1,0 +1,279 @@
+package packs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// crashGrace is how long members may crash, for example until their peers have started.
+const crashGrace = 30 * time.Second
+
+// deployment is an operation that applies a revision: install, upgrade, rollback, clone or start.
+type deployment struct {
+	*session
+	q    *berthv1.ChangePackRequest
+	user string
+	// original is the installation that a clone copies.
+	original *session
+
+	pack         *pack.Pack
+	input        pack.Input
+	source, note string
+	// built is the image of the revision that the operation starts from, and builtFrom its packages.
+	built     string
+	builtFrom *berthv1.PackImage
+
+	result  *pack.Rendered
+	changes []*apply.Change
+	secrets []*secret
+	// wasRunning is set if the installation has members from a revision that has succeeded.
+	wasRunning bool
+}
+
+func (d *deployment) run(ctx context.Context) error {
+	if err := d.prepare(ctx); err != nil {
+		return err
+	}
+	content := &berthv1.PackContent{Files: d.pack.Files(), Values: d.result.Explicit, Image: d.input.Image}
+	parts, err := split(content)
+	if err != nil {
+		return err
+	}
+	if d.q.GetDryRun() {
+		return d.preview(ctx)
+	}
+	if !d.repeats(ctx, content) {
+		if err := d.writeRevision(ctx, parts); err != nil {
+			return err
+		}
+	} else if d.record.GetState() == stateDeployed && d.q.GetOperation() != opStart && !d.writes() {
+		d.report("done", "", "No changes.")
+		return nil
+	}
+	d.claimMembers()
+	if err := d.begin(ctx, d.q.GetOperation()); err != nil {
+		stored := resource.Pack.Spec(d.cfg.Store.View().Resource(resource.Pack.Ref(d.namespace, d.name)))
+		if problem.Is(err, problem.Exhausted) || problem.Is(err, problem.Invalid) { // after other errors, the write may yet succeed
+			_ = d.deleteArchives(ctx, stored.GetHistory()) // the next operation tries again
+		}
+		return err
+	}
+	revision := latest(d.record)
+	if revision.GetResult() == stateDeployed { // it remains a target for rollbacks
+		revision = nil
+	}
+	if err := d.finish(ctx, d.apply(ctx), stateDeployed, revision); err != nil {
+		return d.advise(err)
+	}
+	d.send(&berthv1.PackProgress{Step: "done", Notes: d.result.Manifest().GetNotes(), Message: fmt.Sprintf("Deployed %s: %s %s, revision %d.",
+		d.name, d.record.GetPack(), latest(d.record).GetVersion(), latest(d.record).GetNumber())})
+	return nil
+}
+
+// prepare validates the operation, and builds the image. It changes nothing else.
+func (d *deployment) prepare(ctx context.Context) error {
+	d.wasRunning = d.record.GetState() == stateDeployed ||
+		lastDeployed(d.record.GetHistory()) != nil && (d.record.GetOperation() == opUpgrade || d.record.GetOperation() == opRollback)
+	if err := d.chooseTarget(ctx); err != nil {
+		return err
+	}
+	described, err := d.describe(ctx)
+	if err != nil {
+		return err
+	}
+	if d.input.Ports, err = d.choosePorts(described.Manifest().GetPorts()); err != nil {
+		return err
+	}
+	unbuilt := described.Build() != nil && d.input.Image == ""
+	if err := d.plan(ctx, unbuilt); err != nil {
+		return err
+	}
+	if err := d.planSecrets(ctx); err != nil {
+		return err
+	}
+	if _, err := d.planCopies(ctx); err != nil || !unbuilt || d.q.GetDryRun() {
+		return err
+	}
+	if d.input.Image, err = d.buildImage(ctx, described.Build()); err != nil {
+		return err
+	}
+	return d.plan(ctx, false)
+}
+
+// plan renders the pack and compares its objects with the cluster's.
+func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
+	if d.result, err = d.pack.Render(d.input); err != nil {
+		return err
+	}
+	if d.changes, err = d.cluster.Changes(d.result.Documents); err != nil {
+		return err
+	}
+	for _, c := range d.changes {
+		c.Unbuilt, c.Retry = unbuilt, true
+	}
+	if _, err := d.cluster.Plan(ctx, d.changes); err != nil {
+		return err
+	}
+	return d.checkOwnership()
+}
+
+func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (reference string, _ error) {
+	stream, err := d.api.Registry.BuildContainerImage(ctx, &berthv1.BuildContainerImageRequest{Namespace: d.namespace, Packages: image.GetPackages()})
+	var shown string
+	var shownAt time.Time
+	for err == nil {
+		var p *berthv1.BuildProgress
+		if p, err = stream.Recv(); p.GetReference() != "" {
+			reference = p.GetReference()
+			d.report("image", "image", reference)
+		} else if err == nil && (p.GetStep() != shown || time.Since(shownAt) > 2*time.Second) {
+			line := p.GetStep()
+			if shown, shownAt = line, time.Now(); p.GetPercent() > 0 {
+				line += fmt.Sprintf(" (%d%%)", p.GetPercent())
+			}
+			d.report("image", "image", line)
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		return "", fmt.Errorf("building the image: %w", err)
+	}
+	return reference, nil
+}
+
+func (d *deployment) writes() bool {
+	return slices.ContainsFunc(d.changes, (*apply.Change).Writes) || slices.ContainsFunc(d.secrets, func(s *secret) bool { return s.write })
+}
+
+// repeats reports whether the operation applies the latest revision again, and so needs no new one.
+func (d *deployment) repeats(ctx context.Context, content *berthv1.PackContent) bool {
+	if d.q.GetOperation() == opStart {
+		return true
+	}
+	if d.record.GetState() != stateDeployed {
+		return false
+	}
+	_, current, err := d.content(ctx, latest(d.record))
+	return err == nil && proto.Equal(current, content)
+}
+
+// writeRevision stores the archives of a new revision, and adds it to the record without saving that.
+func (d *deployment) writeRevision(ctx context.Context, parts []*berthv1.PackArchive) error {
+	r := &berthv1.PackRevision{
+		Number: latest(d.record).GetNumber() + 1, Operation: d.q.GetOperation(), Version: d.result.Manifest().GetVersion(), Source: d.source,
+		Time: time.Now().UTC().Format(time.RFC3339), User: d.user, Note: d.note, Parts: uint32(len(parts)),
+	}
+	for i, part := range parts {
+		if _, err := d.cfg.Write(ctx, resource.PackArchive.Ref(d.namespace, d.archiveName(r.GetNumber(), uint32(i))), part, nil); err != nil {
+			return err
+		}
+	}
+	d.record = cmp.Or(d.record, &berthv1.InstalledPack{Pack: d.result.Info.GetName()})
+	d.addRevision(r)
+	return nil
+}
+
+// preview reports what the operation would change.
+func (d *deployment) preview(ctx context.Context) error {
+	for _, s := range d.secrets {
+		if s.write {
+			d.report("plan", s.id.String(), s.action())
+		}
+	}
+	for _, c := range d.changes {
+		if d.warn(c); c.Writes() {
+			d.send(&berthv1.PackProgress{Step: "plan", Object: c.ID.String(), Message: c.Action(), Diff: c.Diff})
+		}
+	}
+	obsolete, err := d.members(ctx, d.declared())
+	for _, o := range obsolete {
+		if !d.holdsData(o) && o.Status != berthv1.JobHealthStopped {
+			d.report("plan", o.ID.String(), "deleted")
+		}
+	}
+	return err
+}
+
+func (d *deployment) warn(c *apply.Change) {
+	for _, warning := range c.Warnings {
+		if c.Writes() {
+			d.report("warning", c.ID.String(), warning)
+		}
+	}
+}
+
+// apply makes the cluster match the revision.
+func (d *deployment) apply(ctx context.Context) error {
+	if err := cmp.Or(d.deleteArchives(ctx, d.record.GetHistory()), d.writeSecrets(ctx)); err != nil {
+		return err
+	}
+	if err := d.copyVolumes(ctx); err != nil {
+		return err
+	}
+	before, after := d.hooks()
+	if err := d.runHooks(ctx, before); err != nil {
+		return err
+	}
+	for _, c := range d.changes {
+		if d.warn(c); c.Writes() {
+			if err := c.Write(ctx); err != nil {
+				return err
+			}
+			d.report("write", c.ID.String(), c.Action())
+		}
+	}
+	if err := d.await(ctx); err != nil { // the obsolete objects may still be serving
+		return err
+	}
+	if err := d.runHooks(ctx, after); err != nil {
+		return err
+	}
+	return d.prune(ctx)
+}
+
+func (d *deployment) await(ctx context.Context) error {
+	if timeoutOf(d.q) == 0 {
+		return nil
+	}
+	w := &apply.Waiter{Timeout: timeoutOf(d.q), CrashGrace: crashGrace, OnStatus: func(o *apply.Object) { d.report("wait", o.ID.String(), statusLine(o)) }}
+	o, err := w.Wait(ctx, d.changes)
+	if o == nil {
+		return err
+	}
+	if o.Failed {
+		return problem.New(problem.Conflict, "", "%s is %s", o.ID, statusLine(o))
+	}
+	return problem.New(problem.Timeout, "", "%s is not ready after %s: %s", o.ID, w.Timeout, cmp.Or(o.Reason, o.Status))
+}
+
+func statusLine(o *apply.Object) string {
+	if detail := cmp.Or(o.Reason, o.Summary); detail != "" {
+		return o.Status + ": " + detail
+	}
+	return o.Status
+}
+
+// advise adds the ways to recover to the error of an operation that has started.
+func (d *deployment) advise(err error) error {
+	p := *problem.From(err)
+	remedy, args := "no data was deleted; fix the cause and run %s %s", []any{problem.Command("berth pack upgrade"), d.name}
+	if p.Remedy != "" {
+		remedy, args = "%s. No data was deleted; retry with %s %s", append([]any{p.Remedy}, args...)
+	}
+	if history := d.record.GetHistory(); d.wasRunning && lastDeployed(history[:len(history)-1]) != nil {
+		remedy, args = remedy+", or undo the change with %s %s", append(args, problem.Command("berth pack rollback"), d.name)
+	}
+	return p.WithRemedy(remedy, args...)
+}

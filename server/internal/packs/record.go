@@ -1,0 +1,190 @@
+package packs
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// States of an installation. The first three are also the results of revisions.
+const (
+	stateDeployed    = "deployed"
+	stateFailed      = "failed"
+	stateInterrupted = "interrupted"
+	stateChanging    = "changing"
+	stateStopped     = "stopped"
+	stateUninstalled = "uninstalled"
+)
+
+const (
+	maxHistory = 10
+	// partSize is the number of bytes in one archive. In base64 they fit in the spec of a resource.
+	partSize = 33 << 10
+	maxParts = 16
+	// maxReason bounds a stored error, in bytes.
+	maxReason = 500
+	// saveTimeout limits the write that records the result of an interrupted operation.
+	saveTimeout = 10 * time.Second
+)
+
+func (s *session) load(ctx context.Context) error {
+	r, err := s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: resource.Pack.Name, Namespace: s.namespace, Name: s.name})
+	if problem.Is(err, problem.NotFound) {
+		return problem.New(problem.NotFound, "name", "no pack is installed as %.80q in namespace %q", s.name, s.namespace).
+			WithRemedy("%s lists the installations", problem.Command("berth pack list"))
+	}
+	s.record, s.specRevision = resource.Pack.Spec(r), r.GetSpecRevision()
+	return err
+}
+
+func (s *session) save(ctx context.Context) error {
+	revision, err := s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), s.record, &s.specRevision)
+	if err == nil {
+		s.specRevision = revision
+	}
+	return err
+}
+
+// begin records the start of an operation.
+func (s *session) begin(ctx context.Context, operation string) error {
+	s.record.State, s.record.Operation, s.record.Reason = stateChanging, operation, ""
+	return s.save(ctx)
+}
+
+// finish records the result of an operation, even if ctx is cancelled, and returns err.
+func (s *session) finish(ctx context.Context, err error, success string, revision *berthv1.PackRevision) error {
+	s.record.State = outcome(ctx, err, success)
+	if s.record.GetState() == stateFailed {
+		p := problem.From(err)
+		for len(p.Causes) > 0 {
+			p = p.Causes[0]
+		}
+		s.record.Reason = strings.ToValidUTF8(p.Reason[:min(len(p.Reason), maxReason)], "")
+	}
+	if revision != nil {
+		revision.Result, revision.Note = s.record.GetState(), cmp.Or(s.record.GetReason(), revision.GetNote())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveTimeout)
+	defer cancel()
+	return cmp.Or(err, s.save(ctx))
+}
+
+// latest returns the newest revision, or nil.
+func latest(record *berthv1.InstalledPack) *berthv1.PackRevision {
+	if history := record.GetHistory(); len(history) > 0 {
+		return history[len(history)-1]
+	}
+	return nil
+}
+
+// lastDeployed returns the newest revision that has succeeded, or nil.
+func lastDeployed(history []*berthv1.PackRevision) *berthv1.PackRevision {
+	for _, r := range slices.Backward(history) {
+		if r.GetResult() == stateDeployed {
+			return r
+		}
+	}
+	return nil
+}
+
+// addRevision appends a revision to the history. It drops the oldest ones, except the one that a
+// rollback would return to.
+func (s *session) addRevision(r *berthv1.PackRevision) {
+	if previous := latest(s.record); previous != nil {
+		previous.Result = cmp.Or(previous.GetResult(), stateInterrupted)
+	}
+	history := append(s.record.GetHistory(), r)
+	if len(history) > maxHistory {
+		i := slices.IndexFunc(history, func(old *berthv1.PackRevision) bool { return old != lastDeployed(history) })
+		history = slices.Delete(history, i, i+1)
+	}
+	s.record.History = history
+}
+
+func (s *session) archiveName(revision, part uint32) string {
+	return fmt.Sprintf("%s-%d-%d", s.name, revision, part)
+}
+
+// split returns the archives that hold a revision's content.
+func split(content *berthv1.PackContent) (parts []*berthv1.PackArchive, _ error) {
+	data, err := proto.Marshal(content)
+	if err != nil {
+		return nil, err
+	}
+	var compressed bytes.Buffer
+	w := gzip.NewWriter(&compressed)
+	_, _ = w.Write(data) // a Buffer accepts every write
+	_ = w.Close()
+	if compressed.Len() > maxParts*partSize {
+		return nil, problem.New(problem.Invalid, "", "the files and values have %d KiB when compressed; the limit is %d KiB", compressed.Len()>>10, maxParts*partSize>>10).
+			WithRemedy("put large files in an image, or download them with an artifact block")
+	}
+	for part := range slices.Chunk(compressed.Bytes(), partSize) {
+		parts = append(parts, &berthv1.PackArchive{Data: base64.StdEncoding.EncodeToString(part)})
+	}
+	return parts, nil
+}
+
+// content returns the files and values of a revision.
+func (s *session) content(ctx context.Context, revision *berthv1.PackRevision) (*pack.Pack, *berthv1.PackContent, error) {
+	var encoded strings.Builder // partSize is a multiple of 3, so only the last part is padded
+	for i := range revision.GetParts() {
+		r, err := s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{
+			Kind: resource.PackArchive.Name, Namespace: s.namespace, Name: s.archiveName(revision.GetNumber(), i),
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		encoded.WriteString(resource.PackArchive.Spec(r).GetData())
+	}
+	content := &berthv1.PackContent{}
+	var data []byte
+	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(encoded.String())))
+	if err == nil {
+		data, err = io.ReadAll(r)
+	}
+	if err = cmp.Or(err, proto.Unmarshal(data, content)); err != nil {
+		return nil, nil, fmt.Errorf("reading revision %d of %q: %w", revision.GetNumber(), s.name, err)
+	}
+	p, err := pack.New(content.GetFiles())
+	return p, content, err
+}
+
+// rendered evaluates the latest revision.
+func (s *session) rendered(ctx context.Context) (*pack.Rendered, error) {
+	p, content, err := s.content(ctx, latest(s.record))
+	if err != nil {
+		return nil, err
+	}
+	return p.Render(pack.Input{Name: s.name, Namespace: s.namespace, Image: content.GetImage(), Ports: s.record.GetPorts(), Stored: content.GetValues()})
+}
+
+// deleteArchives deletes the installation's archives that belong to none of the given revisions.
+func (s *session) deleteArchives(ctx context.Context, keep []*berthv1.PackRevision) error {
+	for r := range s.cfg.Store.View().Resources(resource.PackArchive.Name, s.namespace) {
+		var number, part uint32
+		if _, err := fmt.Sscanf(strings.TrimPrefix(r.GetName(), s.name), "-%d-%d", &number, &part); err != nil || r.GetName() != s.archiveName(number, part) {
+			continue // another installation's
+		}
+		if !slices.ContainsFunc(keep, func(kept *berthv1.PackRevision) bool { return kept.GetNumber() == number && part < kept.GetParts() }) {
+			if _, err := s.cfg.Write(ctx, r.Ref(), nil, nil); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+package packs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const pollInterval = 250 * time.Millisecond
+
+// poll calls done until it returns true or an error.
+func poll(ctx context.Context, done func() (bool, error)) error {
+	for {
+		if finished, err := done(); finished || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// stop stops the installation's jobs, and leaves everything else.
+func (s *session) stop(ctx context.Context, q *berthv1.ChangePackRequest) error {
+	if s.record.GetState() == stateUninstalled {
+		return s.errUninstalled()
+	}
+	jobs, err := s.members(ctx, nil)
+	if err != nil {
+		return err
+	}
+	jobs = slices.DeleteFunc(jobs, func(o *apply.Object) bool { return o.Kind != "job" })
+	if q.GetDryRun() {
+		for _, o := range jobs {
+			s.report("plan", o.ID.String(), "stopped")
+		}
+		return nil
+	}
+	if err := s.begin(ctx, opStop); err != nil {
+		return err
+	}
+	if err := s.finish(ctx, s.stopJobs(ctx, jobs, timeoutOf(q)), stateStopped, nil); err != nil {
+		return err
+	}
+	s.report("done", "", fmt.Sprintf("Stopped %s.", s.name))
+	return nil
+}
+
+func (s *session) stopJobs(ctx context.Context, jobs []*apply.Object, timeout time.Duration) error {
+	// A batch job that has completed would run again after a stop.
+	jobs = slices.DeleteFunc(jobs, func(o *apply.Object) bool { return o.Status == berthv1.JobComplete })
+	for _, o := range jobs {
+		if _, err := s.api.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Namespace: o.Namespace, Job: o.Name, Children: o.Stored.(*berthv1.Job).IsParent()}); err != nil {
+			return err
+		}
+		s.report("write", o.ID.String(), "stopped")
+	}
+	if timeout == 0 {
+		return nil
+	}
+	deadline := time.Now().Add(timeout)
+	for _, o := range jobs {
+		err := poll(ctx, func() (bool, error) {
+			allocs, err := s.allocs(ctx, o.Namespace, o.Name)
+			running := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return !a.Terminal() && a.GetStatus() != berthv1.Alloc_unknown })
+			if running && time.Now().After(deadline) {
+				err = problem.New(problem.Timeout, "", "%s is still stopping after %s", o.ID, timeout)
+			}
+			return !running, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// uninstall deletes the installation's objects. The record remains for as long as any data does.
+func (s *session) uninstall(ctx context.Context, q *berthv1.ChangePackRequest) error {
+	objects, err := s.members(ctx, nil)
+	if err != nil {
+		return err
+	}
+	for _, source := range s.record.GetVolumeSources() {
+		volumes, err := s.instanceVolumes(ctx, source)
+		if objects = append(objects, volumes...); err != nil {
+			return err
+		}
+	}
+	// Data goes last, so that a refusal to stop a job leaves it complete.
+	data := slices.DeleteFunc(slices.Clone(objects), func(o *apply.Object) bool { return !s.holdsData(o) })
+	objects = append(slices.DeleteFunc(objects, s.holdsData), data...)
+	if q.GetDryRun() {
+		for _, o := range objects {
+			if q.GetData() || !s.holdsData(o) {
+				s.report("plan", o.ID.String(), "deleted")
+			}
+		}
+		return nil
+	}
+	if err := s.begin(ctx, opUninstall); err != nil {
+		return err
+	}
+	kept, err := s.removeAll(ctx, objects, q)
+	if err == nil && kept == 0 {
+		if _, err = s.cfg.Write(ctx, resource.Pack.Ref(s.namespace, s.name), nil, &s.specRevision); err == nil {
+			s.report("done", "", fmt.Sprintf("Uninstalled %s.", s.name))
+			return s.deleteArchives(context.WithoutCancel(ctx), nil)
+		}
+	}
+	if err := s.finish(ctx, err, stateUninstalled, nil); err != nil {
+		return err
+	}
+	s.report("done", "", fmt.Sprintf("Uninstalled %s. Its data is kept for the next installation with that name.", s.name))
+	return nil
+}
+
+// removeAll deletes objects, and returns the number that remain.
+func (s *session) removeAll(ctx context.Context, objects []*apply.Object, q *berthv1.ChangePackRequest) (kept int, err error) {
+	deleter := s.deleter()
+	var members []string
+	for _, o := range objects {
+		if s.holdsData(o) && q.GetData() { // a variable is in use until its tasks have stopped
+			if err := deleter.Wait(ctx); err != nil {
+				return 0, err
+			}
+		}
+		remains := true
+		if s.holdsData(o) && !q.GetData() {
+			s.report("keep", o.ID.String(), "kept")
+		} else if remains, err = s.remove(ctx, deleter, o); err != nil {
+			return 0, err
+		}
+		if remains && q.GetData() {
+			if _, err := s.api.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Namespace: o.Namespace, Job: o.Name, Purge: true}); err != nil {
+				return 0, err
+			}
+			s.report("delete", o.ID.String(), "deleted")
+		} else if remains {
+			if kept++; slices.Contains(s.record.GetMembers(), o.Key()) {
+				members = slices.Insert(members, 0, o.Key())
+			}
+		}
+	}
+	if timeoutOf(q) > 0 {
+		if err := deleter.Wait(ctx); err != nil {
+			return 0, err
+		}
+	}
+	s.record.Members = members
+	return kept, nil
+}

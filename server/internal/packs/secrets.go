@@ -1,0 +1,149 @@
+package packs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"maps"
+	"math/big"
+	"slices"
+
+	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	secretItem = "value"
+	// passwordPattern has the characters that need no quoting in scripts, URLs and configuration files.
+	passwordPattern = `[A-Za-z0-9._~-]+`
+)
+
+var alphabets = map[string]string{
+	"alphanumeric": "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789",
+	"hex":          "0123456789abcdef",
+}
+
+// secret is the planned state of one of the pack's secrets.
+type secret struct {
+	id     apply.ID
+	stored *berthv1.Variable // nil if there is none
+	value  string
+	write  bool
+}
+
+func (s *secret) action() string {
+	if s.stored == nil {
+		return "created"
+	}
+	return "updated"
+}
+
+func (s *session) secretID(spec *berthv1.PackSecret) apply.ID {
+	return apply.ID{Kind: "var", Namespace: s.namespace, Name: s.name + "/" + spec.GetName()}
+}
+
+// readSecret returns a secret's variable, or nil.
+func (s *session) readSecret(ctx context.Context, spec *berthv1.PackSecret) (*berthv1.Variable, error) {
+	v, err := s.api.Variables.GetVariable(ctx, &berthv1.GetVariableRequest{Namespace: s.namespace, Name: s.secretID(spec).Name})
+	if problem.Is(err, problem.NotFound) {
+		return nil, nil
+	}
+	if err == nil && v.GetItems()[secretItem] == "" {
+		err = problem.New(problem.Conflict, "secrets."+spec.GetName(), "the variable %s exists, but has no item %q", v.GetName(), secretItem).
+			WithRemedy("add the item, or choose another name for the installation")
+	}
+	return v, err
+}
+
+func (d *deployment) planSecrets(ctx context.Context) error {
+	specs := d.result.Manifest().GetSecrets()
+	for _, name := range slices.Sorted(maps.Keys(d.q.GetSecrets())) {
+		if !slices.ContainsFunc(specs, func(s *berthv1.PackSecret) bool { return s.GetName() == name }) {
+			return problem.New(problem.Invalid, "secrets", "the pack has no secret %.80q", name)
+		}
+	}
+	for _, spec := range specs {
+		s, err := d.planSecret(ctx, spec)
+		if err == nil && s.write {
+			err = d.setSecret(ctx, s, true)
+		}
+		if err != nil {
+			return err
+		}
+		d.secrets = append(d.secrets, s)
+	}
+	return nil
+}
+
+func (d *deployment) planSecret(ctx context.Context, spec *berthv1.PackSecret) (s *secret, err error) {
+	s = &secret{id: d.secretID(spec)}
+	if s.stored, err = d.readSecret(ctx, spec); err != nil {
+		return nil, err
+	}
+	field, alphabet, pattern := "secrets."+spec.GetName(), alphabets[spec.GetGenerate()], spec.GetPattern()
+	if alphabet != "" {
+		pattern = cmp.Or(pattern, passwordPattern)
+	}
+	supplied, ok := d.q.GetSecrets()[spec.GetName()]
+	if ok && (supplied == "" || !pack.Matches(pattern, supplied)) {
+		return nil, problem.New(problem.Invalid, field, "the value must match %s", cmp.Or(pattern, ".+"))
+	}
+	if d.original != nil && (alphabet == "" && !ok || alphabet != "" && d.q.GetData()) {
+		v, err := d.original.readSecret(ctx, spec)
+		if err != nil {
+			return nil, err
+		} else if ok && supplied != v.GetItems()[secretItem] {
+			return nil, problem.New(problem.Invalid, field, "a clone with data has the secrets of the original")
+		}
+		supplied = v.GetItems()[secretItem]
+	}
+	stored := s.stored.GetItems()[secretItem]
+	switch s.value = cmp.Or(supplied, stored); {
+	case alphabet != "" && stored != "" && s.value != stored:
+		return nil, problem.New(problem.Conflict, field, "the secret already has another value, and the data may depend on it").
+			WithRemedy("change it in the application, and then with %s %s %s=@FILE", problem.Command("berth var put"), s.id.Name, secretItem)
+	case s.value == "" && alphabet == "":
+		return nil, problem.New(problem.Invalid, field, "the secret has no value").WithRemedy("set it with -secret %s=@FILE", spec.GetName())
+	case s.value == "":
+		if d.wasRunning && slices.Contains(d.record.GetMembers(), s.id.Key()) {
+			d.report("warning", s.id.String(), "the variable was deleted, so it gets a new value that the data may not accept")
+		}
+		s.value = generate(alphabet, spec.GetLength())
+	}
+	s.write = s.value != stored
+	return s, nil
+}
+
+func generate(alphabet string, length uint32) string {
+	text := make([]byte, length)
+	for i := range text {
+		n, _ := rand.Int(rand.Reader, big.NewInt(int64(len(alphabet)))) // the system's source never fails
+		text[i] = alphabet[n.Int64()]
+	}
+	return string(text)
+}
+
+func (d *deployment) setSecret(ctx context.Context, s *secret, dryRun bool) error {
+	items := map[string]string{}
+	maps.Copy(items, s.stored.GetItems())
+	items[secretItem] = s.value
+	_, err := d.api.Variables.SetVariable(ctx, &berthv1.SetVariableRequest{
+		Variable: &berthv1.Variable{Namespace: d.namespace, Name: s.id.Name, Items: items},
+		Check:    true, CheckRevision: s.stored.GetModifyRevision(), DryRun: dryRun,
+	})
+	return err
+}
+
+func (d *deployment) writeSecrets(ctx context.Context) error {
+	for _, s := range d.secrets {
+		if s.write {
+			if err := d.setSecret(ctx, s, false); err != nil {
+				return err
+			}
+			d.report("write", s.id.String(), s.action())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,166 @@
+package packs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/pack"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// This file decides which files and values an operation deploys.
+
+// chooseTarget sets the deployment's pack, input, source and note.
+func (d *deployment) chooseTarget(ctx context.Context) (err error) {
+	d.input = pack.Input{Name: d.name, Namespace: d.namespace, Values: d.q.GetValues(), ValueFiles: d.q.GetValueFiles()}
+	from, base, err := d.base(ctx)
+	if err != nil {
+		return err
+	}
+	if base != nil {
+		var content *berthv1.PackContent
+		if d.pack, content, err = from.content(ctx, base); err != nil {
+			return err
+		}
+		d.input.Stored, d.source = content.GetValues(), base.GetSource()
+		if old, err := d.pack.Describe(pack.Input{Name: from.name, Namespace: d.namespace, Stored: content.GetValues()}); err == nil && content.GetImage() != "" {
+			d.builtFrom, d.built = old.Build(), content.GetImage()
+		}
+	}
+	if err := d.readSource(ctx); err != nil {
+		return err
+	}
+	if d.record != nil && d.q.GetOperation() == opInstall && len(d.input.Stored) > 0 {
+		d.report("warning", "", "the values of the earlier installation still apply: "+strings.Join(slices.Sorted(maps.Keys(d.input.Stored)), ", "))
+	}
+	return nil
+}
+
+// base returns the revision that the operation starts from, which may be nil, and its installation.
+func (d *deployment) base(ctx context.Context) (*session, *berthv1.PackRevision, error) {
+	history, operation := d.record.GetHistory(), d.q.GetOperation()
+	creates, uninstalled := operation == opInstall || operation == opClone, d.record.GetState() == stateUninstalled
+	unfinished := d.record.GetOperation() == operation && latest(d.record).GetResult() != stateDeployed
+	switch {
+	case creates && d.record != nil && !uninstalled && !unfinished:
+		return nil, nil, problem.New(problem.Exists, "name", "%q is already installed, from the pack %s", d.name, d.record.GetPack()).
+			WithRemedy("choose another name, or change it with %s %s", problem.Command("berth pack upgrade"), d.name)
+	case !creates && uninstalled:
+		return nil, nil, d.errUninstalled()
+	case operation == opInstall: // the kept data depends on the earlier values
+		return d.session, lastDeployed(history), nil
+	case operation == opClone:
+		return d.cloneBase(ctx)
+	case operation != opRollback:
+		return d.session, latest(d.record), nil
+	}
+	to := lastDeployed(history[:len(history)-1])
+	if d.q.GetRevision() != 0 {
+		i := slices.IndexFunc(history, func(r *berthv1.PackRevision) bool { return r.GetNumber() == d.q.GetRevision() })
+		if to = nil; i >= 0 {
+			to = history[i]
+		}
+	}
+	if to == nil {
+		return nil, nil, problem.New(problem.NotFound, "revision", "%q has no such revision to roll back to", d.name).
+			WithRemedy("%s %s lists its revisions", problem.Command("berth pack history"), d.name)
+	}
+	d.note = fmt.Sprintf("to revision %d", to.GetNumber())
+	return d.session, to, nil
+}
+
+func (s *session) errUninstalled() error {
+	return problem.New(problem.NotFound, "name", "%q is uninstalled, and only its data is kept", s.name).
+		WithRemedy("install the pack %s under that name again", s.record.GetPack())
+}
+
+// readSource reads the pack that the request names or contains, if any.
+func (d *deployment) readSource(ctx context.Context) (err error) {
+	switch {
+	case d.q.GetCatalogue() != "":
+		d.source = "catalogue"
+		d.pack, err = pack.Builtin(d.q.GetCatalogue())
+	case len(d.q.GetFiles()) > 0:
+		d.source = cmp.Or(d.q.GetSource(), "files")
+		d.pack, err = pack.New(d.q.GetFiles())
+	default:
+		return nil
+	}
+	if !d.q.GetDryRun() { // the builder decides whether the image is current
+		d.builtFrom = nil
+	}
+	reference, isOCI := strings.CutPrefix(d.source, "oci://")
+	if err != nil || !isOCI {
+		return err
+	}
+	warnings, err := d.cfg.CheckSource(ctx, d.namespace, reference, d.q.GetAuthVariable())
+	for _, w := range warnings {
+		d.report("warning", "", w)
+	}
+	return err
+}
+
+// describe evaluates the manifest and the values, and checks them against the installation.
+func (d *deployment) describe(ctx context.Context) (*pack.Rendered, error) {
+	earlier := maps.Clone(d.input.Stored)
+	for _, name := range d.q.GetUnset() {
+		delete(d.input.Stored, name)
+	}
+	r, err := d.pack.Describe(d.input)
+	if err != nil {
+		return nil, err
+	}
+	if d.record != nil && d.record.GetPack() != r.Info.GetName() {
+		return nil, problem.New(problem.Conflict, "name", "%q and its data belong to the pack %s, not %s", d.name, d.record.GetPack(), r.Info.GetName()).
+			WithRemedy("choose another name, or first run %s -delete-data %s", problem.Command("berth pack uninstall"), d.name)
+	}
+	for _, name := range d.q.GetUnset() {
+		if _, declared := r.Effective[name]; !declared && earlier[name] == "" {
+			return nil, problem.New(problem.Invalid, "unset", "the pack has no variable %.80q", name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(d.input.Stored)) {
+		if _, declared := r.Effective[name]; !declared {
+			d.report("warning", "", fmt.Sprintf("the value of %q is dropped, because this version has no such variable", name))
+		}
+	}
+	if proto.Equal(r.Build(), d.builtFrom) && r.Build() != nil {
+		d.input.Image = d.built
+	}
+	return r, d.checkImmutable(ctx, r)
+}
+
+// checkImmutable compares the values with those that the data was created with.
+func (d *deployment) checkImmutable(ctx context.Context, r *pack.Rendered) error {
+	owner := d.session
+	if d.q.GetData() {
+		owner = d.original
+	}
+	revision := lastDeployed(owner.record.GetHistory())
+	if revision == nil {
+		return nil
+	}
+	p, content, err := owner.content(ctx, revision)
+	if err != nil {
+		return err
+	}
+	old, err := p.Describe(pack.Input{Name: owner.name, Namespace: d.namespace, Stored: content.GetValues()})
+	if err != nil { // an upgrade must remain possible if a newer Berth refuses the old files
+		d.report("warning", "", "the immutable variables were not checked: "+problem.From(err).Reason)
+		return nil
+	}
+	for _, name := range r.Manifest().GetImmutable() {
+		if before := old.Effective[name]; before != "" && before != r.Effective[name] {
+			return problem.New(problem.Invalid, "values."+name, "the value cannot change after the installation; it is %.200s", before).
+				WithRemedy("keep that value, or install the pack under another name")
+		}
+	}
+	return nil
+}
