@@ -298,6 +298,9 @@ func validVolumes(group *berthv1.Group) {
 		}
 		for i, m := range task.VolumeMounts {
 			m.Volume, m.Destination = group.Volumes[0].Name, fmt.Sprint("/mnt/", i)
+			if m.Scratch != "" {
+				m.Volume, m.Scratch = "", "tmp"
+			}
 			if m.Populate = false; m.Subpath != "" {
 				m.Subpath = "sub/path"
 			}

@@ -166,6 +166,9 @@ func (c *checker) lifecycle(g *berthv1.Group, path string) {
 		if l.GetHook() == "poststop" && l.GetSidecar() {
 			c.add(at+".lifecycle.sidecar", "", "a poststop task cannot be a sidecar")
 		}
+		if l.GetOrdered() && l.GetHook() != "prestart" {
+			c.add(at+".lifecycle.ordered", "", "only a prestart task can be ordered")
+		}
 		if !t.GetLeader() {
 			continue
 		}

@@ -39,6 +39,13 @@ func (c *checker) volumeMounts(g *berthv1.Group, t *berthv1.Task, labels []strin
 		if remedy := driverRules[t.GetDriver()].volumeRemedy; remedy != "" {
 			c.add(at, remedy, "driver %q cannot mount volumes", t.GetDriver())
 		}
+		c.name(m.GetScratch(), "scratch directory", at+".scratch")
+		switch {
+		case (m.GetVolume() == "") == (m.GetScratch() == ""):
+			c.add(at+".volume", "", "a volume_mount needs exactly one of volume and scratch")
+		case m.GetScratch() != "" && m.GetPopulate():
+			c.add(at+".populate", "use a named volume", "a scratch directory cannot be populated")
+		}
 		if m.GetVolume() != "" && !slices.Contains(labels, m.GetVolume()) {
 			c.add(at+".volume", "add a volume block with this label to the group", "the group has no volume %q", syntax.Clip(m.GetVolume()))
 		}

@@ -25,6 +25,10 @@ func TestVolumeRules(t *testing.T) {
 		"a host volume cannot be populated": func(g *berthv1.Group, t *berthv1.Task) {
 			t.Driver, t.VolumeMounts[0].Populate, g.Volumes[0].Type = "container", true, "host"
 		},
+		"exactly one of volume and scratch": func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts[0].Scratch = "tmp" },
+		"invalid scratch directory name": func(_ *berthv1.Group, t *berthv1.Task) {
+			t.VolumeMounts[0].Volume, t.VolumeMounts[0].Scratch = "", "../logs"
+		},
 		"both claim volume data": func(g *berthv1.Group, _ *berthv1.Task) {
 			g.Volumes = append(g.Volumes, &berthv1.VolumeRequest{Name: "again", Source: "data"})
 		},

@@ -50,6 +50,8 @@ func (p role) sidecar() bool { return p == rolePrestartSidecar || p == rolePosts
 type member struct {
 	role   role
 	leader bool
+	// ordered makes a prestart task wait for the prestart tasks before it.
+	ordered bool
 	// incoming is set while the task is being migrated to this node.
 	incoming bool
 	state    *berthv1.TaskState
@@ -63,6 +65,11 @@ func (m member) ran() bool { return m.state.GetStartTime() != nil }
 
 // up reports whether the task has started or is dead, so that tasks that wait for it may proceed.
 func (m member) up() bool { return m.ran() || m.dead() }
+
+// prepared reports whether the task no longer delays those that wait for prestart tasks.
+func (m member) prepared() bool {
+	return m.role > rolePrestartSidecar || m.dead() || m.role == rolePrestartSidecar && m.up()
+}
 
 // directive is the group's instruction to one task.
 type directive struct {
@@ -78,6 +85,7 @@ type directive struct {
 //
 //   - Prestart tasks start immediately. Main tasks start when all prestart tasks have exited and
 //     all prestart sidecars have started. Poststart tasks start when all main tasks have started.
+//   - An ordered prestart task waits in the same way for the prestart tasks before it.
 //   - A group stops on request, when a task fails permanently, when its leader exits, or when all
 //     main tasks have exited. All tasks except sidecars are then stopped concurrently.
 //   - Sidecars are stopped afterwards, one at a time in reverse start order.
@@ -88,9 +96,7 @@ func directives(group []member, stop string) []directive {
 	if stop == "" {
 		stop = earlyStopReason(group)
 	}
-	prepared := all(group, func(m member) bool {
-		return m.role > rolePrestartSidecar || m.dead() || m.role == rolePrestartSidecar && m.up()
-	})
+	prepared := all(group, member.prepared)
 	mainsUp := all(group, func(m member) bool { return m.role != roleMain || m.up() })
 	othersDead := all(group, func(m member) bool { return m.role == rolePoststop || m.dead() })
 	migrating := slices.ContainsFunc(group, func(m member) bool { return m.incoming })
@@ -101,9 +107,10 @@ func directives(group []member, stop string) []directive {
 			d.hold, d.stop = !m.incoming, stop
 			continue
 		}
+		queued := m.ordered && !m.up() && !all(group[:i], member.prepared)
 		switch m.role {
 		case rolePrestart:
-			d.stop = stop
+			d.hold, d.stop = queued, stop
 		case roleMain:
 			d.hold, d.stop = !prepared, stop
 		case rolePoststart:
@@ -113,7 +120,7 @@ func directives(group []member, stop string) []directive {
 			if reason == "" && all(group, func(m member) bool { return m.role != roleMain || m.dead() }) {
 				reason = "the main tasks have exited"
 			}
-			d.hold = !m.up() && (reason != "" || m.role == rolePoststartSidecar && !mainsUp)
+			d.hold = queued || !m.up() && (reason != "" || m.role == rolePoststartSidecar && !mainsUp)
 			if reason != "" && sidecarMayStop(group, i) {
 				d.stop = reason
 			}

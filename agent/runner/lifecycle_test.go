@@ -13,7 +13,7 @@ import (
 )
 
 // groupOf parses a group with one word per task: its role (pre, pre+, main, leader, post, post+,
-// last; + marks a sidecar), then its state: - not started, > running, . succeeded, ! failed, x
+// last; + marks a sidecar, ^ an ordered task), then its state: - not started, > running, . succeeded, ! failed, x
 // dead without having started.
 func groupOf(text string) []member {
 	parts := map[string]role{
@@ -30,11 +30,12 @@ func groupOf(text string) []member {
 		if strings.ContainsRune(".!x", rune(how)) {
 			st.Phase, st.Failed = berthv1.TaskState_dead, how == '!'
 		}
+		name, ordered := strings.CutPrefix(name, "^")
 		p, ok := parts[name]
 		if !ok {
 			panic(field)
 		}
-		group = append(group, member{role: p, leader: name == "leader", state: st})
+		group = append(group, member{role: p, leader: name == "leader", ordered: ordered, state: st})
 	}
 	return group
 }
@@ -52,6 +53,10 @@ func TestDirectives(t *testing.T) {
 		{"one prestart task is done", "pre. pre> main-", "g g h", ""},
 		{"all prestart tasks are done", "pre. pre. main-", "g g g", ""},
 		{"whatever their order in the spec", "main- pre-", "h g", ""},
+		{"ordered tasks wait for those before them", "pre> ^pre- ^pre+- pre- main-", "g h h g h", ""},
+		{"the next ordered task starts", "pre. ^pre+- ^pre- main-", "g g h h", ""},
+		{"an ordered task follows a started sidecar", "pre. ^pre+> ^pre- main-", "g g g h", ""},
+		{"an ordered task does not start after a failure", "pre! ^pre- main-", "s s s", ""},
 		{"a sidecar has to start first", "pre+- main-", "g h", ""},
 		{"a sidecar has started", "pre+> main-", "g g", ""},
 		{"a prestart task failed", "pre! pre> pre+> main- last-", "s s g s h", ""},

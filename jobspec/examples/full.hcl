@@ -339,6 +339,7 @@ job "example" {
       # lifecycle {
       #   hook    = "prestart" # | poststart | poststop
       #   sidecar = true       # keep running until the main tasks exit
+      #   ordered = true       # wait for the prestart tasks above this one
       # }
 
       # Downloaded before the task starts.
@@ -395,6 +396,7 @@ job "example" {
         read_only   = true
         # subpath   = "public"
         # populate  = true # copy the image's files into an empty volume
+        # scratch   = "tmp" # instead of volume: a directory that lasts as long as the allocation
       }
 
       resources {

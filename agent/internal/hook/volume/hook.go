@@ -27,11 +27,12 @@ func (m *Manager) Update(ctx context.Context, t *hook.Task) (hook.Result, error)
 }
 
 func (m *Manager) setup(ctx context.Context, t *hook.Task, running bool) (result hook.Result, err error) {
-	if len(t.Group.GetVolumes()) == 0 {
+	if len(t.Group.GetVolumes()) > 0 {
+		if err := m.claim(t.ID, claimsOf(t)); err != nil {
+			return result, hook.Transient(err)
+		}
+	} else if len(t.Spec.GetVolumeMounts()) == 0 {
 		return result, nil
-	}
-	if err := m.claim(t.ID, claimsOf(t)); err != nil {
-		return result, hook.Transient(err)
 	}
 	for _, spec := range t.Spec.GetVolumeMounts() {
 		mount, err := m.mount(ctx, t, spec, running)
@@ -115,11 +116,14 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "driver %q cannot mount volumes", t.Driver.Name).
 			WithRemedy("use the container or exec driver")
 	}
-	i := slices.IndexFunc(t.Group.GetVolumes(), func(v *berthv1.VolumeRequest) bool { return v.GetName() == spec.GetVolume() })
-	if i < 0 || i >= len(claimsOf(t)) {
-		return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.volume", "the allocation has no claim for volume %q", spec.GetVolume())
+	var claim *berthv1.VolumeGrant // nil for a scratch directory
+	if spec.GetScratch() == "" {
+		i := slices.IndexFunc(t.Group.GetVolumes(), func(v *berthv1.VolumeRequest) bool { return v.GetName() == spec.GetVolume() })
+		if i < 0 || i >= len(claimsOf(t)) {
+			return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.volume", "the allocation has no claim for volume %q", spec.GetVolume())
+		}
+		claim = claimsOf(t)[i]
 	}
-	claim := claimsOf(t)[i]
 	destination, err := t.Expand("volume_mount.destination", spec.GetDestination())
 	if err != nil {
 		return drivers.Mount{}, err
@@ -128,7 +132,12 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 		return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.destination", "invalid mount point %q", destination).
 			WithRemedy(`use an absolute path such as "/data"`)
 	}
-	source, err := m.rootOf(ctx, t, claim, running)
+	var source string
+	if claim == nil {
+		source, err = m.scratchDir(t.Resolved.Dirs.Alloc, spec.GetScratch())
+	} else {
+		source, err = m.rootOf(ctx, t, claim, running)
+	}
 	if err != nil {
 		return drivers.Mount{}, err
 	}

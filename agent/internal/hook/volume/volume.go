@@ -36,6 +36,8 @@ type Manager struct {
 
 	opMu sync.Mutex // serializes Create, Delete and Resume
 
+	scratchMu sync.Mutex // serializes scratchDir
+
 	mu       sync.Mutex
 	probed   []*berthv1.Volume                 // hosts with their last known status
 	claims   map[string][]*berthv1.VolumeGrant // by allocation ID
