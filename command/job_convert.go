@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +21,10 @@ func (a *app) jobConvert() *cobra.Command {
 	var vars, varFiles []string
 	var opts convert.Options
 	var strict bool
-	cmd := a.Leaf("convert FILE [OVERRIDE...]", "Convert a Nomad job or Compose file to a job spec",
-		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. If FILE is -, it is read from standard input. "+
+	cmd := a.Leaf("convert FILE [FILE...]", "Convert a Nomad job, Compose file or Kubernetes manifest",
+		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. "+
+			"Kubernetes manifests, such as the output of helm template, become jobs and resources for berth apply; name all files of an application. "+
+			"If FILE is -, it is read from standard input. "+
 			"Further Compose files are merged into FILE, as with docker compose -f; without them, its override file is. Settings that are not converted or need attention "+
 			"are listed on standard error and marked with \"# CONVERT:\" in the spec. Each note ends with [differs] if the job behaves differently, "+
 			"[step] if it needs preparation, or [info]. No server is contacted.\n"+
@@ -63,7 +66,8 @@ func (a *app) jobConvert() *cobra.Command {
 			}
 			return a.printConversion(args[0], result, strict)
 		})
-	cmd.Example = "  berth job convert web.nomad.hcl > web.hcl\n  berth job convert compose.yaml | berth job run -"
+	cmd.Example = "  berth job convert web.nomad.hcl > web.hcl\n  berth job convert compose.yaml | berth job run -\n" +
+		"  helm template shop ./chart | berth job convert - > shop.hcl"
 	cmd.ValidArgsFunction = nil
 	cmd.Flags().StringArrayVar(&vars, "var", nil, "set a Nomad input variable or a Compose environment variable, as `name=value`; repeatable")
 	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; repeatable")
@@ -78,9 +82,9 @@ func (a *app) printConversion(file string, result *convert.Result, strict bool) 
 		return err
 	}
 	for _, n := range result.Notes {
-		location := file
+		location := cmp.Or(n.File, file)
 		if n.Line > 0 {
-			location = fmt.Sprintf("%s:%d", file, n.Line)
+			location = fmt.Sprintf("%s:%d", location, n.Line)
 		}
 		fmt.Fprintf(a.Err, "%s: %s: %s [%s]\n", location, n.Path, n.Text, n.Kind)
 	}
@@ -92,7 +96,9 @@ func (a *app) printConversion(file string, result *convert.Result, strict bool) 
 		a.Note("The spec needs fixes before it can run:")
 		return result.Invalid
 	}
-	a.Warn(jobspec.Warnings(result.Job))
+	for _, job := range result.Jobs {
+		a.Warn(jobspec.Warnings(job))
+	}
 	if n := result.Count(convert.Differs); strict && n > 0 {
 		return problem.New(problem.Invalid, file, "the converted job has %s in behaviour", ui.Count(n, "difference")).
 			WithRemedy("resolve the notes that end with [differs], or convert without -strict")
@@ -100,15 +106,16 @@ func (a *app) printConversion(file string, result *convert.Result, strict bool) 
 	return nil
 }
 
-// suggestConvert points to job convert if src is a Nomad job or Compose file, and recognizes
-// Kubernetes manifests. It returns the error to report in place of parseErr, which may be nil.
+// suggestConvert points to job convert if src is a Nomad job, a Compose file or a Kubernetes
+// manifest. It returns the error to report in place of parseErr, which may be nil.
 func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
 	var specErrs *jobspec.Errors
 	format := convert.Detect(name, src)
 	switch {
 	case format == "" || format == convert.Kubernetes && parseErr == nil:
 	case format == convert.Kubernetes:
-		return problem.New(problem.Invalid, name, "the file is a %s, which Berth neither runs nor converts", format).WithRemedy("%s", convert.KubernetesRemedy)
+		return problem.New(problem.Invalid, name, "the file is a %s, not a job spec", format).
+			WithRemedy("convert it with: berth job convert %s > app.hcl, and then run: berth apply -f app.hcl", cli.ShellQuote(name))
 	case parseErr == nil:
 		a.Note("Warning: %s looks like a %s, but is read as a Berth spec, in which units and defaults differ. To convert it, run: berth job convert %s",
 			name, format, cli.ShellQuote(name))

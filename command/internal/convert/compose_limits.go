@@ -53,10 +53,7 @@ func (l *composeLimits) check(src []byte, dir string) (first *yaml.Node, err err
 		if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
 			return first, nil
 		} else if err != nil {
-			if at := tabIndent.FindIndex(src); at != nil {
-				err = fmt.Errorf("%w; line %d is indented with a tab, but YAML allows only spaces", err, bytes.Count(src[:at[0]], []byte("\n"))+1)
-			}
-			return nil, withInvisibleCause(err, src)
+			return nil, yamlError(err, src)
 		}
 		if l.documents++; l.documents > maxComposeFiles { // the loader validates the whole project after each
 			return nil, fmt.Errorf("the project has more than %d files and YAML documents", maxComposeFiles)

@@ -1,4 +1,4 @@
-// Package convert translates Nomad job files and Compose files into Berth job specs in HCL.
+// Package convert translates Nomad job files, Compose files and Kubernetes manifests into Berth job specs in HCL.
 //
 // A reader turns the input into a tree of nodes, and the translation marks each node that it
 // uses. Every node that remains unmarked is reported as a Note and as a comment in the output,
@@ -36,10 +36,11 @@ type Options struct {
 	// Variables overrides them.
 	VarFiles []jobspec.File
 	// Overrides holds Compose files to merge into the input, in order. They replace its override file.
+	// For Kubernetes, it holds further manifests.
 	Overrides []jobspec.File
 	// Environ holds KEY=value entries, for NOMAD_VAR_* and for Compose interpolation.
 	Environ []string
-	// Namespace is the namespace of a Compose application. The default is "default".
+	// Namespace is the namespace of a Compose application, and of Kubernetes objects that have none. The default is "default".
 	Namespace string
 	// MHzPerCore is the clock rate for converting Nomad's cpu setting to cores. The default is
 	// DefaultMHzPerCore.
@@ -50,12 +51,15 @@ type Options struct {
 type Result struct {
 	Spec  []byte
 	Notes []Note
-	// Job is the parsed Spec. If Job is nil, Invalid lists the errors to fix manually.
-	Job     *berthv1.Job
+	// Job is the parsed Spec of a Nomad job or Compose file.
+	Job *berthv1.Job
+	// Jobs holds all jobs of a valid Spec. That of a Kubernetes manifest also declares other objects.
+	Jobs []*berthv1.Job
+	// Invalid lists the errors to fix manually.
 	Invalid error
 }
 
-// Convert translates src. It returns an error if src cannot be read as a Nomad job or Compose file.
+// Convert translates src. It returns an error if src cannot be read in any of the formats.
 func Convert(ctx context.Context, src []byte, opts Options) (*Result, error) {
 	if len(src) > jobspec.MaxSource {
 		return nil, fmt.Errorf("the file is larger than %d MiB", jobspec.MaxSource>>20)
@@ -66,23 +70,31 @@ func Convert(ctx context.Context, src []byte, opts Options) (*Result, error) {
 		return nil, err
 	}
 	translate := convertNomad
-	if format == Compose {
+	switch {
+	case format == Compose:
 		translate = convertCompose
-	} else if len(opts.Overrides) > 0 {
-		return nil, errors.New("only Compose files can be merged; convert one Nomad job at a time")
+	case format == Kubernetes:
+		translate = convertKubernetes
+	case len(opts.Overrides) > 0:
+		return nil, errors.New("only Compose files and Kubernetes manifests can be merged; convert one Nomad job at a time")
 	}
 	c := &converter{opts: opts, file: &block{}, required: map[string]string{}, noted: map[string]bool{}}
 	if err := translate(ctx, c, src); err != nil {
 		return nil, err
 	}
-	slices.SortStableFunc(c.notes, func(a, b Note) int { return cmp.Compare(a.Line, b.Line) })
+	slices.SortStableFunc(c.notes, func(a, b Note) int { return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line)) })
 	r := &Result{Spec: c.file.format(), Notes: c.notes}
 	for _, comment := range c.suggested {
 		r.Spec = append(r.Spec, "\n"+comment...)
 	}
+	if format == Kubernetes {
+		r.Jobs, r.Invalid = checkDocuments(r.Spec)
+		return r, nil
+	}
 	r.Job, r.Invalid = jobspec.Parse(r.Spec, jobspec.Options{Filename: "output", Format: jobspec.HCL, Variables: c.required})
 	if r.Job != nil {
 		r.Job.Source = &berthv1.JobSource{Format: string(jobspec.HCL), Text: string(r.Spec)}
+		r.Jobs = []*berthv1.Job{r.Job}
 	}
 	return r, nil
 }
@@ -97,7 +109,7 @@ func (r *Result) Count(kind Kind) (n int) {
 	return n
 }
 
-// converter holds the state that both translations share.
+// converter holds the state that all translations share.
 type converter struct {
 	opts  Options
 	file  *block
@@ -129,12 +141,15 @@ func validName(name string, limit int) string {
 
 // volumeName is like validName, but ends a name that is too long with a hash, so that volumes
 // with a common prefix stay distinct.
-func volumeName(name string) string {
-	if len(name) <= maxName {
-		return validName(name, maxName)
+func volumeName(name string) string { return hashedName(name, maxName) }
+
+// hashedName is volumeName with another limit.
+func hashedName(name string, limit int) string {
+	if len(name) <= limit {
+		return validName(name, limit)
 	}
 	sum := sha256.Sum256([]byte(name))
-	return fmt.Sprintf("%s-%x", validName(name, maxName-9), sum[:4])
+	return fmt.Sprintf("%s-%x", validName(name, limit-9), sum[:4])
 }
 
 // dnsLabel returns the closest valid service name.

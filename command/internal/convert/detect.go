@@ -17,14 +17,10 @@ type Format string
 
 // Recognized formats. Their values are used in messages.
 const (
-	Nomad   Format = "Nomad job"
-	Compose Format = "Compose file"
-	// Kubernetes is recognized, but not converted.
+	Nomad      Format = "Nomad job"
+	Compose    Format = "Compose file"
 	Kubernetes Format = "Kubernetes manifest"
 )
-
-// KubernetesRemedy tells the user where to start with a Kubernetes manifest.
-const KubernetesRemedy = "write a job spec instead: berth job init creates an example, and docs/start/migrate.md maps Kubernetes objects to its blocks"
 
 var (
 	composeKey = regexp.MustCompile(`(?m)^["']?(services|include)["']?\s*:`)
@@ -39,7 +35,11 @@ var (
 	nomadName         = regexp.MustCompile(`(?i)\.nomad(\.hcl)?$`)
 	kubernetesVersion = regexp.MustCompile(`(?m)(^apiVersion|"apiVersion")\s*:`)
 	kubernetesKind    = regexp.MustCompile(`(?m)(^kind|"kind")\s*:`)
-	bom               = []byte("\ufeff")
+	// indentedKubernetesKey also matches a manifest that is indented as a whole, or is in flow style.
+	indentedKubernetesKey = regexp.MustCompile(`(?m)(^|[{,])\s*["']?apiVersion["']?\s*:`)
+	// yamlStart tells a manifest that contains a job block from a job that contains a manifest.
+	yamlStart = regexp.MustCompile(`\A(\s*#.*\n)*\s*(---|\w+\s*:)`)
+	bom       = []byte("\ufeff")
 )
 
 // Detect returns the format of a file that is recognizably not a Berth spec, or "".
@@ -47,12 +47,12 @@ func Detect(filename string, src []byte) Format {
 	src = normalize(src)
 	converted := bytes.Contains(src, []byte(commentPrefix)) // the output is often saved under a Nomad file name
 	switch isJob := jobBlock.Match(src); {
+	case kubernetesVersion.Match(src) && kubernetesKind.Match(src) && (!isJob || yamlStart.Match(src)) && !composeKey.Match(src):
+		return Kubernetes
 	case isJob && (nomadName.MatchString(filename) && !converted || nomadSyntax.Match(src)), !isJob && nomadJSON.Match(src):
 		return Nomad
 	case !isJob && composeKey.Match(src):
 		return Compose
-	case !isJob && kubernetesVersion.Match(src) && kubernetesKind.Match(src):
-		return Kubernetes
 	}
 	return ""
 }
@@ -60,20 +60,22 @@ func Detect(filename string, src []byte) Format {
 // formatToConvert is like Detect for a file that the user wants converted.
 func formatToConvert(src []byte) (Format, error) {
 	switch format := Detect("", src); {
+	case format == Kubernetes:
+		return Kubernetes, nil
 	case format == Compose || jobBlock.Match(src) && composeKey.Match(src) && isYAMLMapping(src):
 		return Compose, nil
 	case jobBlock.Match(src):
 		return Nomad, nil
 	case format == Nomad:
 		return "", errors.New("the JSON form of a Nomad job is not supported; convert the job's HCL source")
-	case format == Kubernetes:
-		return "", fmt.Errorf("the file is a %s, which Berth does not convert; %s", format, KubernetesRemedy)
 	case indentedComposeKey.Match(src):
 		return Compose, nil
+	case indentedKubernetesKey.Match(src):
+		return Kubernetes, nil
 	case legacyService.Match(src) && isYAMLMapping(src):
 		return "", errors.New("the file has Compose's obsolete version 1 format; indent its services under a top-level services: key, and rename net to network_mode")
 	}
-	return "", withInvisibleCause(errors.New(`the file is neither a Nomad job (job "name" { ... }) nor a Compose file (services:)`), src)
+	return "", withInvisibleCause(errors.New(`the file is neither a Nomad job (job "name" { ... }), a Compose file (services:) nor a Kubernetes manifest (apiVersion:)`), src)
 }
 
 // normalize returns text as UTF-8 with LF line ends and no byte order mark.

@@ -16,6 +16,8 @@ type node struct {
 	label string
 	path  string
 	line  int
+	// file is set if the setting is not in the first input file.
+	file string
 
 	kind     nodeKind
 	scalar   cty.Value
@@ -36,7 +38,7 @@ const (
 
 // add appends a child to n.
 func (n *node) add(name, label string, line int) *node {
-	child := &node{name: name, label: label, line: line, path: n.path}
+	child := &node{name: name, label: label, line: line, path: n.path, file: n.file}
 	if n.kind != listNode {
 		child.path = strings.Trim(strings.Join([]string{n.path, name, label}, "."), ".")
 	}

@@ -22,6 +22,8 @@ const (
 
 // Note describes a setting that was not converted, or that needs the user's attention.
 type Note struct {
+	// File is the input file, or "" for the first.
+	File string
 	// Line is the line in the input, or 0 if it is unknown.
 	Line int
 	// Path names the setting, such as group.web.task.app.vault.
@@ -33,7 +35,7 @@ type Note struct {
 // remark records a note about n, and adds it to b as a comment.
 func (c *converter) remark(kind Kind, b *block, n *node, format string, args ...any) {
 	text := printable(fmt.Sprintf(format, args...))
-	c.notes = append(c.notes, Note{Line: n.line, Path: printable(n.path), Text: text, Kind: kind})
+	c.notes = append(c.notes, Note{File: n.file, Line: n.line, Path: printable(n.path), Text: text, Kind: kind})
 	b.comments = append(b.comments, fmt.Sprintf("%s: %s [%s]", printable(n.name), text, kind))
 }
 

@@ -9,10 +9,12 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Resources such as load balancers open ports or write to storage, so the converter never declares
-// them. It prints them as comments after the job, and a note gives the command that applies them.
+// Resources such as load balancers open ports or write to storage, so the converter declares only those
+// that the input declares. It prints the others as comments after the job, and a note has the command
+// that applies them.
 
 // Tags of the comments that are applied together.
 const (
@@ -27,30 +29,45 @@ func applyCommand(tag string) string {
 	return fmt.Sprintf("sed -n 's/^#%s| //p' SPEC > %[1]s.hcl && berth apply -f %[1]s.hcl", tag)
 }
 
-// checkResources validates declarations as berth apply does.
-func checkResources(text []byte) error {
-	var kinds []jobspec.DocumentKind
+// documentKinds returns the kinds, other than jobs, that the output can declare.
+func documentKinds() []jobspec.DocumentKind {
+	kinds := []jobspec.DocumentKind{
+		{Name: "namespace", Spec: &berthv1.NamespaceManifest{}},
+		{Name: "var", Spec: &berthv1.VariableManifest{}, Namespaced: true},
+		{Name: "volume", Spec: &berthv1.VolumeManifest{}, Namespaced: true},
+	}
 	for _, kind := range resource.Kinds() {
 		kinds = append(kinds, jobspec.DocumentKind{Name: kind.About().Name, Spec: kind.New(), Namespaced: kind.About().Scope == resource.Namespaced})
 	}
-	docs, err := jobspec.ParseDocuments([]jobspec.File{{Name: "resources.hcl", Data: text}}, jobspec.Options{}, kinds)
+	return kinds
+}
+
+// checkDocuments validates declarations as berth apply does, and returns the jobs among them.
+func checkDocuments(text []byte) (jobs []*berthv1.Job, err error) {
+	docs, err := jobspec.ParseDocuments([]jobspec.File{{Name: "output", Data: text}}, jobspec.Options{Format: jobspec.HCL}, documentKinds())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, doc := range docs {
-		if problems := jobspec.ValidateMessage(doc.Spec, doc.Kind); len(problems) > 0 {
-			return problems[0]
-		}
-		kind := resource.Lookup(doc.Kind)
-		jobspec.ApplyDefaults(doc.Spec)
-		if _, err := kind.Check(doc.Spec); err != nil {
-			return err
-		}
-		if err := kind.About().CheckName(doc.Name); err != nil {
-			return err
+		if job, ok := doc.Spec.(*berthv1.Job); ok {
+			jobs = append(jobs, job)
+		} else if kind := resource.Lookup(doc.Kind); kind != nil {
+			jobspec.ApplyDefaults(doc.Spec)
+			if _, err = kind.Check(doc.Spec); err == nil {
+				err = kind.About().CheckName(doc.Name)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("%s: %s %q: %w", doc.Place(""), doc.Kind, doc.Name, err)
+			}
 		}
 	}
-	return nil
+	return jobs, nil
+}
+
+// checkResources is checkDocuments for declarations without jobs.
+func checkResources(text []byte) error {
+	_, err := checkDocuments(text)
+	return err
 }
 
 // suggest prints resources after the job. It prints nothing and returns false if they are invalid.
