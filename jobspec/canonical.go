@@ -16,6 +16,8 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Group.network": true, // no ports
 	"berth.v1.Network.dns":   true, // use the node's DNS settings
 
+	"berth.v1.PackManifest.image": true, // nothing is built
+
 	"berth.v1.Job.update":             true, // replace a quarter at a time, without a deployment
 	"berth.v1.Group.update":           true, // inherit from the job
 	"berth.v1.Job.schedule":           true, // run on submission

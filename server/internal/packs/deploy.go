@@ -3,15 +3,14 @@ package packs
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/internal/pack"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
@@ -130,27 +129,17 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 	return d.checkOwnership()
 }
 
-func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (reference string, _ error) {
+func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (string, error) {
 	stream, err := d.api.Registry.BuildContainerImage(ctx, &berthv1.BuildContainerImageRequest{Namespace: d.namespace, Packages: image.GetPackages()})
-	var shown string
-	var shownAt time.Time
-	for err == nil {
-		var p *berthv1.BuildProgress
-		if p, err = stream.Recv(); p.GetReference() != "" {
-			reference = p.GetReference()
-			d.report("image", "image", reference)
-		} else if err == nil && (p.GetStep() != shown || time.Since(shownAt) > 2*time.Second) {
-			line := p.GetStep()
-			if shown, shownAt = line, time.Now(); p.GetPercent() > 0 {
-				line += fmt.Sprintf(" (%d%%)", p.GetPercent())
-			}
-			d.report("image", "image", line)
-		}
+	var built *berthv1.BuildProgress
+	if err == nil {
+		built, err = debimage.Follow(stream, func(line string) { d.report("image", "image", line) })
 	}
-	if !errors.Is(err, io.EOF) {
+	if err != nil {
 		return "", fmt.Errorf("building the image: %w", err)
 	}
-	return reference, nil
+	d.report("image", "image", built.GetReference())
+	return built.GetReference(), nil
 }
 
 func (d *deployment) writes() bool {
