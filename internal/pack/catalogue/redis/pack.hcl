@@ -1,0 +1,98 @@
+pack "redis" {
+  version     = "1.0.0"
+  description = "Redis with failover by Sentinel"
+  category    = "Databases"
+  immutable   = ["pool", "port"]
+
+  image { packages = ["redis-server"] }
+
+  port "client" { prefer = 6379 }
+  port "sentinel" { prefer = 26379 }
+
+  secret "password" { description = "Password of Redis and Sentinel" }
+
+  action "switchover" {
+    description = "Make a replica the primary, without losing writes"
+    job         = pack.name
+    service     = "${pack.name}-rw"
+    command     = ["/bin/sh", "/local/action.sh", "switchover"]
+    timeout     = "5m"
+  }
+  action "promote" {
+    description = "Let Sentinel promote the replica in -member, although it has not synchronized since it started"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/action.sh", "promote"]
+    confirm     = "Writes that this member lacks are lost."
+  }
+  action "shrink" {
+    description = "Move the primary off surplus members (runs before each upgrade)"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/action.sh", "shrink", "${var.replicas}"]
+    on          = ["before-upgrade"]
+    timeout     = "5m"
+  }
+
+  notes = <<-T
+    Connect to ${pack.name}-rw.${pack.namespace}.berth:${local.port}, or ask Sentinel at ${pack.name}-sentinel.${pack.namespace}.berth:${pack.ports.sentinel} for the master "${pack.name}".
+    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+  T
+}
+
+variable "replicas" {
+  type        = number
+  description = "Number of members, each on its own node"
+  default     = 1
+  options     = [1, 3, 5]
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each member's volume"
+  default     = "2GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "port" {
+  type        = number
+  description = "Client port. 0 selects the first free port from 6379"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each member"
+  default     = "250m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each member"
+  default     = "512MiB"
+  validation {
+    condition     = can(regex("^([1-9][0-9]*GiB|([1-9][0-9]{3,}|[1-9][0-9]{2})MiB)$", var.memory))
+    error_message = "use at least 100MiB, in whole MiB or GiB"
+  }
+}
+
+variable "eviction" {
+  type        = string
+  description = "What Redis does when its data fills half of the memory (maxmemory-policy)"
+  default     = "noeviction"
+  options     = ["noeviction", "allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"]
+}
+
+variable "fsync" {
+  type        = string
+  description = "When writes are flushed to disk (appendfsync)"
+  default     = "everysec"
+  options     = ["always", "everysec", "no"]
+}
