@@ -18,6 +18,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/berthd/berth/internal/debimage"
+	"github.com/berthd/berth/internal/pack"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -83,4 +84,22 @@ func unpack(ctx context.Context, layer *debimage.Layer, dir string) error {
 	return tar.Run()
 }
 
-func packagesOf(words []string) ([]string, error) { return words, nil }
+func packagesOf(words []string) ([]string, error) {
+	if len(words) == 0 || !strings.HasPrefix(words[0], "PACK:") {
+		return words, nil
+	}
+	p, err := pack.Builtin(strings.TrimPrefix(words[0], "PACK:"))
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for _, word := range words[1:] {
+		name, value, _ := strings.Cut(word, "=")
+		values[name] = value
+	}
+	r, err := p.Describe(pack.Input{Values: values})
+	if err != nil {
+		return nil, err
+	}
+	return r.Build().GetPackages(), nil
+}
