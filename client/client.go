@@ -74,6 +74,7 @@ type Client struct {
 	Volumes      berthv1.VolumeServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Certificates berthv1.CertificateServiceClient
+	Mesh         berthv1.MeshServiceClient
 	ImageUses    berthv1.ImageUseServiceClient
 	Packs        berthv1.PackServiceClient
 	Incidents    berthv1.IncidentServiceClient
@@ -138,6 +139,7 @@ func New(cfg Config) (*Client, error) {
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),
+		Mesh:         berthv1.NewMeshServiceClient(conn),
 		ImageUses:    berthv1.NewImageUseServiceClient(conn),
 		Packs:        berthv1.NewPackServiceClient(conn),
 		Incidents:    berthv1.NewIncidentServiceClient(conn),

@@ -44,6 +44,8 @@ var examples = map[string][]string{
 	"var put":        {"berth var put shop/db user=shop password=@password.txt"},
 	"var get":        {"berth var get -key password shop/db"},
 	"certificate ca": {"berth certificate ca > ca.pem"},
+	"mesh calls":     {"berth mesh calls -window 10m"},
+	"mesh bundle":    {"berth mesh bundle > bundle.pem"},
 	"volume create":  {"berth volume create -size 20GiB -pool fast -owner 999:999 pgdata", "berth volume create -node n1 -owner 999:999 postgres"},
 	"volume move":    {"berth volume move -pool fast pgdata", "berth volume move -node n2 scratch"},
 	"volume update":  {"berth volume update -backup-schedule '0 2 * * *' -backup-keep 14 pgdata"},

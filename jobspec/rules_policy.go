@@ -53,6 +53,7 @@ func (c *checker) groupPolicies(job *berthv1.Job, g *berthv1.Group, path string)
 	c.canaries(job, g, path)
 	c.standby(job, g, path+".scaling.standby")
 	c.bestEffort(job, g, path)
+	c.mesh(job, g, path)
 	count := g.GetCount()
 	if g.Count == nil {
 		count = 1

@@ -52,6 +52,14 @@ func (c *checker) identity(t *berthv1.Task, at string) {
 	if ttl := id.GetTtl(); ttl != nil && (ttl.AsDuration() < berthv1.MinIdentityTTL || ttl.AsDuration() > berthv1.MaxIdentityTTL) {
 		c.add(at+".ttl", "use 10s to 24h", "ttl %s is out of range", ttl.AsDuration())
 	}
+	if len(id.GetAudience()) == 0 && !id.GetX509() {
+		c.add(at+".audience", "set audience for a JWT, or x509 = true", "the identity block requests nothing")
+	}
+	for _, x := range t.GetTemplates() {
+		if dir, name := x.Target(); id.GetX509() && dir == "BERTH_SECRETS_DIR" && slices.Contains([]string{"svid.pem", "bundle.pem", "spiffe.sock"}, path.Clean(name)) {
+			c.add(at, "choose another destination", "a template would overwrite the identity's %s", path.Clean(name))
+		}
+	}
 	if slices.Contains(id.GetAudience(), "") {
 		c.add(at+".audience", "name the service that verifies the token", "audience contains an empty string")
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/server/internal/conditions"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/dnszone"
+	"github.com/berthd/berth/server/internal/mesh"
 	"github.com/berthd/berth/server/internal/nodepool"
 	"github.com/berthd/berth/server/internal/northbound"
 	"github.com/berthd/berth/server/internal/recurring"
@@ -82,6 +83,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
 		"prefetch":            untilCancelled(s.api.RunPrefetches),
+		"service-policies":    untilCancelled(mesh.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"sidecars":            untilCancelled(s.api.RunSidecars),
 		"vm-backups":          untilCancelled(s.api.RunBackups),
 		"volumes":             untilCancelled(s.api.RunVolumes),
@@ -114,7 +116,7 @@ func (l *leader) runBalancers(ctx context.Context) {
 	s := l.server
 	balancer.Controller(balancer.Config{
 		Leader:       controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "load-balancers")},
-		Certificates: s.certificates, Health: s.api.JobHealth,
+		Certificates: s.certificates, Health: s.api.JobHealth, PrepareJob: s.spiffe.PrepareJob,
 	}).Run(ctx)
 }
 
@@ -148,8 +150,10 @@ func (l *leader) createCluster(ctx context.Context) error {
 // Propose implements api.Proposer. New jobs go through the plan loop, which may place them
 // immediately.
 func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
-	if err := l.server.keyring.PrepareJob(ctx, entry.GetJobRegistered().GetJob()); err != nil {
-		return fsm.Result{}, err
+	for _, prepare := range []func(context.Context, *berthv1.Job) error{l.server.keyring.PrepareJob, l.server.spiffe.PrepareJob} {
+		if err := prepare(ctx, entry.GetJobRegistered().GetJob()); err != nil {
+			return fsm.Result{}, err
+		}
 	}
 	if loop, registration := l.loop.Load(), entry.GetJobRegistered(); loop != nil && registration != nil {
 		return loop.Register(ctx, registration)

@@ -31,6 +31,7 @@ import (
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/ovndb"
+	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/state"
@@ -46,6 +47,7 @@ type Server struct {
 	dispatch  *dispatch.Dispatcher
 	telemetry *telemetry.Store
 	keyring   *keyring.Keyring
+	spiffe    *spiffe.Authority
 
 	certificates *certificates.Manager
 
@@ -89,6 +91,7 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.keyring = s.newKeyring()
+	s.spiffe = spiffe.New(spiffe.Config{Store: s.store, Propose: s.cluster.Propose, Keyring: s.keyring})
 	s.certificates = certificates.New(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "certificates")}, s.keyring)
 	s.ovn = s.newOVN()
 	s.telemetry = telemetry.New()
@@ -120,7 +123,7 @@ func (s *Server) openImages() error {
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
+		Keyring: s.keyring, SPIFFE: s.spiffe, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
 		Endpoints: s.httpEndpoints,
 	}
 	if s.images != nil {
@@ -139,7 +142,7 @@ func (s *Server) newAPI() (err error) {
 	s.api, err = api.New(api.Config{
 		Auth:  s.cfg.Auth,
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
-		Keyring: s.keyring, ExportKeys: s.exportKeys, Telemetry: s.telemetry,
+		Keyring: s.keyring, SPIFFE: s.spiffe, ExportKeys: s.exportKeys, Telemetry: s.telemetry,
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,

@@ -18,6 +18,9 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	if err != nil {
 		return err
 	}
+	if task.Name == berthv1.MeshTask { // it is root, and servers do not authorize the caller for that
+		return problem.New(problem.Denied, task.Name, "the mesh's sidecar runs no commands").WithRemedy("use another task, which shares its network")
+	}
 	execer, ok := drivers.As[drivers.Execer](d, drivers.CapExec)
 	if !ok {
 		return problem.New(problem.Unsupported, task.Name, "the driver %q cannot run commands in a task", d.Info().Name)

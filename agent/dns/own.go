@@ -8,7 +8,8 @@ import (
 )
 
 // ownCatalog answers for a client's own services with the client itself while they have no ready
-// instance. A check such as "pg_isready -h db" could otherwise never pass.
+// instance. A check such as "pg_isready -h db" could otherwise never pass. An own instance with Mesh set
+// is the client's sidecar, which is always the answer.
 type ownCatalog struct {
 	Catalog
 	own []*berthv1.ServiceInstance
@@ -16,8 +17,13 @@ type ownCatalog struct {
 
 // Lookup implements Catalog.
 func (c ownCatalog) Lookup(ctx context.Context, topic *berthv1.Topic) (*berthv1.Known, error) {
-	data, err := c.Catalog.Lookup(ctx, topic)
 	name := topic.GetService()
+	for _, i := range c.own {
+		if i.GetMesh() && i.GetService() == name.GetService() && i.GetNamespace() == name.GetNamespace() {
+			return &berthv1.Known{Topic: topic, Instances: []*berthv1.ServiceInstance{i}}, nil
+		}
+	}
+	data, err := c.Catalog.Lookup(ctx, topic)
 	if name == nil || slices.ContainsFunc(data.GetInstances(), (*berthv1.ServiceInstance).GetReady) {
 		return data, err
 	}

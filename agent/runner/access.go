@@ -76,6 +76,9 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 	if err != nil {
 		return nil, nil, err
 	}
+	if name == "" {
+		ts = slices.DeleteFunc(slices.Clone(ts), func(t *task) bool { return a.taskSpec(t.name).IsMeshSidecar() })
+	}
 	if len(ts) != 1 {
 		return nil, nil, problem.New(problem.Invalid, "task", "the allocation has %d tasks: %s", len(ts), a.taskNames()).WithRemedy("specify one")
 	}

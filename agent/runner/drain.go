@@ -118,7 +118,7 @@ func (t *task) wantsDrain() bool {
 	if t.drained || t.rec.Unhealthy != "" || t.rec.GiveUp != "" || t.m.cfg.Drainer == nil {
 		return false
 	}
-	if t.rec.DrainUntil.IsZero() && !t.m.cfg.Drainer().DrainsAllocs() || !t.alloc.serving() {
+	if t.rec.DrainUntil.IsZero() && !t.m.cfg.Drainer().DrainsAllocs() && t.alloc.spec("").group.GetMesh() == nil || !t.alloc.serving() {
 		return false
 	}
 	return roleOf(t.alloc.taskSpec(t.name)) == roleMain || t.rec.Restart == "" || t.rec.Restart == reasonUserRestart

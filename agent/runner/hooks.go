@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook/identity"
 	"github.com/berthd/berth/agent/internal/hook/payload"
 	"github.com/berthd/berth/agent/internal/hook/ranks"
+	"github.com/berthd/berth/agent/internal/hook/svid"
 	"github.com/berthd/berth/agent/internal/hook/templates"
 )
 
@@ -23,7 +24,8 @@ func (m *Manager) orderedHooks() []hook.Hook {
 	return slices.Concat(
 		[]hook.Hook{dirs.Hook{}, m.disks},
 		m.cfg.Hooks,
-		[]hook.Hook{&identity.Hook{Catalog: m.cfg.Catalog}, ranks.Hook{Catalog: m.cfg.Catalog}, checkpoint.Hook{}, payload.Hook{}, artifacts.Hook{Egress: m.cfg.Egress}, &templates.Hook{Catalog: m.cfg.Catalog}},
+		[]hook.Hook{&identity.Hook{Catalog: m.cfg.Catalog}, &svid.Hook{Catalog: m.cfg.Catalog}},
+		[]hook.Hook{ranks.Hook{Catalog: m.cfg.Catalog}, checkpoint.Hook{}, payload.Hook{}, artifacts.Hook{Egress: m.cfg.Egress}, &templates.Hook{Catalog: m.cfg.Catalog}},
 	)
 }
 

@@ -89,6 +89,11 @@ func (s *spec) address(service *berthv1.Service, port string) (string, uint32) {
 	return grant.AddressOn(s.node), grant.GetPort()
 }
 
+// attachedAddress returns where a granted port is inside the allocation's network namespace.
+func (s *spec) attachedAddress(port string) (string, uint32) {
+	return s.address(&berthv1.Service{AddressMode: "alloc"}, port)
+}
+
 func (s *spec) tenantAddresses() []*berthv1.TenantAddress {
 	return berthv1.TenantAddresses(s.alloc.GetAssignment().GetAttachments()...)
 }
@@ -102,6 +107,10 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 	address, port := s.address(service, name)
 	if port == 0 {
 		return health.Target{Why: fmt.Sprintf("the group was not granted a port named %q", name)}
+	}
+	if s.group.MeshesPort(name) { // from outside, the check would reach the sidecar
+		address, port = s.attachedAddress(name)
+		return health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10)), Dial: netns.Of(s.alloc.GetId()).Dial}
 	}
 	target := health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10))}
 	switch own := s.tenantAddresses(); {
@@ -194,7 +203,7 @@ func notReadyReason(def *berthv1.Service, inst *berthv1.ServiceInstance, c group
 		return "stopping: " + c.stopping
 	}
 	for _, m := range c.group {
-		if m.role == roleMain && m.state.GetPhase() != berthv1.TaskState_started {
+		if (m.role == roleMain || m.role.sidecar() && m.state.GetTask() == berthv1.MeshTask) && m.state.GetPhase() != berthv1.TaskState_started {
 			return fmt.Sprintf("task %q is not running", m.state.GetTask())
 		}
 		if m.state.GetUpdate().GetDraining() {

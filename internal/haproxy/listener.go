@@ -3,9 +3,11 @@ package haproxy
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -42,31 +44,19 @@ func routeName(l *berthv1.Listener, i int) string { return fmt.Sprintf("%s_%d", 
 // Unix socket that always leads to the newest worker: it receives released requests, and those that
 // reach an old worker, whose servers can no longer be changed.
 func (r *renderer) listener(l *berthv1.Listener) {
-	var binds []string
-	for _, address := range r.in.Binds {
-		if uint32(address.Port()) == l.GetPort() {
-			binds = append(binds, r.bindAddress(address))
-		}
-	}
+	binds := slices.DeleteFunc(slices.Clone(r.in.Binds), func(a netip.AddrPort) bool { return uint32(a.Port()) != l.GetPort() })
 	if len(binds) == 0 {
 		return
 	}
 	name := frontendName(l)
-	r.config.Listeners[name] = l.GetName()
-	r.section("frontend %s", name)
-	for _, bind := range binds {
-		r.line("bind %s%s", bind, r.bindOptions(l))
+	if l.GetMeshService() == "" {
+		r.config.Listeners[name] = l.GetName()
+		r.clientFrontend(l, binds)
+	} else {
+		s := Inbound{Service: l.GetMeshService(), Protocol: l.GetProtocol(), Binds: binds, listener: l}
+		r.config.Listeners[s.name()] = l.GetName()
+		r.inbound(s)
 	}
-	if limit := l.GetMaxClientConnections(); limit > 0 {
-		stage := "connection"
-		if l.GetAcceptProxy() {
-			stage = "session" // after the PROXY header
-		}
-		r.line("%s conn_cur", clientTable)
-		r.line("tcp-request %s track-sc0 src", stage)
-		r.line("tcp-request %s reject if { sc0_conn_cur gt %d }", stage, limit)
-	}
-	r.frontend(l, "ssl_fc_sni")
 
 	r.section("frontend %s_inner", name)
 	r.line("bind unix@%s.sock mode 666 accept-proxy", name)
@@ -86,6 +76,31 @@ func (r *renderer) listener(l *berthv1.Listener) {
 		r.line("mode http")
 		r.line(`http-request return status 404 content-type text/plain string "No route matches the request.\n"`)
 	}
+}
+
+func (r *renderer) clientFrontend(l *berthv1.Listener, binds []netip.AddrPort) {
+	r.section("frontend %s", frontendName(l))
+	for _, bind := range binds {
+		r.line("bind %s%s", r.bindAddress(bind), r.bindOptions(l))
+	}
+	stage := "connection"
+	if l.GetAcceptProxy() {
+		stage = "session" // after the PROXY header
+	}
+	for _, text := range l.GetAllowFrom() {
+		source, err := resource.ParseSource(text)
+		r.fail(err)
+		r.line("acl allowed src %s", source)
+	}
+	if len(l.GetAllowFrom()) > 0 {
+		r.line("tcp-request %s reject unless allowed", stage)
+	}
+	if limit := l.GetMaxClientConnections(); limit > 0 {
+		r.line("%s conn_cur", clientTable)
+		r.line("tcp-request %s track-sc0 src", stage)
+		r.line("tcp-request %s reject if { sc0_conn_cur gt %d }", stage, limit)
+	}
+	r.frontend(l, "ssl_fc_sni")
 }
 
 func (r *renderer) bindOptions(l *berthv1.Listener) (options string) {
@@ -169,12 +184,17 @@ func (r *renderer) conditions(backend string, route *berthv1.Route) (names strin
 		acl("host", "var(txn.host) -m bin %s", r.pattern(domain))
 	}
 	if prefix := pathPrefix(route); prefix != "" {
-		acl("path", "path,bytes(0,%d),concat(/),bytes(0,%[1]d) -m bin %s", len(prefix)+1, r.pattern(prefix+"/"))
+		acl("path", "%s", r.pathMatch(prefix))
 	}
 	for i, header := range slices.Sorted(maps.Keys(route.GetHeaders())) {
 		acl(fmt.Sprint("header", i), "req.fhdr(%s) -m bin %s", r.name(header), r.pattern(route.GetHeaders()[header]))
 	}
 	return names
+}
+
+// pathMatch returns the ACL for the paths that start with whole segments. prefix has no final slash.
+func (r *renderer) pathMatch(prefix string) string {
+	return fmt.Sprintf("path,bytes(0,%d),concat(/),bytes(0,%[1]d) -m bin %s", len(prefix)+1, r.pattern(prefix+"/"))
 }
 
 func pathPrefix(route *berthv1.Route) string { return strings.TrimSuffix(route.GetPath(), "/") }

@@ -22,6 +22,8 @@ const (
 	maxReloads = 50
 	// replacedVariable is set in a worker before a reload. It distinguishes that from a shutdown.
 	replacedVariable = "proc.replaced"
+	// inboundHops is the largest number of frontends that a call from the mesh passes.
+	inboundHops = 3
 )
 
 // Input determines a replica's configuration.
@@ -43,6 +45,20 @@ type Input struct {
 	Certificates map[string]string
 	// Root reports whether HAProxy starts as root, so that its workers must drop privileges.
 	Root bool
+
+	// Namespace is the replica's. Services of others are named by ServiceKey.
+	Namespace string
+	// SVID is the replica's identity in the mesh. Without one, it does not use meshed instances.
+	SVID *berthv1.SVID
+	// Policies is indexed by the services of Inbound and of listeners with mesh_service. Nil allows nothing.
+	Policies map[string]*berthv1.ServicePolicy
+	// Sidecar is set for a sidecar, whose listeners are its upstreams. The remaining fields are for sidecars.
+	Sidecar bool
+	Inbound []Inbound
+	// Host, if valid, replaces the loopback address of an instance on the same node.
+	Host netip.Addr
+	// Program identifies the version of HAProxy's file.
+	Program string
 }
 
 // Config is a rendered configuration.
@@ -56,6 +72,10 @@ type Config struct {
 	Backends []Backend
 	// Listeners maps the names of frontends to those of their listeners.
 	Listeners map[string]string
+	// Inbound maps the names of frontends to the services of the mesh that they provide.
+	Inbound map[string]string
+	// Identity is the content of IdentityFile, or empty. A change needs no reload.
+	Identity string
 }
 
 // Backend is a route that forwards.
@@ -64,6 +84,8 @@ type Backend struct {
 	Route   *berthv1.Route
 	HTTP    bool
 	Servers []Server
+
+	tls string // as in renderer
 }
 
 // HoldName returns the name of the HAProxy backend in which the route's requests wait while it has no
@@ -82,14 +104,25 @@ type renderer struct {
 	writer
 	in     *Input
 	config *Config
+	// tls holds the options of a bind or a server in the mesh. It is empty without an identity.
+	tls string
 }
 
 // Render returns the configuration for an input. All its paths are relative to the working directory.
 func Render(in *Input) (*Config, error) {
-	r := &renderer{in: in, config: &Config{Files: map[string][]byte{}, Listeners: map[string]string{}}}
+	r := &renderer{in: in, config: &Config{Files: map[string][]byte{}, Listeners: map[string]string{}, Inbound: map[string]string{}}}
+	r.identity()
+	for _, s := range in.Inbound {
+		r.inbound(s)
+	}
 	listeners := withACMEListener(in.Spec.GetListeners())
 	for _, l := range listeners {
 		r.listener(l)
+	}
+	if in.Sidecar && len(in.Inbound)+len(listeners) == 0 { // HAProxy needs a listener
+		r.section("frontend unused")
+		r.line("bind unix@unused.sock mode 600")
+		r.line("timeout client 1s")
 	}
 	if in.Health.IsValid() {
 		r.section("frontend health")
@@ -119,6 +152,12 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	connections := 64
 	for _, l := range listeners {
 		connections += 2 * int(l.GetMaxConnections()) // a released request has a second connection
+		if l.GetMeshService() != "" {
+			connections += inboundHops * int(l.GetMaxConnections())
+		}
+	}
+	if r.in.Sidecar { // one limit for all, because each possible connection costs memory
+		connections = inboundHops * sidecarConnections
 	}
 	r.section("global")
 	r.line("maxconn %d", connections)
@@ -133,6 +172,10 @@ func (r *renderer) global(listeners []*berthv1.Listener) {
 	r.line("tune.lua.session-timeout 0")
 	r.line("httpclient.ssl.verify none") // the client is unused, and loading the system's CAs slows every reload
 	r.line("ssl-default-bind-options ssl-min-ver TLSv1.2")
+	if r.in.Sidecar {
+		r.line("tune.ssl.cachesize 0")
+		r.line("# program %s", digest(r.in.Program))
+	}
 	if r.in.Root {
 		r.line("uid %d", nobody)
 		r.line("gid %d", nobody)

@@ -1,5 +1,5 @@
-// Package haproxy translates a load balancer to HAProxy 2.6 or later. It defines a replica's task,
-// renders its configuration without I/O, and speaks the runtime API.
+// Package haproxy translates a load balancer or a sidecar of the mesh to HAProxy 2.6 or later. It defines
+// a replica's task, renders its configuration without I/O, and speaks the runtime API.
 //
 // Users' text never becomes configuration syntax. Values are hex-encoded, and header and cookie
 // names are limited to letters, digits, '-', '_' and '.'.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -42,7 +43,7 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 	}
 	servers, err := r.in.servers(route)
 	r.fail(err)
-	b := Backend{Name: name, Route: route, HTTP: isHTTP(l), Servers: servers}
+	b := Backend{Name: name, Route: route, HTTP: isHTTP(l), Servers: servers, tls: r.tls}
 	r.config.Backends = append(r.config.Backends, b)
 	r.line("%s lua.wake if { var(%s) -m bool }", rule(l), b.standbyVariable())
 	r.balance(route)
@@ -54,7 +55,10 @@ func (r *renderer) route(l *berthv1.Listener, name string, route *berthv1.Route)
 	if b.HTTP {
 		r.forwardHTTP(l, route)
 	}
-	if options := b.serverOptions(); options != "" {
+	if route.GetEjectAfter() > 0 {
+		r.line("option allbackups")
+	}
+	if options := b.serverOptions() + b.proxyOption() + b.ejectionOptions(); options != "" {
 		r.line("#%s", options) // a change needs a reload
 	}
 	for _, s := range servers {
@@ -74,13 +78,43 @@ func (b Backend) serverOptions() (options string) {
 	if limit := b.Route.GetMaxInstanceRequests(); limit > 0 {
 		options += fmt.Sprintf(" maxconn %d", limit)
 	}
-	return options + b.protocolOption() + map[string]string{"v1": " send-proxy", "v2": " send-proxy-v2"}[b.Route.GetProxyProtocol()]
+	return options + b.protocolOption()
+}
+
+func (b Backend) proxyOption() string {
+	return map[string]string{"v1": " send-proxy", "v2": " send-proxy-v2"}[b.Route.GetProxyProtocol()]
+}
+
+// ejectionOptions marks a server down after errors. Only health checks can bring it back, so their number and
+// interval set the duration, to within one interval.
+func (b Backend) ejectionOptions() string {
+	const checks = 5
+	if b.Route.GetEjectAfter() == 0 {
+		return ""
+	}
+	layer := 4
+	if b.HTTP {
+		layer = 7
+	}
+	return fmt.Sprintf(" check inter %d rise %d fall %[2]d observe layer%d error-limit %d on-error mark-down",
+		resource.EjectionTime(b.Route).Milliseconds()/checks, checks, layer, b.Route.GetEjectAfter())
 }
 
 // serverArguments describes a server in the configuration and to the runtime API. HAProxy 2.6 needs the
 // explicit ID to put an added server on the hash ring.
 func (b Backend) serverArguments(s Server) string {
-	return fmt.Sprintf("%s %s id %d weight %d%s", s.Name, s.Address, s.ID, s.Weight, b.serverOptions())
+	options := b.serverOptions()
+	if s.verifyHost == "" {
+		options += b.proxyOption()
+	} else {
+		options += b.tls + " no-ssl-reuse alpn " + meshALPN + " verifyhost " + s.verifyHost
+	}
+	if s.backup {
+		options += " backup"
+	} else {
+		options += b.ejectionOptions()
+	}
+	return fmt.Sprintf("%s %s id %d weight %d%s", s.Name, s.Address, s.ID, s.Weight, options)
 }
 
 func (r *renderer) balance(route *berthv1.Route) {
@@ -107,13 +141,11 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 		r.line("retry-on conn-failure empty-response")
 		r.line("http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }")
 	}
-	// CGI and WSGI servers read an underscore in a name as a hyphen.
-	r.line("http-request del-header '^(x[-_](forwarded[-_].*|real[-_]ip)|forwarded)$' -m reg")
-	// An instance that is a proxy would remove the headers that Connection names, including those set below.
-	r.line("http-request set-header connection upgrade if { req.hdr(connection) -i upgrade }")
-	r.line("http-request del-header connection unless { req.hdr(connection) -i upgrade }")
-	r.line("http-request add-header x-forwarded-proto %s", scheme(l))
-	r.line("http-request add-header x-forwarded-for %%[src]")
+	if r.in.Sidecar {
+		r.line("http-reuse always") // a task without keep-alive must not cost a handshake per request
+	} else {
+		r.forwardedHeaders(l)
+	}
 	rewrite := route.GetRewrite()
 	r.replacePrefix(route, rewrite.GetPath())
 	if host := rewrite.GetHost(); host != "" {
@@ -125,6 +157,17 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 	if route.GetStickyCookie() != "" {
 		r.stickyCookie(l, route)
 	}
+}
+
+// forwardedHeaders replaces the headers that describe the client.
+func (r *renderer) forwardedHeaders(l *berthv1.Listener) {
+	// CGI and WSGI servers read an underscore in a name as a hyphen.
+	r.line("http-request del-header '^(x[-_](forwarded[-_].*|real[-_]ip)|forwarded)$' -m reg")
+	// An instance that is a proxy would remove the headers that Connection names, including those set below.
+	r.line("http-request set-header connection upgrade if { req.hdr(connection) -i upgrade }")
+	r.line("http-request del-header connection unless { req.hdr(connection) -i upgrade }")
+	r.line("http-request add-header x-forwarded-proto %s", scheme(l))
+	r.line("http-request add-header x-forwarded-for %%[src]")
 }
 
 func (r *renderer) setHeaders(keyword string, headers map[string]string) {

@@ -34,6 +34,11 @@ type Server struct {
 	// AllocID and Service are empty for a fixed address.
 	AllocID, Service string
 	Standby          bool
+
+	// verifyHost is the name that the certificate of a meshed instance must have. It is empty for others.
+	verifyHost string
+	// backup marks the copy of a server that is used while all of a route's servers are ejected.
+	backup bool
 }
 
 // ServerPrefix returns the prefix of the names of an allocation's servers.
@@ -77,6 +82,12 @@ func (in *Input) servers(route *berthv1.Route) ([]Server, error) {
 		}
 	}
 	var largest float64
+	if route.GetEjectAfter() > 0 {
+		for _, s := range slices.Collect(maps.Values(byName)) {
+			s.server.Name, s.server.backup = s.server.Name+"-any", true
+			byName[s.server.Name] = s
+		}
+	}
 	for _, s := range byName {
 		largest = max(largest, s.fraction)
 	}
@@ -101,7 +112,7 @@ func (in *Input) instanceShares(b *berthv1.RouteBackend, archWeights map[string]
 	var percent uint32
 	for _, i := range in.Instances[b.GetService()] {
 		switch {
-		case !in.address(i).IsValid(), b.GetTag() != "" && !slices.Contains(i.GetTags(), b.GetTag()):
+		case !in.address(i).IsValid(), i.GetMesh() && (in.SVID == nil || !isName(verifyHost(i))), b.GetTag() != "" && !slices.Contains(i.GetTags(), b.GetTag()):
 		case i.GetReady():
 			stable = append(stable, i)
 		case !i.GetPassing():
@@ -137,10 +148,18 @@ func (in *Input) divide(instances []*berthv1.ServiceInstance, fraction float64, 
 		}
 		shares = append(shares, share{Server{
 			Name:    ServerPrefix(i.GetAllocId()) + digest(in.Salt, i.GetAllocId(), i.GetService(), address.String()),
-			Address: address, AllocID: i.GetAllocId(), Service: i.GetService(), Standby: i.GetStandby() && !i.GetReady(),
+			Address: address, AllocID: i.GetAllocId(), Service: ServiceKey(in.Namespace, i.GetNamespace(), i.GetService()),
+			Standby: i.GetStandby() && !i.GetReady(), verifyHost: verifyHost(i),
 		}, fraction * part})
 	}
 	return shares
+}
+
+func verifyHost(i *berthv1.ServiceInstance) string {
+	if !i.GetMesh() {
+		return ""
+	}
+	return i.GetService() + "." + i.GetNamespace() + ".berth"
 }
 
 // address returns where the replica reaches an instance. It is invalid if the replica cannot.
@@ -153,6 +172,9 @@ func (in *Input) address(i *berthv1.ServiceInstance) netip.AddrPort {
 	// On the nodes' network, a tenant's address belongs to another host.
 	if err != nil || ip.Zone() != "" || i.GetPort() == 0 || i.GetPort() > math.MaxUint16 || in.Network == "" && i.GetNetwork() != "" {
 		return netip.AddrPort{}
+	}
+	if ip.IsLoopback() && in.Host.IsValid() {
+		ip = in.Host
 	}
 	return netip.AddrPortFrom(ip, uint16(i.GetPort()))
 }

@@ -118,6 +118,11 @@ func (c Client) enable(ctx context.Context, b Backend, s Server, stat Stat, exis
 		if _, err := c.ask(ctx, AdminSocket, "add server "+b.Name+"/"+b.serverArguments(s)); err != nil {
 			return err
 		}
+		if b.ejectionOptions() != "" && !s.backup {
+			if err := c.change(ctx, "enable health %s/%s", b.Name, s.Name); err != nil {
+				return err
+			}
+		}
 	} else if stat.Weight != s.Weight {
 		if err := c.change(ctx, "set server %s/%s weight %d", b.Name, s.Name, s.Weight); err != nil {
 			return err

@@ -66,6 +66,9 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 			}
 		}
 		for _, t := range g.GetTasks() {
+			if t.IsMeshSidecar() { // Berth chooses the program
+				continue
+			}
 			task, r := group+".tasks["+t.GetName()+"]", t.GetResources()
 			if !allows(l.GetDrivers(), t.GetDriver()) {
 				refuse(task+".driver", "allows only the drivers %s, not %q", strings.Join(l.GetDrivers(), ", "), t.GetDriver())

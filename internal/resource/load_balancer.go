@@ -139,7 +139,7 @@ func validateLoadBalancer(lb *berthv1.LoadBalancer) error {
 		if acme && l.GetPort() == acmePort && (protocolOf(l) != "http" || l.GetTls() != nil) {
 			return invalid(at+"port", "ACME needs port %d for plain HTTP", acmePort).WithRemedy("use another port, or the protocol http without tls")
 		}
-		if err := validateListener(at, l); err != nil {
+		if err := cmp.Or(validateListener(at, l), validateGateway(at, lb, l)); err != nil {
 			return err
 		}
 	}
@@ -168,6 +168,10 @@ func validateListener(at string, l *berthv1.Listener) error {
 	if limit := l.GetMaxConnections(); limit != 0 && l.GetMaxClientConnections() > limit {
 		return invalid(at+"max_client_connections", "%d exceeds max_connections (%d)", l.GetMaxClientConnections(), limit)
 	}
+	return validateRoutes(at, l)
+}
+
+func validateRoutes(at string, l *berthv1.Listener) error {
 	for i, r := range l.GetRoutes() {
 		field := fmt.Sprintf("%sroutes[%d]", at, i)
 		if err := validateRoute(field+".", l, r); err != nil {

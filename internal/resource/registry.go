@@ -40,6 +40,8 @@ func init() {
 		Remediation,
 		Router,
 		SecurityGroup,
+		ServicePolicy,
+		ServiceRoute,
 		Sidecar,
 		StoragePool,
 		TrafficMirror,

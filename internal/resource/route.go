@@ -26,7 +26,7 @@ var (
 	httpFields       = []protoreflect.Name{"path", "headers", "redirect", "rewrite", "sticky_cookie", "backend_protocol", "timeout"}
 	forwardingFields = []protoreflect.Name{
 		"service", "backends", "rewrite", "balance", "hash", "sticky_cookie", "max_instance_requests", "connect_timeout", "timeout", "retries",
-		"backend_protocol", "proxy_protocol", "hold_timeout", "max_held", "drain_timeout", "arch_weights",
+		"backend_protocol", "proxy_protocol", "hold_timeout", "max_held", "drain_timeout", "arch_weights", "eject_after", "eject_for",
 	}
 )
 
@@ -64,7 +64,7 @@ func validateRoute(at string, l *berthv1.Listener, r *berthv1.Route) error {
 	return cmp.Or(
 		validateBackends(at, r), validateHash(at+"hash", protocol, r), validateRewrite(at+"rewrite.", r.GetRewrite()), validateArchWeights(at+"arch_weights", r),
 		checkTimeout(at+"connect_timeout", r.GetConnectTimeout()), checkTimeout(at+"timeout", r.GetTimeout()),
-		checkTimeout(at+"hold_timeout", r.GetHoldTimeout()), checkTimeout(at+"drain_timeout", r.GetDrainTimeout()),
+		checkTimeout(at+"hold_timeout", r.GetHoldTimeout()), checkTimeout(at+"drain_timeout", r.GetDrainTimeout()), validateEjection(at+"eject_for", r),
 	)
 }
 

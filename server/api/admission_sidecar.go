@@ -18,7 +18,7 @@ import (
 func (*API) injectTasks(_ context.Context, s *submission) error {
 	sources := inject.Sources(s.view)
 	for i := range sources {
-		sources[i].Renew = slices.Contains(s.renew, sources[i].Name)
+		sources[i].Renew = sources[i].Renew || slices.Contains(s.renew, sources[i].Name)
 	}
 	job, err := inject.Apply(sources, s.job, s.stored())
 	if err == nil {

@@ -42,6 +42,7 @@ import (
 	"github.com/berthd/berth/server/internal/rebalancer"
 	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/internal/repair"
+	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/internal/usage"
@@ -92,6 +93,8 @@ type Config struct {
 
 	// Keyring encrypts variables. If it is nil, variables are not encrypted.
 	Keyring *keyring.Keyring
+	// SPIFFE is the CA of X.509 identities. If it is nil, one is created from Keyring.
+	SPIFFE *spiffe.Authority
 	// ExportKeys returns the server's key file. It is required if Keyring has a cluster secret.
 	ExportKeys func() []byte
 
@@ -135,6 +138,7 @@ type API struct {
 	images     *images.Store
 	containers *registry.Registry
 	keyring    *keyring.Keyring
+	spiffe     *spiffe.Authority
 	metal      *metal.Controller
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
@@ -200,6 +204,7 @@ func New(c Config) (*API, error) {
 	}
 	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
 	a.initAutoscaler(c.Telemetry)
+	a.spiffe = cmp.Or(c.SPIFFE, spiffe.New(spiffe.Config{Store: a.store, Propose: a.proposer.Propose, Keyring: a.keyring}))
 	a.initBalance()
 	a.initRepairs()
 	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Builder: c.ImageBuilder, Propose: a.propose}
@@ -264,6 +269,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
 	berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
+	berthv1.RegisterMeshServiceServer(r, meshService{a: a})
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
 	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})

@@ -65,6 +65,10 @@ var permissions = map[string]rule{
 
 	"CertificateService/GetIssuingCA": authenticated(),
 
+	"MeshService/ListCalls":         inNamespace(acl.Read),
+	"MeshService/GetTrustBundle":    authenticated(),
+	"MeshService/RotateTrustBundle": inCluster(acl.Admin).strict(),
+
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
 	"VolumeService/GetVolume":            inNamespace(acl.Read),

@@ -25,6 +25,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/internal/swarm"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/volumes"
@@ -112,6 +113,8 @@ type Config struct {
 	Keyring *keyring.Keyring
 	// Endpoints describes the HTTP API for tasks that scrape it. May be nil.
 	Endpoints func() *berthv1.HttpEndpoints
+	// SPIFFE issues X.509 identities. Without it, agents receive none.
+	SPIFFE *spiffe.Authority
 	// Telemetry receives the agents' measurements on the leader. Without it, agents send none.
 	Telemetry *telemetry.Store
 	// ChassisSigner issues a node's certificate for OVN. May be nil.

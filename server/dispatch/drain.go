@@ -20,9 +20,11 @@ const (
 	// maxDrainOrders limits the unanswered orders to one node, so that a mass stop cannot fill its outbox.
 	maxDrainOrders = 64
 	drainRetry     = 500 * time.Millisecond
-	// settleDelay is the time that OVN or an announcement gets to stop sending to an unready instance.
-	// Neither confirms: a dead node would never do so. settleTimeout includes the agent's report.
+	// settleDelay is the time that OVN, an announcement or sidecars get to stop sending to an unready instance.
+	// None confirms: a dead node would never do so. settleTimeout includes the agent's report.
 	settleDelay, settleTimeout = 2 * time.Second, 5 * time.Second
+	// meshCallers stands for the sidecars in a drainPlan's resources.
+	meshCallers = "callers in the mesh"
 )
 
 // balancerKinds are the kinds of resources that lead to service instances.
@@ -62,6 +64,9 @@ func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
 	isReplica := strings.HasPrefix(owner, resource.LoadBalancer.Name+"/")
 	for i := range view.ServicesOfAlloc(row.ID().String()) {
 		services[i.GetService()] = true
+		if !slices.Contains(p.resources, meshCallers) && isMeshed(view, i) {
+			p.resources, p.timeout, p.settle = append(p.resources, meshCallers), settleTimeout, true
+		}
 		if !isReplica && i.GetNetwork() != "" && view.Resource(resource.VirtualIP.Ref(namespace, i.GetService())) != nil {
 			p.resources, p.timeout, p.settle = append(p.resources, resource.VirtualIP.Name+"/"+i.GetService()), settleTimeout, true
 		}

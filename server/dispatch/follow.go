@@ -8,8 +8,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -26,6 +28,7 @@ type follower struct {
 	s       *session
 	changed chan struct{}            // capacity 1; signals a change of topics
 	tokens  map[string]keyring.Token // by topic key; used only by run
+	svids   map[string]spiffe.Issued // like tokens
 	hasZone bool                     // followZone has been started; used only by the receiver
 
 	mu     sync.Mutex
@@ -40,7 +43,7 @@ func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 		topics = topics[:maxTopics]
 	}
 	if s.follower == nil { // only the receiver calls this
-		s.follower = &follower{s: s, changed: make(chan struct{}, 1), tokens: map[string]keyring.Token{}}
+		s.follower = &follower{s: s, changed: make(chan struct{}, 1), tokens: map[string]keyring.Token{}, svids: map[string]spiffe.Issued{}}
 		go s.guard(func() { s.follower.run(ctx) })
 	}
 	f := s.follower
@@ -127,6 +130,12 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 		case *berthv1.Topic_Service:
 			add(state.Topic{Table: state.TableServices, Key: state.JobKey(t.Service.GetNamespace(), t.Service.GetService())})
 			add(state.ResourceTopic(virtualIPRef(t.Service)))
+			add(state.ResourceTopic(routeRef(t.Service)))
+		case *berthv1.Topic_Policy:
+			add(state.ResourceTopic(policyRef(t.Policy)))
+		case *berthv1.Topic_Svid:
+			add(spiffe.Topic)
+			add(state.Topic{Table: state.TableAllocs, Key: t.Svid.GetAllocId()})
 		case *berthv1.Topic_Address:
 			add(state.Topic{Table: state.TableServices})
 			add(state.Topic{Table: state.TableNodes})
@@ -154,9 +163,12 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 		k.VirtualIp = virtualInstance(view.Resource(virtualIPRef(t.Service)))
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
 			sent := withoutChecks(i)
-			sent.Arch = view.Node(i.GetNodeId()).GetArch()
+			sent.Arch, sent.Mesh = view.Node(i.GetNodeId()).GetArch(), isMeshed(view, i)
 			k.Instances = append(k.Instances, sent)
 		}
+		k.Route = resource.ServiceRoute.Spec(view.Resource(routeRef(t.Service)))
+	case *berthv1.Topic_Policy:
+		k.Policy = resource.ServicePolicy.Spec(view.Resource(policyRef(t.Policy)))
 	case *berthv1.Topic_Address:
 		for i := range view.ServicesAt(t.Address) {
 			k.Instances = append(k.Instances, withoutChecks(i))

@@ -6,6 +6,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -13,7 +14,7 @@ import (
 // state watch does not cover.
 const endpointsPoll = 5 * time.Second
 
-// addSecrets decrypts the variable in data, or adds its identity token. If it returns false,
+// addSecrets decrypts the variable in data, or adds its token or SVID. If it returns false,
 // data must not be sent: the agent would conclude that the variable was deleted.
 func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 	keys, topic := f.s.server.cfg.Keyring, data.GetTopic()
@@ -27,6 +28,8 @@ func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 		if endpoints := f.s.server.cfg.Endpoints; endpoints != nil && data.GetIdentityToken() != "" && keyring.ScrapeScope(view, name) != "" {
 			data.Api = endpoints()
 		}
+	} else if topic.GetSvid() != nil {
+		err = f.addSVID(view, data)
 	} else {
 		data.Variable, err = keys.Decrypt(view, data.GetVariable())
 	}
@@ -36,11 +39,12 @@ func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 	return err == nil
 }
 
-// nextRenewal drops the tokens that are no longer sent, and returns a channel that fires when a
-// remaining token is due for renewal.
+// nextRenewal drops the tokens and SVIDs that are no longer sent, and returns a channel that fires when a
+// remaining one is due for renewal.
 func (f *follower) nextRenewal(sent map[string]*berthv1.Known) <-chan time.Time {
 	maps.DeleteFunc(f.tokens, func(key string, _ keyring.Token) bool { return sent[key].GetIdentityToken() == "" })
-	if len(f.tokens) == 0 {
+	maps.DeleteFunc(f.svids, func(key string, _ spiffe.Issued) bool { return sent[key].GetSvid() == nil })
+	if len(f.tokens)+len(f.svids) == 0 {
 		return nil
 	}
 	wait := berthv1.MaxIdentityTTL
@@ -49,6 +53,9 @@ func (f *follower) nextRenewal(sent map[string]*berthv1.Known) <-chan time.Time 
 		if sent[key].GetApi() != nil {
 			wait = min(wait, endpointsPoll)
 		}
+	}
+	for _, svid := range f.svids {
+		wait = min(wait, time.Until(svid.RenewAt))
 	}
 	return time.After(wait)
 }

@@ -1,11 +1,13 @@
-// Package balancer runs the node's load balancer replicas. It is the allocation hook that writes a
-// replica's first configuration, and it then keeps the running HAProxy up to date and measures its traffic.
+// Package balancer runs the node's load balancer replicas and the sidecars of the mesh, which it treats as
+// replicas too. It is the allocation hook that writes a replica's first configuration, and it then keeps the
+// running HAProxy up to date and measures its traffic.
 //
 // HAProxy is an ordinary task that outlives the agent, and keeps its last backends while no server is
 // reachable. A node without replicas runs nothing.
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -43,10 +45,12 @@ type Config struct {
 // Manager is the hook.
 type Manager struct {
 	hook.SetupOnly
-	cfg            Config
-	metrics        *metrics
-	reportInterval time.Duration
-	portTimeout    time.Duration
+	cfg Config
+	// metrics describe load balancers, sidecarMetrics sidecars, and mesh both.
+	metrics, sidecarMetrics               *metrics
+	mesh                                  meshMetrics
+	reportInterval, sidecarReportInterval time.Duration
+	portTimeout                           time.Duration
 
 	mu       sync.Mutex
 	replicas map[string]*replica // by allocation
@@ -62,7 +66,10 @@ type probe struct {
 
 // New returns a manager without replicas.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, metrics: newMetrics(), reportInterval: reportInterval, portTimeout: portTimeout, replicas: map[string]*replica{}}
+	return &Manager{
+		cfg: cfg, metrics: newMetrics("berth_lb", "load_balancer"), sidecarMetrics: newMetrics("berth_mesh", "job_name"), mesh: newMeshMetrics(),
+		reportInterval: reportInterval, sidecarReportInterval: sidecarReportInterval, portTimeout: portTimeout, replicas: map[string]*replica{},
+	}
 }
 
 // Attributes returns the node attributes that describe HAProxy, or nil if it cannot run replicas.
@@ -93,8 +100,11 @@ func (*Manager) Name() string { return "load balancer" }
 // PerTask implements hook.PerTask.
 func (*Manager) PerTask() {}
 
-// owner returns the name of the load balancer of which a task is a replica.
+// owner returns the name of the load balancer of which a task is a replica, or of the job whose sidecar it is.
 func owner(t *hook.Task) (name string, ok bool) {
+	if t.Spec.IsMeshSidecar() {
+		return cmp.Or(t.Job.GetParent(), t.Job.GetName()), true
+	}
 	name, ok = strings.CutPrefix(t.Job.GetOwner(), resource.LoadBalancer.Name+"/")
 	return name, ok && t.Spec.GetName() == haproxy.TaskName
 }
@@ -103,10 +113,9 @@ func owner(t *hook.Task) (name string, ok bool) {
 func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	name, ok := owner(t)
 	if !ok {
-		return hook.Result{}, nil
+		return hook.Result{}, m.awaitSidecar(ctx, t)
 	}
-	program := haproxy.Path()
-	if program == "" {
+	if haproxy.Path() == "" {
 		return hook.Result{}, haproxy.ErrNotInstalled
 	}
 	// The sticky bit keeps the workers from replacing the directory in which the agent writes.
@@ -120,7 +129,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 	for reported, began := "", time.Now(); ; {
 		select {
 		case <-r.prepared:
-			return hook.Result{Mounts: []drivers.Mount{{Source: program, Destination: haproxy.ProgramPath, ReadOnly: true}}}, nil
+			return r.result(), nil
 		case <-ctx.Done():
 			return hook.Result{}, ctx.Err()
 		case <-time.After(time.Second):
@@ -150,21 +159,30 @@ func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
 	return err
 }
 
-// Update passes on a changed grant.
+// Update passes on a changed grant or group.
 func (m *Manager) Update(_ context.Context, t *hook.Task) (hook.Result, error) {
 	r := m.replica(t.ID)
-	if r == nil {
+	if _, ok := owner(t); !ok || r == nil {
 		return hook.Result{}, nil
 	}
 	r.alloc.Store(t.Assigned)
+	r.group.Store(meshGroupOf(t))
 	signal(r.changed)
-	return hook.Result{Mounts: []drivers.Mount{{Source: r.program, Destination: haproxy.ProgramPath, ReadOnly: true}}}, nil
+	return r.result(), nil
+}
+
+// result mounts the node's HAProxy.
+func (r *replica) result() hook.Result {
+	if r.isSidecar() {
+		return hook.Result{Mounts: []drivers.Mount{{Source: filepath.Dir(r.program), Destination: haproxy.ProgramDir, ReadOnly: true}}}
+	}
+	return hook.Result{Mounts: []drivers.Mount{{Source: r.program, Destination: haproxy.ProgramPath, ReadOnly: true}}}
 }
 
 // Refresh reports a new or a rejected configuration as a task event.
 func (m *Manager) Refresh(_ context.Context, t *hook.Task, _ drivers.Driver) (hook.Refreshed, error) {
 	r := m.replica(t.ID)
-	if r == nil {
+	if _, ok := owner(t); !ok || r == nil {
 		return hook.Refreshed{}, nil
 	}
 	if o := r.outcome.Load(); o != nil && o != r.reported {
@@ -199,7 +217,7 @@ func (m *Manager) start(t *hook.Task, name string, running bool) (*replica, erro
 	t.Go(func(ctx context.Context) {
 		defer close(r.done)
 		defer func() {
-			m.metrics.delete(r.id)
+			m.deleteMetrics(r.id)
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			delete(m.replicas, r.id)
@@ -223,7 +241,7 @@ func (m *Manager) Withdraw(ctx context.Context, allocID string) error {
 
 func (m *Manager) drain(ctx context.Context, allocID string, confirm bool) error {
 	m.mu.Lock()
-	replicas := slices.Collect(maps.Values(m.replicas))
+	replicas := slices.DeleteFunc(slices.Collect(maps.Values(m.replicas)), (*replica).isSidecar) // they follow discovery
 	m.mu.Unlock()
 	drains := make([]*drain, len(replicas))
 	for i, r := range replicas {

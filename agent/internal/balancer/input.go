@@ -23,9 +23,12 @@ var errWaiting = errors.New("waiting")
 // desired returns the input that the servers ask for. It also subscribes to the data that this input and
 // the accepted one need.
 func (r *replica) desired() (*haproxy.Input, error) {
+	if r.isSidecar() {
+		return r.desiredSidecar()
+	}
 	lb := r.m.cfg.Resources.Get(resource.LoadBalancer.Ref(r.namespace, r.name))
 	in := &haproxy.Input{
-		Spec: resource.LoadBalancer.Spec(lb), Status: resource.LoadBalancerStatus(lb), Root: os.Geteuid() == 0,
+		Spec: resource.LoadBalancer.Spec(lb), Status: resource.LoadBalancerStatus(lb), Root: os.Geteuid() == 0, Namespace: r.namespace,
 		Salt: fmt.Sprint(lb.GetCreateTime().AsTime().UnixNano(), lb.GetCreateRevision()),
 	}
 	r.sub.Want(append(r.topics(in), r.topics(r.accepted)...))
@@ -35,7 +38,7 @@ func (r *replica) desired() (*haproxy.Input, error) {
 	if r.addAddresses(in); len(in.Binds) == 0 {
 		return nil, fmt.Errorf("%w for an address", errWaiting)
 	}
-	if err := r.addInstances(in); err != nil {
+	if err := r.addDiscovered(in); err != nil {
 		return nil, err
 	}
 	return in, r.addCertificates(in)
@@ -46,17 +49,18 @@ func (r *replica) topics(in *haproxy.Input) (topics []*berthv1.Topic) {
 		return nil
 	}
 	for _, service := range resource.RoutedServices(in.Spec) {
-		topics = append(topics, berthv1.ServiceTopic(r.namespace, service))
+		topics = append(topics, r.serviceTopic(service))
 	}
 	for _, c := range in.Status.GetCertificates() {
 		if c.GetVariable() != "" {
 			topics = append(topics, berthv1.VariableTopic(r.namespace, c.GetVariable()))
 		}
 	}
-	return topics
+	return append(topics, r.meshTopics(in)...)
 }
 
-// addAddresses listens on the tenant addresses, or else on the pool's address, or else on granted ports.
+// addAddresses listens on the tenant addresses, or else on the pool's address, or else on granted ports. A
+// service of the mesh never uses the pool's address.
 func (r *replica) addAddresses(in *haproxy.Input) {
 	grant, node, ports := r.alloc.Load().GetAssignment(), r.m.cfg.Node(), haproxy.Ports(in.Spec)
 	addrPort := func(address string, port uint32) netip.AddrPort {
@@ -73,7 +77,9 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 	}
 	for _, address := range addresses {
 		for _, port := range ports {
-			in.Binds = append(in.Binds, addrPort(address, port))
+			if len(tenant) > 0 || haproxy.MeshService(in.Spec, port) == "" {
+				in.Binds = append(in.Binds, addrPort(address, port))
+			}
 		}
 	}
 	for _, p := range grant.GetPorts() {
@@ -82,7 +88,7 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 			in.Health = addrPort(addresses[0], p.Target())
 		case p.GetName() == haproxy.HealthPort:
 			in.Health = addrPort(p.AddressOn(node), p.GetPort())
-		case len(addresses) == 0 && slices.Contains(ports, p.GetPort()):
+		case len(addresses) == 0 && slices.Contains(ports, p.GetPort()), len(tenant) == 0 && haproxy.MeshService(in.Spec, p.GetPort()) != "":
 			in.Binds = append(in.Binds, addrPort(p.AddressOn(node), p.GetPort()))
 		}
 	}
@@ -90,12 +96,12 @@ func (r *replica) addAddresses(in *haproxy.Input) {
 	in.Binds = slices.DeleteFunc(in.Binds, func(a netip.AddrPort) bool { return !a.IsValid() || a == in.Health })
 }
 
-// addInstances sets the latest known instances of the routed services.
-func (r *replica) addInstances(in *haproxy.Input) error {
+// addDiscovered sets the latest known instances of the routed services, identity and policies.
+func (r *replica) addDiscovered(in *haproxy.Input) error {
 	instances := map[string][]*berthv1.ServiceInstance{}
 	for _, service := range resource.RoutedServices(in.Spec) {
 		var ok bool
-		if known := r.sub.Get(berthv1.ServiceTopic(r.namespace, service)); known != nil {
+		if known := r.sub.Get(r.serviceTopic(service)); known != nil {
 			instances[service], ok = known.GetInstances(), true
 		} else if r.accepted != nil {
 			instances[service], ok = r.accepted.Instances[service]
@@ -105,7 +111,7 @@ func (r *replica) addInstances(in *haproxy.Input) error {
 		}
 	}
 	in.Instances = instances
-	return nil
+	return r.addMesh(in)
 }
 
 // addCertificates sets the latest known certificates.

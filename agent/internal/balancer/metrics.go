@@ -9,21 +9,37 @@ type metrics struct {
 	active, held                              *prometheus.GaugeVec
 }
 
-func newMetrics() *metrics {
-	labels := func(more ...string) []string { return append([]string{"namespace", "load_balancer", "alloc"}, more...) }
+// meshMetrics describe the replicas that have an identity.
+type meshMetrics struct {
+	denied *prometheus.CounterVec
+	expiry *prometheus.GaugeVec
+}
+
+func newMeshMetrics() meshMetrics {
+	return meshMetrics{
+		denied: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "berth_mesh_denied_total", Help: "Calls that no rule of the service's policy allows."},
+			[]string{"namespace", "workload", "alloc", "service", "mode"}),
+		expiry: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "berth_mesh_certificate_expiry_timestamp_seconds", Help: "When the X.509 identity of a proxy expires."},
+			[]string{"namespace", "workload", "alloc"}),
+	}
+}
+
+// newMetrics returns metrics whose names have a prefix. owner is the label of a replica's name.
+func newMetrics(prefix, owner string) *metrics {
+	labels := func(more ...string) []string { return append([]string{"namespace", owner, "alloc"}, more...) }
 	counter := func(name, help string, more ...string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels(more...))
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, labels(more...))
 	}
 	gauge := func(name, help string) *prometheus.GaugeVec {
-		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels("service"))
+		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: prefix + name, Help: help}, labels("service"))
 	}
 	return &metrics{
-		requests:    counter("berth_lb_requests_total", "Finished requests to instances, by status class, error or tcp.", "service", "code"),
-		latency:     counter("berth_lb_response_seconds_total", "Estimated sum of the instances' response times.", "service"),
-		responses:   counter("berth_lb_listener_responses_total", "Responses to clients, including the load balancer's own.", "listener", "code"),
-		connections: counter("berth_lb_listener_connections_total", "Accepted connections.", "listener"),
-		active:      gauge("berth_lb_active_requests", "Requests in progress, including held and queued ones."),
-		held:        gauge("berth_lb_held_requests", "Requests that wait for a ready instance."),
+		requests:    counter("_requests_total", "Finished requests to instances, by status class, error or tcp.", "service", "code"),
+		latency:     counter("_response_seconds_total", "Estimated sum of the instances' response times.", "service"),
+		responses:   counter("_listener_responses_total", "Responses to clients, including the proxy's own.", "listener", "code"),
+		connections: counter("_listener_connections_total", "Accepted connections.", "listener"),
+		active:      gauge("_active_requests", "Requests in progress, including held and queued ones."),
+		held:        gauge("_held_requests", "Requests that wait for a ready instance."),
 	}
 }
 
@@ -37,8 +53,12 @@ func (m *metrics) vectors() []*prometheus.MetricVec {
 	}
 }
 
-// delete deletes the series of a replica.
-func (m *metrics) delete(allocID string) {
+func (m *Manager) vectors() []*prometheus.MetricVec {
+	return append(append(m.metrics.vectors(), m.sidecarMetrics.vectors()...), m.mesh.denied.MetricVec, m.mesh.expiry.MetricVec)
+}
+
+// deleteMetrics deletes the series of a replica.
+func (m *Manager) deleteMetrics(allocID string) {
 	for _, v := range m.vectors() {
 		v.DeletePartialMatch(prometheus.Labels{"alloc": allocID})
 	}
@@ -46,14 +66,14 @@ func (m *metrics) delete(allocID string) {
 
 // Describe implements prometheus.Collector.
 func (m *Manager) Describe(ch chan<- *prometheus.Desc) {
-	for _, v := range m.metrics.vectors() {
+	for _, v := range m.vectors() {
 		v.Describe(ch)
 	}
 }
 
 // Collect implements prometheus.Collector.
 func (m *Manager) Collect(ch chan<- prometheus.Metric) {
-	for _, v := range m.metrics.vectors() {
+	for _, v := range m.vectors() {
 		v.Collect(ch)
 	}
 }

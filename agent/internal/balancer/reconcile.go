@@ -34,7 +34,7 @@ type rejection struct {
 }
 
 // reconcile loads the desired configuration. If that is incomplete or rejected, it keeps the accepted one
-// and updates only its instances. An error is temporary.
+// and updates only its instances, identity and policies. An error is temporary.
 func (r *replica) reconcile(ctx context.Context) error {
 	in, err := r.desired()
 	var config *haproxy.Config
@@ -70,7 +70,7 @@ func (r *replica) reconcile(ctx context.Context) error {
 		return nil
 	}
 	previous := *r.accepted
-	if err := r.addInstances(&previous); err != nil {
+	if err := r.addDiscovered(&previous); err != nil {
 		return err
 	}
 	if config, err = r.render(&previous); err != nil {
@@ -93,7 +93,7 @@ func (r *replica) check(ctx context.Context, in *haproxy.Input, config *haproxy.
 	}
 	// A failed bind would pause the running worker's listeners for seconds.
 	for _, address := range in.Binds {
-		if in.Network == "" && (r.accepted == nil || !slices.Contains(r.accepted.Binds, address)) && inUse(address) {
+		if in.Network == "" && !in.Sidecar && (r.accepted == nil || !slices.Contains(r.accepted.Binds, address)) && inUse(address) {
 			return fmt.Errorf("%w on %s", errPortInUse, address)
 		}
 	}
@@ -130,13 +130,18 @@ func (r *replica) write(name string, config *haproxy.Config) error {
 			return err
 		}
 	}
+	if config.Identity != "" {
+		if err := atomicfile.Write(r.path(haproxy.IdentityFile), []byte(config.Identity), 0o600, atomicfile.NoSync); err != nil {
+			return err
+		}
+	}
 	return atomicfile.Write(r.path(name), []byte(config.Text), 0o600, atomicfile.NoSync)
 }
 
 // apply makes the configuration file and the running HAProxy match a configuration.
 func (r *replica) apply(ctx context.Context, in *haproxy.Input, config *haproxy.Config) error {
 	first := r.config == nil
-	if first || r.config.Text != config.Text {
+	if first || r.config.Text != config.Text || r.config.Identity != config.Identity {
 		if err := r.write(haproxy.ConfigFile, config); err != nil {
 			return err
 		}
@@ -166,16 +171,20 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 	if err != nil {
 		return err
 	}
+	r.serving.Store(true)
 	if err := r.track(ctx, info); err != nil {
 		return err
 	}
 	if info.ConfigID == config.ID {
 		r.newest.learn(config)
 		disabled, err := r.client.Sync(ctx, config)
+		if err == nil {
+			err = r.renewIdentity(ctx, config)
+		}
 		if err == nil && disabled <= maxDisabled || ctx.Err() != nil {
 			return err
 		} else if err != nil {
-			r.log.Warn("cannot change HAProxy's servers; reloading instead", "error", err)
+			r.log.Warn("cannot change HAProxy's servers or certificate; reloading instead", "error", err)
 		}
 	}
 	pin, err := r.client.Reload(ctx)

@@ -1,6 +1,7 @@
 package balancer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -43,14 +44,20 @@ type outcome struct {
 type replica struct {
 	m               *Manager
 	id              string // of the allocation
-	namespace, name string // of the load balancer
+	namespace, name string // of the load balancer, or of a sidecar's job
+	job             string
+	svidTopic       *berthv1.Topic
+	metrics         *metrics
 	program         string
 	client          haproxy.Client
 	log             *slog.Logger
 	wakeSocket      net.PacketConn
 	onOutcome       func()
 
-	alloc   atomic.Pointer[berthv1.Alloc]
+	alloc atomic.Pointer[berthv1.Alloc]
+	group atomic.Pointer[meshGroup] // nil for a load balancer
+	// serving is set once HAProxy has answered.
+	serving atomic.Bool
 	outcome atomic.Pointer[outcome]
 	// reported is the last outcome that became an event. Only the task's goroutine uses it.
 	reported *outcome
@@ -75,12 +82,16 @@ type replica struct {
 func newReplica(m *Manager, t *hook.Task, name, dir string, running bool) (*replica, error) {
 	r := &replica{
 		m: m, id: t.ID, namespace: t.Job.GetNamespace(), name: name, program: haproxy.Path(), client: haproxy.Client{Dir: dir},
-		log: m.cfg.Log.With("alloc", t.ID, "load_balancer", name), onOutcome: t.Wake,
+		log: m.cfg.Log.With("alloc", t.ID, "job", t.Job.GetName()), onOutcome: t.Wake,
+		job: cmp.Or(t.Job.GetParent(), t.Job.GetName()), svidTopic: berthv1.SVIDTopic(t.ID, t.Spec.GetName(), ""), metrics: m.metrics,
 		changed: make(chan struct{}, 1), woken: make(chan struct{}, 1), stop: make(chan struct{}, 1),
 		drainRequests: make(chan *drain), prepared: make(chan struct{}), done: make(chan struct{}),
-		traffic: traffic{adopt: running, since: time.Now(), services: map[string]*serviceTraffic{}},
+		traffic: traffic{adopt: running, since: time.Now(), services: map[string]*serviceTraffic{}, denied: map[haproxy.Denial]uint64{}},
 	}
 	r.alloc.Store(t.Assigned)
+	if r.group.Store(meshGroupOf(t)); r.isSidecar() {
+		r.metrics = m.sidecarMetrics
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -148,7 +159,11 @@ func (r *replica) receiveWakeUps() {
 }
 
 func (r *replica) loop(ctx context.Context) {
-	resync, report := time.NewTimer(0), time.NewTicker(r.m.reportInterval)
+	interval := r.m.reportInterval
+	if r.isSidecar() {
+		interval = r.m.sidecarReportInterval
+	}
+	resync, report := time.NewTimer(0), time.NewTicker(interval)
 	defer resync.Stop()
 	defer report.Stop()
 	reconcile := func() {
@@ -200,7 +215,7 @@ func (r *replica) setOutcome(o outcome) {
 		return
 	}
 	if o.problem != "" {
-		r.log.Warn("the load balancer's configuration is not in use", "reason", o.problem)
+		r.log.Warn("HAProxy's configuration is not in use", "reason", o.problem)
 	}
 	r.outcome.Store(&o)
 	r.onOutcome()

@@ -24,6 +24,7 @@ type traffic struct {
 	adopt    bool
 	since    time.Time
 	services map[string]*serviceTraffic // "" stands for fixed addresses
+	denied   map[haproxy.Denial]uint64
 }
 
 type serviceTraffic struct {
@@ -65,10 +66,10 @@ func (r *replica) count(w *worker, stats map[haproxy.Key]haproxy.Stat) {
 		if server, ok := w.servers[key.Server]; ok {
 			r.countServer(server, w.backends[key.Proxy].HTTP, before, now)
 		} else if listener, ok := w.listeners[key.Proxy]; ok {
-			r.m.metrics.connections.WithLabelValues(r.labels(listener)...).Add(float64(increase(before.Started, now.Started)))
+			r.metrics.connections.WithLabelValues(r.labels(listener)...).Add(float64(increase(before.Started, now.Started)))
 			for class, n := range now.Responses {
 				if n = increase(before.Responses[class], n); n > 0 {
-					r.m.metrics.responses.WithLabelValues(r.labels(listener, fmt.Sprint(class+1, "xx"))...).Add(float64(n))
+					r.metrics.responses.WithLabelValues(r.labels(listener, fmt.Sprint(class+1, "xx"))...).Add(float64(n))
 				}
 			}
 		}
@@ -96,7 +97,7 @@ func (r *replica) countServer(server haproxy.Server, http bool, before, now hapr
 
 	count := func(code string, n uint64) uint64 {
 		if n > 0 {
-			r.m.metrics.requests.WithLabelValues(r.labels(server.Service, code)...).Add(float64(n))
+			r.metrics.requests.WithLabelValues(r.labels(server.Service, code)...).Add(float64(n))
 		}
 		return n
 	}
@@ -114,7 +115,7 @@ func (r *replica) countServer(server haproxy.Server, http bool, before, now hapr
 		return
 	}
 	latency := time.Duration(finished) * now.ResponseTime
-	r.m.metrics.latency.WithLabelValues(r.labels(server.Service)...).Add(latency.Seconds())
+	r.metrics.latency.WithLabelValues(r.labels(server.Service)...).Add(latency.Seconds())
 	i := s.instances[server.AllocID]
 	if i == nil {
 		i = &berthv1.InstanceTraffic{AllocId: server.AllocID}
@@ -148,8 +149,8 @@ func (r *replica) measure() {
 		}
 	}
 	for name, s := range r.services {
-		r.m.metrics.active.WithLabelValues(r.labels(name)...).Set(float64(s.active))
-		r.m.metrics.held.WithLabelValues(r.labels(name)...).Set(float64(s.held))
+		r.metrics.active.WithLabelValues(r.labels(name)...).Set(float64(s.active))
+		r.metrics.held.WithLabelValues(r.labels(name)...).Set(float64(s.held))
 	}
 }
 
@@ -169,8 +170,11 @@ func (r *replica) report() {
 	for _, name := range routed {
 		s := r.service(name)
 		t := &berthv1.ServiceTraffic{
-			ReplicaId: r.id, Namespace: r.namespace, LoadBalancer: r.name, Service: name, Period: durationpb.New(now.Sub(r.since)),
+			ReplicaId: r.id, Period: durationpb.New(now.Sub(r.since)),
 			Requests: uint64(max(0, s.arrived)), Active: uint32(s.active), Held: uint32(s.held),
+		}
+		if t.Namespace, t.Service = r.splitService(name); !r.isSidecar() {
+			t.LoadBalancer = r.name
 		}
 		for _, id := range slices.Sorted(maps.Keys(s.instances)) {
 			t.Instances = append(t.Instances, s.instances[id])
@@ -188,7 +192,8 @@ func (r *replica) report() {
 		s.needsInstance = false
 		clear(s.instances)
 	}
-	if r.since = now; len(routed) > 0 {
+	r.reportMesh(report)
+	if r.since = now; len(routed)+len(report.GetDenied()) > 0 {
 		r.m.cfg.Submit(report, urgent)
 	}
 }

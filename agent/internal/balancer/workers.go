@@ -17,10 +17,13 @@ type worker struct {
 	// adopted reports whether a previous agent has counted the worker's traffic so far.
 	adopted bool
 	stats   map[haproxy.Key]haproxy.Stat // the last sample
+	denied  map[haproxy.Denial]uint64    // at the last sample
+	// identity is the Config.Identity that the worker is known to have.
+	identity string
 
-	listeners map[string]string
-	backends  map[string]haproxy.Backend
-	servers   map[string]haproxy.Server // by name, including the disabled ones
+	listeners, inbound map[string]string
+	backends           map[string]haproxy.Backend
+	servers            map[string]haproxy.Server // by name, including the disabled ones
 }
 
 // learn records the meaning of the names in a configuration that the worker has.
@@ -28,7 +31,7 @@ func (w *worker) learn(config *haproxy.Config) {
 	if w.servers == nil {
 		w.backends, w.servers = map[string]haproxy.Backend{}, map[string]haproxy.Server{}
 	}
-	w.listeners = config.Listeners
+	w.listeners, w.inbound = config.Listeners, config.Inbound
 	for _, b := range config.Backends {
 		w.backends[b.Name] = b
 		for _, s := range b.Servers {
@@ -114,6 +117,7 @@ func (r *replica) sample(ctx context.Context) error {
 			}
 			continue
 		}
+		r.countDenied(ctx, w)
 		if w.adopted {
 			w.stats, w.adopted = stats, false
 		}

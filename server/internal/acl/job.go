@@ -78,6 +78,9 @@ func GroupNeeds(g *berthv1.Group) (needs []Need) {
 		}
 	}
 	for _, t := range g.GetTasks() {
+		if t.IsMeshSidecar() { // agents refuse access to it
+			continue
+		}
 		need := func(c Capability, field string) {
 			needs = append(needs, Need{c, group + ".tasks[" + t.GetName() + "]." + field})
 		}

@@ -43,6 +43,8 @@ type Config struct {
 	Certificates Certificates
 	// Health returns a job's health.
 	Health func(*state.View, *berthv1.Job) *berthv1.JobHealth
+	// PrepareJob creates the CA of X.509 identities if the replicas need it. It may be nil.
+	PrepareJob func(context.Context, *berthv1.Job) error
 }
 
 // Controller returns the controller for one term.
@@ -83,6 +85,11 @@ func (cfg Config) apply(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 			// The FSM must accept the address before a replica uses it.
 			status.Ready, status.Reason, status.Details = false, "assigning an address", resource.Encode(b.details)
 			return claimDelay, nil
+		}
+	}
+	if refused == nil && cfg.PrepareJob != nil {
+		if err := cfg.PrepareJob(ctx, job); err != nil {
+			return 0, err
 		}
 	}
 	if refused == nil {

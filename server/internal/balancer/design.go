@@ -132,9 +132,18 @@ func (b *balancer) build(p placement) *berthv1.Job {
 	} else {
 		g.Network.Mode, health.HostAddress = "host", "node"
 	}
-	if p == (placement{}) {
-		for _, port := range haproxy.Ports(b.spec) {
-			g.Network.Ports = append(g.Network.Ports, &berthv1.Port{Name: fmt.Sprint("p", port), Static: port, Protocol: "tcp", HostAddress: "node"})
+	for _, port := range haproxy.Ports(b.spec) {
+		granted := &berthv1.Port{Name: fmt.Sprint("p", port), Static: port, Protocol: "tcp", HostAddress: "node"}
+		if p.network != "" {
+			granted = &berthv1.Port{Name: granted.GetName(), To: port, Protocol: "tcp"}
+		}
+		// Sidecars choose a replica themselves, so a service of the mesh is on each replica's own address.
+		service := haproxy.MeshService(b.spec, port)
+		if service != "" {
+			g.Services = append(g.Services, &berthv1.Service{Name: service, Port: granted.GetName(), Checks: []*berthv1.Check{haproxy.ReplicaCheck()}})
+		}
+		if service != "" || p == (placement{}) {
+			g.Network.Ports = append(g.Network.Ports, granted)
 		}
 	}
 	return &berthv1.Job{Name: name, NodePool: b.spec.GetNodePool(), Groups: []*berthv1.Group{g}}

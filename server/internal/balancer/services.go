@@ -15,7 +15,7 @@ import (
 type service struct {
 	name string
 	// declared is set if a job that is not stopped has the service.
-	declared, hasPort, hasInstances bool
+	declared, hasPort, hasInstances, meshed bool
 	// networks are those on which a group has an address. "" is the nodes' network.
 	networks []string
 }
@@ -43,6 +43,7 @@ func servicesOf(view *state.View, namespace string, spec *berthv1.LoadBalancer) 
 func (s *service) add(g *berthv1.Group, declared *berthv1.Service) {
 	s.declared, s.hasPort = true, s.hasPort || declared.GetPort() != ""
 	s.hasInstances = s.hasInstances || g.Count == nil || g.GetCount() > 0
+	s.meshed = s.meshed || g.MeshesPort(declared.GetPort())
 	if len(g.GetNetwork().GetAttachments()) == 0 {
 		s.networks = append(s.networks, "")
 	}
@@ -82,12 +83,22 @@ func (b *balancer) serviceProblem() string {
 		case !s.declared:
 		case !s.hasPort:
 			return fmt.Sprintf("service %q has no port; set port in its service block", s.name)
+		case s.meshed && b.sendsProxyHeader(s.name):
+			return fmt.Sprintf("service %q is in the mesh, which does not carry the PROXY protocol; remove proxy_protocol", s.name)
 		case !slices.Contains(s.networks, network):
 			return fmt.Sprintf("service %q is on %s, but the load balancer is on %s; set network, or use one load balancer for each",
 				s.name, describeNetwork(s.networks[0]), describeNetwork(network))
 		}
 	}
 	return ""
+}
+
+func (b *balancer) sendsProxyHeader(service string) bool {
+	return slices.ContainsFunc(b.spec.GetListeners(), func(l *berthv1.Listener) bool {
+		return slices.ContainsFunc(l.GetRoutes(), func(r *berthv1.Route) bool {
+			return r.GetProxyProtocol() != "" && slices.ContainsFunc(resource.RouteBackends(r), func(to *berthv1.RouteBackend) bool { return to.GetService() == service })
+		})
+	})
 }
 
 func describeNetwork(name string) string {

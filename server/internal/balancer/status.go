@@ -102,6 +102,9 @@ func (b *balancer) addresses(replicas []replica) (addresses []string) {
 // urls returns one URL for each listener and host. A route without a host uses the first address.
 func urls(spec *berthv1.LoadBalancer, addresses []string) (all []string) {
 	for _, l := range spec.GetListeners() {
+		if l.GetMeshService() != "" {
+			continue
+		}
 		scheme := l.GetProtocol()
 		if l.GetTls() != nil {
 			scheme = map[string]string{"http": "https", "tcp": "tls"}[scheme]

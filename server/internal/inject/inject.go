@@ -3,7 +3,7 @@
 // A Source decides which tasks a group gets. Admission calls Apply for every submitted job. A
 // source's controller calls Rollout.Step, which writes new versions of running jobs in batches; the
 // plan loop then restarts only the injected tasks. The kind sidecar is one provider of sources
-// (sidecar.go). Another needs only an entry in providers and a controller that calls Step.
+// (sidecar.go), and the mesh another. A third needs only an entry in providers and a controller that calls Step.
 package inject
 
 import (
@@ -62,11 +62,12 @@ type Source struct {
 	Stable Set
 	// Replace allows updates that replace running allocations.
 	Replace bool
-	// Renew makes Apply discard the source's tasks in the stored job, because admission refuses them.
+	// Renew makes Apply discard the source's tasks in the stored job, because admission refuses them or
+	// no rollout updates them.
 	Renew bool
 }
 
-var providers = []func(*state.View) []Source{sidecarSources}
+var providers = []func(*state.View) []Source{sidecarSources, meshSources}
 
 // Sources returns all sources, by name.
 func Sources(view *state.View) (sources []Source) {

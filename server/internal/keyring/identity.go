@@ -45,7 +45,7 @@ func (k *Keyring) Identity(view *state.View, nodeID string, name *berthv1.Identi
 	}
 	job := view.JobVersion(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
 	spec := identityOf(job.GroupNamed(alloc.GetGroup()), name.GetTask())
-	if spec == nil {
+	if len(spec.GetAudience()) == 0 {
 		return Token{}, nil
 	}
 	if previous.keyID == ring.Active().GetId() && now.Before(previous.RenewAt) {
@@ -116,7 +116,7 @@ func identityOf(group *berthv1.Group, task string) *berthv1.WorkloadIdentity {
 func hasIdentity(job *berthv1.Job) bool {
 	for _, g := range job.GetGroups() {
 		for _, t := range g.GetTasks() {
-			if t.GetIdentity() != nil {
+			if len(t.GetIdentity().GetAudience()) > 0 {
 				return true
 			}
 		}

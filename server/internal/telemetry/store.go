@@ -1,5 +1,5 @@
 // Package telemetry is the leader's memory of measured usage: the latest sample of each allocation,
-// recent traffic through load balancers, and a day of history per node, group and service.
+// recent traffic through load balancers and sidecars, and a day of history per node, group and service.
 //
 // Nothing is replicated, so a new leader starts empty, and callers must treat missing data as
 // unknown. Reports are dated by their arrival, so the nodes' clocks do not matter. A node can report
@@ -50,6 +50,7 @@ type Store struct {
 	nodes    map[string]*history
 	groups   map[Group]*history
 	services map[Service]*service
+	calls    map[edge]*calls
 	offers   map[string]offer // by node ID
 	onDemand func(Service)
 }
@@ -66,7 +67,7 @@ func (s *Store) reset() {
 	defer s.mu.Unlock()
 	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*history{}
 	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
-	s.offers = map[string]offer{}
+	s.offers, s.calls = map[string]offer{}, map[edge]*calls{}
 }
 
 // Lead deletes expired data until ctx is cancelled, and then all data.
@@ -95,6 +96,7 @@ func (s *Store) prune(now time.Time) {
 	}
 	maps.DeleteFunc(s.groups, func(_ Group, h *history) bool { return now.Sub(h.last) > keep })
 	maps.DeleteFunc(s.services, func(_ Service, v *service) bool { return v.prune(now) })
+	maps.DeleteFunc(s.calls, func(_ edge, c *calls) bool { return now.Sub(c.last) > CallRetention })
 	maps.DeleteFunc(s.offers, func(_ string, o offer) bool { return o.expires.Before(now) })
 }
 
@@ -108,6 +110,7 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 			s.recordAllocs(view, r, now, period)
 		}
 		s.recordOffer(r, now)
+		s.recordDenied(view, r, now)
 		demand = append(demand, s.recordTraffic(view, r, now)...)
 	}
 	notify := s.onDemand

@@ -81,9 +81,10 @@ func (s *Store) recordTraffic(view *state.View, r *berthv1.UsageReport, now time
 	for _, t := range r.GetTraffic() {
 		row, key := view.AllocRow(t.GetReplicaId()), Service{t.GetNamespace(), t.GetService()}
 		v := s.services[key]
-		if !runsReplica(view, r.GetNodeId(), &row, t) || v == nil && len(s.services) >= maxServices {
+		if !runsReplica(view, r.GetNodeId(), &row, t) && !runsSidecar(view, r.GetNodeId(), &row, t) || v == nil && len(s.services) >= maxServices {
 			continue
 		}
+		s.recordCalls(view, &row, t, now)
 		if v == nil {
 			v = &service{replicas: map[state.AllocID]*replica{}, instances: map[string]*counter{}}
 			s.services[key] = v
@@ -132,7 +133,7 @@ func (v *service) record(view *state.View, id state.AllocID, t *berthv1.ServiceT
 	}})
 }
 
-// Load is the current traffic to a service through all load balancers.
+// Load is the current traffic to a service through all load balancers and sidecars.
 type Load struct {
 	// Replicas lists the replicas with a current report. The other fields omit all other replicas.
 	Replicas []state.AllocID

@@ -38,6 +38,8 @@ type subscription struct {
 
 func (s *subscription) token() string { return s.Get(s.topic).GetIdentityToken() }
 
+func wantsToken(t *hook.Task) bool { return len(t.Spec.GetIdentity().GetAudience()) > 0 }
+
 // Name implements hook.Hook.
 func (*Hook) Name() string { return "identity" }
 
@@ -47,7 +49,7 @@ func (*Hook) PerTask() {}
 // Setup waits for the task's first token. A restart can use the previous token, so it does not
 // depend on the servers.
 func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
-	if t.Spec.GetIdentity() == nil {
+	if !wantsToken(t) {
 		return hook.Result{}, nil
 	}
 	s, path, slow := h.subscribe(t), filepath.Join(t.Resolved.Dirs.Secrets, fileName), time.After(slowAfter)
@@ -70,7 +72,7 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 
 // Recover resumes renewals.
 func (*Hook) Recover(_ context.Context, t *hook.Task) error {
-	if t.Spec.GetIdentity() != nil {
+	if wantsToken(t) {
 		t.Wake()
 	}
 	return nil
@@ -78,7 +80,7 @@ func (*Hook) Recover(_ context.Context, t *hook.Task) error {
 
 // Refresh writes the latest token.
 func (h *Hook) Refresh(_ context.Context, t *hook.Task, _ drivers.Driver) (next hook.Refreshed, _ error) {
-	if t.Spec.GetIdentity() == nil {
+	if !wantsToken(t) {
 		return next, nil
 	}
 	if err := write(t, h.subscribe(t).token()); err != nil {

@@ -28,6 +28,8 @@ const recordFile = "attachment.json"
 type attachment struct {
 	id, dir string
 	cni     *libcni.CNIConfig
+	// mesh is set in a planned attachment of a meshed group.
+	mesh map[firewall][]rule
 
 	Network drivers.Network `json:"network"`
 	// Resolver is the name server in the allocation's resolv.conf.
@@ -108,7 +110,7 @@ func (a *attachment) attach(ctx context.Context) error {
 		if err := ns.Create(); err != nil {
 			return fmt.Errorf("creating the network namespace: %w", err)
 		}
-		if err := ns.Do(initNamespace); err != nil {
+		if err := ns.Do(func() error { return errors.Join(initNamespace(), initMesh(a.mesh)) }); err != nil {
 			return fmt.Errorf("configuring the network namespace: %w", err)
 		}
 	}

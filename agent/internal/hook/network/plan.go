@@ -16,7 +16,7 @@ import (
 // plan returns the attachment that a task's group asks for. It does not change the host.
 func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 	a, mode := h.newAttachment(&t.Alloc), t.Group.NetworkMode()
-	a.BootID, a.Resolver = t.Node.GetBootId(), namespaceResolver
+	a.BootID, a.Resolver, a.mesh = t.Node.GetBootId(), namespaceResolver, meshRules(t)
 	switch {
 	case mode == berthv1.NetworkHost:
 		a.Resolver = hostResolver(t.ID)

@@ -124,7 +124,7 @@ type endpoint struct {
 	Gateway   netip.Addr      `json:"gateway"`
 	// Servers are the upstream name servers. If empty, the node's name servers are used.
 	Servers []netip.AddrPort `json:"servers"`
-	// Own are the allocation's services, at its own address.
+	// Own are the allocation's services, at its own address, and its upstreams in the mesh.
 	Own []*berthv1.ServiceInstance `json:"own"`
 	// Searches are the search domains that the job sets.
 	Searches []string `json:"searches,omitempty"`
@@ -149,14 +149,10 @@ func endpointOf(t *hook.Task, a *attachment) endpoint {
 	return e
 }
 
-// ownServices returns the group's services as the allocation itself reaches them.
+// ownServices returns the group's services and upstreams as the allocation itself reaches them.
 func ownServices(t *hook.Task, a *attachment) (own []*berthv1.ServiceInstance) {
 	for _, s := range t.Group.GetServices() {
-		var port *berthv1.PortGrant
-		if i := slices.IndexFunc(t.Resolved.Ports, func(p *berthv1.PortGrant) bool { return p.GetName() == s.GetPort() }); i >= 0 {
-			port = t.Resolved.Ports[i]
-		}
-		address := "127.0.0.1"
+		port, address := grantOf(t, s.GetPort()), "127.0.0.1"
 		if a.onHost() {
 			address = port.AddressOn(t.Node)
 		} else if len(a.Network.Addresses) > 0 {
@@ -166,7 +162,7 @@ func ownServices(t *hook.Task, a *attachment) (own []*berthv1.ServiceInstance) {
 			Namespace: t.Assigned.GetNamespace(), Service: s.GetName(), Address: address, Port: port.Target(), Tags: s.GetTags(), Ready: true,
 		})
 	}
-	return own
+	return append(own, upstreamServices(t)...)
 }
 
 // listen starts the forwarder. For the forwarder of VMs, guestAt returns the endpoint of a client,

@@ -83,7 +83,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterDeploymentServiceHandler, berthv1.RegisterClusterServiceHandler,
 		berthv1.RegisterResourceServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
-		berthv1.RegisterKeyringServiceHandler, berthv1.RegisterUsageServiceHandler,
+		berthv1.RegisterKeyringServiceHandler, berthv1.RegisterMeshServiceHandler, berthv1.RegisterUsageServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
