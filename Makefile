@@ -76,6 +76,11 @@ nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install 
 	@hack/need gcc gcc libc6-dev
 	CGO_ENABLED=1 $(GO) build -ldflags '-s -w' -o $(BUILD)/ ./cmd/berth-device-nvidia
 
+.PHONY: terraform
+terraform: ## Build the provider for Terraform and OpenTofu into the plugin directory .build/terraform
+	$(GO) -C terraform build -ldflags '-s -w' \
+		-o $(abspath $(BUILD))/terraform/berth.local/berthd/berth/$(or $(VERSION),0.0.1)/$(shell $(GO) env GOOS)_$(shell $(GO) env GOARCH)/terraform-provider-berth .
+
 ARCHES ?= amd64 arm64
 .PHONY: dist
 dist: build $(call tool,nfpm) ## Build .deb, .rpm and tarballs into .build/dist (VERSION=1.2.3, ARCHES=amd64)
@@ -170,7 +175,7 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
 # letting bbolt return an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
-STAGES ?= lint check-generate compat layering unit race plugin-example e2e
+STAGES ?= lint check-generate compat layering unit race plugin-example provider e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
 TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
 TESTSUM = $(BUILD)/testsum
@@ -264,6 +269,10 @@ plugin-example: testsum
 	@test -e examples/driver-plugin/go.mod || { echo 'examples/driver-plugin has no go.mod'; exit 1; }
 	$(TESTSUM) -C examples/driver-plugin -o $(BUILD)/results/plugin-example.json -- $(TESTFLAGS) ./...
 
+.PHONY: provider
+provider: testsum $(if $(BERTH_TEST_FULL),terraform)
+	$(TESTSUM) -C terraform -o $(BUILD)/results/provider.json -- $(TESTFLAGS) ./...
+
 # -count=1: Go's test cache does not track the binary.
 .PHONY: e2e
 e2e: testsum build qemu components $(RELEASED_BINARY) $(FIRST_RELEASED_BINARY)
@@ -328,6 +337,7 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
 	pyflakes3 drivers/cloudinit/testdata
+	cd terraform && $(abspath $(TOOLS))/golangci-lint run ./...
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 
 .PHONY: format

@@ -20,6 +20,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/internal/clienttls"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -67,7 +68,7 @@ func TestDevWithTLS(t *testing.T) {
 	ca, cert, key := certificates(t)
 	env := map[string]string{"BERTH_TLS_CA_FILE": ca, "BERTH_TLS_CERT_FILE": cert, "BERTH_TLS_KEY_FILE": key}
 	runDev(t, env, func(address string) {
-		config, err := cli.LoadTLS(ca, cert, key, "")
+		config, err := clienttls.Load(ca, cert, key, "")
 		if err != nil {
 			t.Fatal(err)
 		}

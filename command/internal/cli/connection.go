@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/internal/clienttls"
 	"github.com/berthd/berth/problem"
 )
 
@@ -80,7 +80,7 @@ func (f *connectionFlags) Config(getenv func(string) string) (client.Config, err
 func (f *connectionFlags) tlsConfig(getenv func(string) string, saved Login, required bool) (*tls.Config, error) {
 	get := func(flag, name string) string { return cmp.Or(flag, getenv(Environment[name])) }
 	caFile, serverName := get(f.CACert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)
-	cfg, err := LoadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
+	cfg, err := clienttls.Load(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
 	if err != nil {
 		return nil, err
 	}
@@ -113,36 +113,6 @@ func (f *connectionFlags) SavedLogin(getenv func(string) string) (Login, error) 
 		return Login{}, nil
 	}
 	return saved, nil
-}
-
-// LoadTLS returns nil, which means plaintext, if no file is given.
-func LoadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
-	if caCert == "" && cert == "" && key == "" {
-		return nil, nil
-	}
-	cfg := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
-	if caCert != "" {
-		pem, err := os.ReadFile(caCert)
-		if err != nil {
-			return nil, problem.New(problem.Invalid, "-ca-cert", "reading the CA certificate: %w", err)
-		}
-		cfg.RootCAs = x509.NewCertPool()
-		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, problem.New(problem.Invalid, caCert, "the file contains no PEM certificate")
-		}
-	}
-	if (cert == "") != (key == "") {
-		return nil, problem.New(problem.Invalid, "-client-cert, -client-key", "only one of the two is set").
-			WithRemedy("set both or neither")
-	}
-	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
-		if err != nil {
-			return nil, problem.New(problem.Invalid, cert, "loading the client certificate and its key: %w", err)
-		}
-		cfg.Certificates = []tls.Certificate{pair}
-	}
-	return cfg, nil
 }
 
 // CurrentNamespace returns the namespace from the flag, the environment or the saved login, or "".

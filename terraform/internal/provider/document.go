@@ -1,0 +1,123 @@
+package provider
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/apply"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func text(state values, name string) string {
+	s, _ := state[name].(string)
+	return s
+}
+
+// parse returns the object that a resource's attributes declare, with defaults applied.
+func (o *object) parse(cluster *apply.Cluster, state values) (*apply.Change, error) {
+	id := o.id(state)
+	file, opts := jobspec.File{Name: "spec", Data: []byte(text(state, "spec"))}, jobspec.Options{Variables: map[string]string{}}
+	if o.isJob() {
+		for name := range asValues(state["variables"]) {
+			opts.Variables[name] = text(asValues(state["variables"]), name)
+		}
+	} else {
+		spec := declared(o.kind.Spec.ProtoReflect().Descriptor(), state)
+		if o.kind.Namespaced {
+			spec["namespace"] = id.Namespace
+		}
+		file.Name, opts.Format = "berth_"+id.Kind, jobspec.JSON
+		file.Data, _ = json.Marshal(values{id.Kind: values{id.Name: spec}}) // it has only JSON's types
+	}
+	docs, err := jobspec.ParseDocuments([]jobspec.File{file}, opts, apply.DocumentKinds())
+	if err != nil {
+		return nil, err
+	}
+	if len(docs) != 1 || docs[0].Kind != id.Kind || docs[0].Name != id.Name {
+		return nil, problem.New(problem.Invalid, "spec", "must declare the %s %q and nothing else", id.Kind, id.Name)
+	}
+	docs[0].Namespace = cmp.Or(docs[0].Namespace, id.Namespace)
+	changes, err := cluster.Changes(docs)
+	if err != nil {
+		return nil, err
+	}
+	if o.conn != nil && changes[0].ID != id {
+		return nil, problem.New(problem.Invalid, "spec", "has the namespace %q, but the resource has %q", changes[0].Namespace, id.Namespace).
+			WithRemedy("set the resource's namespace to the same")
+	}
+	return changes[0], nil
+}
+
+// adopt changes state to describe a live object. expected is what state declares, and may be nil.
+func (o *object) adopt(state values, expected *apply.Change, live *apply.Object) error {
+	if o.isJob() {
+		spec, err := jobspec.Marshal(live.Spec.(*berthv1.Job), jobspec.HCL)
+		if state["spec"] = string(spec); live.Status == berthv1.JobHealthStopped {
+			state["spec"] = "# stopped\n" + string(spec)
+		}
+		return err
+	}
+	spec := live.Spec
+	if variable, ok := live.Stored.(*berthv1.Variable); ok { // an export would omit the values
+		spec = variableOf(variable, expected)
+	}
+	is, err := encode(spec)
+	if err != nil {
+		return err
+	}
+	var want values
+	if expected != nil {
+		if want, err = encode(expected.Spec()); err != nil {
+			return err
+		}
+	}
+	refresh(spec.ProtoReflect().Descriptor(), state, want, is)
+	return nil
+}
+
+// variableOf omits the values of the items that the declaration only keeps.
+func variableOf(v *berthv1.Variable, expected *apply.Change) *berthv1.VariableManifest {
+	m := &berthv1.VariableManifest{Items: proto.CloneOf(v).GetItems()}
+	if expected != nil {
+		declared := expected.Spec().(*berthv1.VariableManifest)
+		m.Keep = declared.GetKeep()
+		for _, name := range m.GetKeep() {
+			if _, set := declared.GetItems()[name]; !set {
+				delete(m.Items, name)
+			}
+		}
+	}
+	return m
+}
+
+// encode returns a spec with the names and units of files.
+func encode(spec proto.Message) (values, error) {
+	data, err := jobspec.MarshalDocuments([]*jobspec.Document{{Kind: "kind", Name: "name", Spec: spec}}, jobspec.JSON)
+	if err != nil {
+		return nil, err
+	}
+	var file map[string]map[string]values
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if err := decoder.Decode(&file); err != nil {
+		return nil, fmt.Errorf("decoding the spec: %w", err)
+	}
+	return file["kind"]["name"], nil
+}
+
+// details returns the status of a resource as JSON. Other kinds have only a summary.
+func details(live *apply.Object) string {
+	status := values{}
+	if r, ok := live.Stored.(*berthv1.Resource); ok {
+		status = r.GetStatus().GetDetails().AsMap()
+	}
+	status["ready"] = live.Ready
+	data, _ := json.Marshal(status) // it has only JSON's types
+	return string(data)
+}

@@ -1,0 +1,17 @@
+// Command terraform-provider-berth is the provider for Terraform and OpenTofu.
+package main
+
+import (
+	"context"
+	"log"
+
+	"github.com/hashicorp/terraform-plugin-framework/providerserver"
+
+	"github.com/berthd/berth/terraform/internal/provider"
+)
+
+func main() {
+	if err := providerserver.Serve(context.Background(), provider.New, providerserver.ServeOpts{Address: "berth.local/berthd/berth"}); err != nil {
+		log.Fatal(err)
+	}
+}
