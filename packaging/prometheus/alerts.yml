@@ -202,6 +202,30 @@ groups:
         annotations:
           summary: Storage pool {{ $labels.pool }} is more than 90% full.
 
+      - alert: BerthBestEffortEvictions
+        expr: sum by (instance) (increase(berth_best_effort_evictions_total[1h])) > 10
+        labels: { severity: warning }
+        annotations:
+          summary: A node evicts best-effort work often. Lower the limits of its node pool's best_effort block.
+
+      - alert: BerthRebalanceMovesFailing
+        expr: sum by (policy) (increase(berth_rebalance_moves_total{result="failed"}[1h])) > 2
+        labels: { severity: warning }
+        annotations:
+          summary: Moves of the rebalancing policy {{ $labels.policy }} fail. Run berth describe rebalance_policy {{ $labels.policy }}.
+
+      - alert: BerthSidecarUpdateFailed
+        expr: berth_sidecar_update_failed == 1
+        labels: { severity: warning }
+        annotations:
+          summary: The update of sidecar {{ $labels.sidecar }} has stopped after a failure. Run berth sidecar status {{ $labels.sidecar }}.
+
+      - alert: BerthAdmissionWebhookFailing
+        expr: sum by (webhook) (increase(berth_admission_webhook_calls_total{result="failed"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Calls of the admission webhook {{ $labels.webhook }} fail.
+
       - alert: BerthNodeCondition
         expr: berth_nodes_with_condition > 0
         for: 5m
