@@ -26,6 +26,9 @@ import { Networks } from "./pages/network/Networks";
 import { Node } from "./pages/node/Node";
 import { Nodes } from "./pages/node/Nodes";
 import { Overview } from "./pages/Overview";
+import { Catalogue } from "./pages/pack/Catalogue";
+import { Pack } from "./pages/pack/Pack";
+import { Packs } from "./pages/pack/Packs";
 import { Queue } from "./pages/Queue";
 import { Quotas } from "./pages/Quotas";
 import { Recycle } from "./pages/Recycle";
@@ -51,6 +54,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
   ],
   Workloads: [
     ["/jobs", "Jobs"],
+    ["/packs", "Packs"],
     ["/allocs", "Allocations"],
     ["/services", "Services"],
     ["/resources/load_balancer", "Load balancers"],
@@ -181,6 +185,13 @@ function Content() {
         <Route path="/jobs/:namespace/:job/:tab?">
           {({ namespace, job, tab }) => (
             <Job key={`${namespace}/${job}`} namespace={namespace} name={decodeURIComponent(job)} tab={tab} />
+          )}
+        </Route>
+        <Route path="/packs" component={Packs} />
+        <Route path="/catalogue/:name?">{({ name }) => <Catalogue key={name} name={name} />}</Route>
+        <Route path="/packs/:namespace/:name/:tab?">
+          {({ namespace, name, tab }) => (
+            <Pack key={`${namespace}/${name}`} namespace={namespace} name={name} tab={tab} />
           )}
         </Route>
         <Route path="/allocs" component={Allocs} />

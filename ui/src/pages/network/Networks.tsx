@@ -3,9 +3,10 @@ import { useQuery } from "../../api/client";
 import { Card, Page } from "../../components/layout";
 import { NamespaceFilter, useNamespace } from "../../components/lists";
 import { Empty, Load, Warnings } from "../../components/Load";
+import { Drawing } from "../../components/Drawing";
 import { Table } from "../../components/Table";
 import { allocUrl, kindUrl } from "../../routes";
-import { Drawing } from "./Drawing";
+import { layOut } from "./layout";
 import { Trace } from "./Trace";
 
 const page_size = 1000;
@@ -69,7 +70,9 @@ function NamespaceNetworks({ namespace }: { namespace: string }) {
     <Load query={attached}>
       {({ attachments, next_page_token }) => (
         <>
-          {networks.length > 0 && <Drawing {...{ networks, routers, floatingIps, attachments }} />}
+          {networks.length > 0 && (
+            <Drawing label="Topology" canvas={layOut({ networks, routers, floatingIps, attachments })} />
+          )}
           {next_page_token && <Warnings warnings={[`Only the first ${page_size} attachments are shown.`]} />}
           <Trace namespace={namespace} />
           <details>

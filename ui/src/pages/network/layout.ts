@@ -1,34 +1,10 @@
 import type { Api } from "../../api/types";
+import { Canvas } from "../../components/Drawing";
 import { resourceUrl, allocUrl } from "../../routes";
 import { stateOf } from "../resource/kind";
 
 type Resource = Api<"Resource">;
 
-export interface Box {
-  id: string;
-  kind: string;
-  name: string;
-  lines: string[];
-  href?: string;
-  /** state is that of a resource, and empty for other boxes. */
-  state: string;
-  column: number;
-  /** y is the top edge. */
-  y: number;
-}
-
-export interface Edge {
-  from: Box;
-  to: Box;
-  dashed?: boolean;
-}
-
-export const boxWidth = 210;
-export const columnWidth = 260;
-export const lineHeight = 16;
-export const heightOf = (box: Box) => 44 + box.lines.length * lineHeight;
-
-const gap = 12;
 /** maxInstances is the number of instances that are drawn for one network. */
 const maxInstances = 12;
 
@@ -44,26 +20,8 @@ export interface Inventory {
 
 /** layOut arranges one namespace in four columns: external networks, routers, networks and instances. */
 export function layOut({ networks, routers, floatingIps, attachments }: Inventory) {
-  const boxes = new Map<string, Box>();
-  const edges: Edge[] = [];
-  const bottoms = [0, 0, 0, 0];
-  /** add places a new box as close to the height y as its column allows, or returns the existing one. */
-  const add = (column: number, y: number, kind: string, name: string, rest: Partial<Box> = {}): Box => {
-    const id = rest.id ?? `${kind}/${name}`;
-    const box = boxes.get(id) ?? {
-      id,
-      kind,
-      name,
-      lines: [],
-      state: "",
-      column,
-      y: Math.max(y, bottoms[column] ?? 0),
-      ...rest,
-    };
-    if (!boxes.has(id)) bottoms[column] = box.y + heightOf(box) + gap;
-    boxes.set(id, box);
-    return box;
-  };
+  const canvas = new Canvas();
+  const { add, boxes, edges, bottoms } = canvas;
   const about = (r: Resource) => ({ href: resourceUrl(r), state: stateOf(r) });
   const addRouter = (r: Resource, y: number) => {
     const id = `router of ${r.kind}/${r.name}`;
@@ -116,5 +74,5 @@ export function layOut({ networks, routers, floatingIps, attachments }: Inventor
       });
     }
   }
-  return { boxes: [...boxes.values()], edges, height: Math.max(...bottoms) };
+  return canvas;
 }

@@ -11,6 +11,7 @@ import { AllocStatus } from "../alloc/Allocs";
 import { Grant } from "../alloc/Grant";
 import { Conditions, Crashes, Hold } from "../fleet/Conditions";
 import { NodeIncidents } from "../fleet/Incidents";
+import { BestEffort } from "./BestEffort";
 import { DrainActions, DrainProgress } from "./Drain";
 import { holdersOf } from "./model";
 import { Topology } from "./Topology";
@@ -49,6 +50,7 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
       <Conditions node={node} />
       {node.drain && <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />}
       <Hardware node={node} usage={usage} />
+      <BestEffort offer={node.best_effort} allocs={usage.allocs} />
       <NodeHistory id={node.id} />
       <NodeIncidents name={node.name} />
       <Crashes crashes={node.crashes} />

@@ -6,6 +6,7 @@ import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { ratio } from "../../format";
 import { serviceUrl } from "../../routes";
+import { Application } from "./Application";
 import { Instances } from "./Instances";
 
 export function Services() {
@@ -36,6 +37,7 @@ export function Services() {
           </div>
         )}
       </Load>
+      {query.namespace !== "*" && <Application namespace={query.namespace} />}
     </Page>
   );
 }
@@ -57,6 +59,7 @@ export function Service({ namespace, name }: { namespace: string; name: string }
             <Card title="Instances">
               <Instances instances={instances} />
             </Card>
+            <Application namespace={namespace} service={name} />
           </>
         )}
       </Load>

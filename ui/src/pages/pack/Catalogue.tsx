@@ -1,0 +1,91 @@
+import { useState } from "react";
+import { Link, useLocation } from "wouter";
+import { useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { Field, type Form } from "../../components/Action";
+import { Card, Page } from "../../components/layout";
+import { Empty, Load } from "../../components/Load";
+import { byName, Table } from "../../components/Table";
+import { packUrl } from "../../routes";
+import { Progress, useOperation } from "./operation";
+import { Values, type Inputs } from "./Values";
+
+export const useCatalogue = () => useQuery("get", "/v1/catalogue", {}, { staleTime: Infinity, meta: { polled: true } });
+
+const categoryOf = (pack: Api<"PackInfo">) => pack.manifest?.category || "Other";
+
+/** Catalogue lists the built-in packs, or installs the named one. */
+export function Catalogue({ name }: { name?: string }) {
+  return (
+    <Page title={name ? `Install ${name}` : "Catalogue"}>
+      <Load query={useCatalogue()}>
+        {({ packs }) => {
+          if (!name) return <Categories packs={packs} />;
+          const info = packs.find((pack) => pack.name === name);
+          return info ? <Install info={info} /> : <Empty>The catalogue has no such pack.</Empty>;
+        }}
+      </Load>
+    </Page>
+  );
+}
+
+function Categories({ packs }: { packs: Api<"PackInfo">[] }) {
+  return [...new Set(packs.map(categoryOf))].sort().map((category) => (
+    <Card key={category} title={category}>
+      <Table
+        rows={packs.filter((pack) => categoryOf(pack) === category)}
+        id={byName}
+        empty=""
+        columns={{
+          Pack: (pack) => <Link href={`/catalogue/${encodeURIComponent(pack.name)}`}>{pack.name}</Link>,
+          Version: (pack) => pack.manifest?.version,
+          Description: (pack) => pack.manifest?.description,
+        }}
+      />
+    </Card>
+  ));
+}
+
+export const Readme = ({ info }: { info: Api<"PackInfo"> }) =>
+  info.readme && (
+    <details className="card">
+      <summary>Manual</summary>
+      <pre className="scroll">{info.readme}</pre>
+    </details>
+  );
+
+function Install({ info }: { info: Api<"PackInfo"> }) {
+  const operation = useOperation();
+  const [, navigate] = useLocation();
+  const namespaces = useQuery("get", "/v1/namespaces").data?.namespaces.map((n) => n.name) ?? [];
+  const [chosen, choose] = useState("");
+  const namespace = chosen || (namespaces.includes("default") ? "default" : (namespaces[0] ?? "default"));
+  const install = async (inputs: Inputs, form: Form) => {
+    const [name, page] = [form("name"), location.pathname];
+    const done = await operation.run(name, "change", {
+      operation: "install",
+      namespace,
+      catalogue: info.name,
+      ...inputs,
+    });
+    if (done && !inputs.dry_run && location.pathname === page) navigate(packUrl(namespace, name));
+  };
+  return (
+    <>
+      <p>{info.manifest?.description}</p>
+      <Values info={info} namespace={namespace} busy={operation.running} onSubmit={(...args) => void install(...args)}>
+        <Field label="Name" name="name" required />
+        <label>
+          Namespace
+          <select value={namespace} onChange={(e) => choose(e.target.value)}>
+            {namespaces.map((name) => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        </label>
+      </Values>
+      <Progress operation={operation} />
+      <Readme info={info} />
+    </>
+  );
+}

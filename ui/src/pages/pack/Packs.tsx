@@ -1,0 +1,44 @@
+import { Link } from "wouter";
+import { useQuery } from "../../api/client";
+import { Badge, Page } from "../../components/layout";
+import { NamespaceFilter, useNamespace } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { Table } from "../../components/Table";
+import { time } from "../../format";
+import { packUrl } from "../../routes";
+
+export function Packs() {
+  const packs = useQuery("get", "/v1/packs", { params: { query: { namespace: useNamespace(), all: true } } });
+  const catalogue = (
+    <Link className="button primary" href="/catalogue">
+      Catalogue
+    </Link>
+  );
+  return (
+    <Page title="Packs" actions={catalogue}>
+      <div className="row">
+        <NamespaceFilter />
+      </div>
+      <Load query={packs}>
+        {(page) => (
+          <div className="card">
+            <Table
+              rows={page.packs}
+              id={(p) => `${p.namespace}/${p.name}`}
+              empty="No packs are installed. Choose one from the catalogue."
+              columns={{
+                Name: (p) => <Link href={packUrl(p.namespace, p.name)}>{p.name}</Link>,
+                Namespace: (p) => p.namespace,
+                Pack: (p) => `${p.pack} ${p.version}`,
+                State: (p) => <Badge status={p.state} />,
+                Health: (p) => p.health && <Badge status={p.health} />,
+                Updated: (p) => time(p.update_time),
+              }}
+              sortBy={{ Name: (p) => p.name, State: (p) => p.state, Updated: (p) => p.update_time }}
+            />
+          </div>
+        )}
+      </Load>
+    </Page>
+  );
+}

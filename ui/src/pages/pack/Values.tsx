@@ -1,0 +1,102 @@
+import type { ReactNode } from "react";
+import type { Api } from "../../api/types";
+import { useCan } from "../../auth/session";
+import { formOf, type Form } from "../../components/Action";
+
+type Variable = Api<"PackVariable">;
+
+function Input({ variable, value, fixed }: { variable: Variable; value: string; fixed: boolean }) {
+  const { name, type, required, description } = variable;
+  const options = type === "bool" ? ["true", "false"] : variable.options;
+  const props = { name: `values.${name}`, defaultValue: value, required, disabled: fixed };
+  return (
+    <label>
+      {name}
+      {options.length > 0 ? (
+        <select {...props}>
+          {[...new Set([value, ...options])].map((option) => (
+            <option key={option}>{option}</option>
+          ))}
+        </select>
+      ) : type === "number" ? (
+        <input {...props} type="number" step="any" />
+      ) : (
+        <textarea {...props} rows={Math.min(12, value.split("\n").length)} spellCheck={false} />
+      )}
+      <small>
+        {description}
+        {!["string", "number", "bool"].includes(type) && ` (${type}, in JSON)`}
+      </small>
+    </label>
+  );
+}
+
+export interface Inputs {
+  values: Record<string, string>;
+  secrets: Record<string, string>;
+  dry_run: boolean;
+}
+
+interface Props {
+  info: Api<"PackInfo">;
+  /** installed holds the values of an existing installation. */
+  installed?: Record<string, string>;
+  namespace: string;
+  busy: boolean;
+  onSubmit: (inputs: Inputs, form: Form) => void;
+  children?: ReactNode;
+}
+
+/** Values is a form with a pack's variables. It submits only the values that the user has changed. */
+export function Values({ info, installed, namespace, busy, onSubmit, children }: Props) {
+  const allowed = useCan()("submit", namespace);
+  const current = (v: Variable) => installed?.[v.name] ?? v.default;
+  const fixed = (v: Variable) => Boolean(installed) && v.immutable;
+  const secrets = info.manifest?.secrets.filter((s) => s.generate === "none") ?? [];
+  const submit = (form: Form, dry_run: boolean) => {
+    const valueOf = (v: Variable) => form(`values.${v.name}`).replaceAll("\r\n", "\n");
+    const changed = info.variables.filter((v) => !fixed(v) && valueOf(v) !== current(v));
+    const supplied = secrets.filter((s) => form(`secrets.${s.name}`));
+    const values = Object.fromEntries(changed.map((v) => [v.name, valueOf(v)]));
+    onSubmit(
+      { values, secrets: Object.fromEntries(supplied.map((s) => [s.name, form(`secrets.${s.name}`)])), dry_run },
+      form,
+    );
+  };
+  return (
+    <form
+      className="card stack"
+      aria-label="Values"
+      onSubmit={(event) => {
+        event.preventDefault();
+        submit(formOf(event.currentTarget), event.nativeEvent.submitter?.id === "preview");
+      }}
+    >
+      <div className="columns">
+        {children}
+        {info.variables.map((v) => (
+          <Input key={v.name} variable={v} value={current(v)} fixed={fixed(v)} />
+        ))}
+        {secrets.map((s) => (
+          <label key={s.name}>
+            {s.name}
+            <textarea name={`secrets.${s.name}`} rows={1} autoComplete="off" spellCheck={false} />
+            <small>{s.description} (secret)</small>
+          </label>
+        ))}
+      </div>
+      <div className="row end">
+        <button id="preview" disabled={busy || !allowed}>
+          Preview
+        </button>
+        <button
+          className="primary"
+          disabled={busy || !allowed}
+          title={allowed ? undefined : "Requires the submit capability"}
+        >
+          {installed ? "Upgrade" : "Install"}
+        </button>
+      </div>
+    </form>
+  );
+}

@@ -1,0 +1,44 @@
+import { expect } from "@playwright/test";
+import { button, card, open, row, shot, test } from "./fixtures";
+
+test("the catalogue makes a form from a pack's variables, and reports a wrong value", async ({ page }) => {
+  await page.goto("");
+  await open(page, "Packs");
+  await page.getByRole("link", { name: "Catalogue" }).click();
+  await shot(page, "catalogue");
+  await card(page, "Databases").getByRole("link", { name: "postgresql" }).click();
+  await page.getByLabel("Name", { exact: true }).fill("orders");
+  await button(page, "Preview").click();
+  await expect(card(page, "Progress")).toContainText("job/orders");
+  await shot(page, "pack-install");
+  await page.locator('[name="values.size"]').fill("<b>plenty</b>");
+  await button(page, "Install").click();
+  await expect(page.getByRole("alert")).toContainText("size");
+});
+
+test("an installed pack is drawn, upgraded, rolled back and uninstalled", async ({ page }) => {
+  await page.goto("");
+  await open(page, "Packs");
+  await page.getByRole("link", { name: "shop", exact: true }).click();
+  const drawing = page.getByLabel("Application").locator("svg");
+  await expect(drawing).toContainText("job, healthy");
+  await expect(drawing).toContainText("shop-data");
+  await button(row(card(page, "Actions"), "greet"), "Run").click();
+  await page.getByLabel("Whom to greet").fill("<img src=/injected>");
+  await button(page.getByRole("dialog"), "Run").click();
+  await expect(page.getByRole("log")).toContainText("hello <img src=/injected>");
+  await shot(page, "pack");
+
+  await page.getByRole("link", { name: "Values" }).click();
+  await page.locator('[name="values.replicas"]').selectOption("2");
+  await button(page, "Upgrade").click();
+  await expect(page.getByRole("log")).toContainText("done");
+  await page.getByRole("link", { name: "History" }).click();
+  await button(row(card(page, "Revisions"), "install"), "Roll back").click();
+  await button(page.getByRole("dialog"), "Roll back").click();
+  await expect(row(card(page, "Revisions"), "rollback")).toContainText("deployed");
+
+  await button(page, "Uninstall").click();
+  await button(page.getByRole("dialog"), "Uninstall").click();
+  await expect(page.locator("header .badge")).toHaveText("uninstalled");
+});
