@@ -106,6 +106,17 @@ func TestScripts(t *testing.T) {
 	runScripts(t, scriptParams(t))
 }
 
+// TestIdleScripts runs the scripts in testdata/idle while no other script runs. Their best-effort
+// tasks get only the CPU time that nothing else uses.
+func TestIdleScripts(t *testing.T) {
+	if why := unable(); why != "" {
+		t.Skip(why)
+	}
+	params := scriptParams(t)
+	params.Dir = "testdata/idle"
+	testscript.Run(t, params)
+}
+
 func scriptParams(t *testing.T) testscript.Params {
 	work, err := os.MkdirTemp(root, "") //nolint:usetesting // t.TempDir removes without looking for mounts
 	if err != nil {
