@@ -208,6 +208,7 @@ test-full: $(call tool,conformance mock-driver) cosign ## Run make test with gue
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need skopeo skopeo
+	@$(MAKE) sites
 	@hack/need mpicc openmpi-bin libopenmpi-dev
 	$(GO) run ./hack/guest -debian
 	@BERTH_TEST_FULL=1 PATH="$$PATH:$(abspath $(TOOLS))" $(MAKE) test
@@ -234,6 +235,13 @@ export PATH := $(PATH):/usr/sbin:$(UNPACKED)/usr/bin:$(UNPACKED)/usr/sbin:$(UNPA
 .PHONY: ovn
 ovn:
 	@hack/unpack $(UNPACKED) ovn-northd openvswitch-common openvswitch-switch ovn-common ovn-central ovn-host
+
+.PHONY: sites
+sites:
+	@hack/unpack $(UNPACKED) gobgpd gobgpd
+	@hack/unpack $(UNPACKED) bird bird2
+	@hack/unpack $(UNPACKED) tayga tayga
+	@hack/unpack $(UNPACKED) charon-systemd charon-systemd strongswan-libcharon strongswan-swanctl libstrongswan libstrongswan-standard-plugins libcharon-extra-plugins
 
 .PHONY: storage
 storage:

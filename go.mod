@@ -68,6 +68,7 @@ require (
 	github.com/spf13/pflag v1.0.10
 	github.com/tidwall/btree v1.8.1
 	github.com/ulikunitz/xz v0.5.15
+	github.com/strongswan/govici v0.8.0
 	github.com/vishvananda/netlink v1.3.1
 	github.com/xuri/excelize/v2 v2.11.0
 	github.com/zclconf/go-cty v1.19.0
@@ -92,7 +93,6 @@ require (
 )
 
 require github.com/spiffe/go-spiffe/v2 v2.8.1
-require github.com/strongswan/govici v0.8.0 // indirect
 
 require (
 	github.com/json-iterator/go v1.1.12 // indirect

@@ -30,6 +30,7 @@ import (
 	"github.com/berthd/berth/agent/internal/imagepeer"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/resources"
+	"github.com/berthd/berth/agent/internal/sites"
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/internal/telemetry"
 	"github.com/berthd/berth/agent/inventory"
@@ -58,6 +59,7 @@ type Agent struct {
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
 	announcer *announce.Announcer
+	sites     *sites.Manager
 	pools     *manager.Manager
 	network   *network.Hook
 	conductor *conductor.Conductor // nil unless Config.Metal is set
@@ -115,6 +117,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a.chassis = a.newChassis()
+	a.sites = a.newSites()
 	a.announcer = announce.New(announce.Config{Dir: filepath.Join(cfg.DataDir, "announce"), NodeID: st.NodeID(), Log: cfg.Logger, OnChange: a.republish})
 	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()
@@ -307,7 +310,7 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	if err := m.StopAll(ctx, "the agent is stopping its workloads"); err != nil {
 		return err
 	}
-	return errors.Join(a.announcer.Stop(), a.pools.Stop(ctx))
+	return errors.Join(a.announcer.Stop(), a.sites.Stop(ctx), a.pools.Stop(ctx))
 }
 
 // detectReboot detects whether the host has rebooted since the agent last ran.

@@ -47,6 +47,7 @@ func (a *Agent) serveMetrics(ctx context.Context) {
 	registry.MustRegister(controller.Collectors()...)
 	registry.MustRegister(ovn.Restarts, otlp.Items)
 	registry.MustRegister(a.pools, a.balancers, a.governor)
+	registry.MustRegister(a.sites)
 	if a.peers != nil {
 		registry.MustRegister(a.peers.Collectors()...)
 	}

@@ -40,11 +40,13 @@ func (a *Agent) newNetwork() (*network.Hook, error) {
 	return h, nil
 }
 
-// runTenantNetworks serves private DNS zones and repairs ports until ctx is cancelled.
+// runTenantNetworks serves private DNS zones, runs appliances and repairs ports until ctx is cancelled.
 func (a *Agent) runTenantNetworks(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.network.RunZones(ctx, a.resources, a.log) })
+	wg.Go(func() { a.network.RunDNS64(ctx, a.resources, a.log) })
+	wg.Go(func() { a.sites.Run(ctx) })
 	ticker, lastError := time.NewTicker(networkInterval), ""
 	defer ticker.Stop()
 	for {

@@ -145,6 +145,9 @@ func changedFields(old, n *berthv1.Node) []string {
 	if !maps.Equal(old.GetAnnouncements(), n.GetAnnouncements()) {
 		fields = append(fields, "announcements")
 	}
+	if !proto.Equal(&berthv1.Node{Sites: old.GetSites()}, &berthv1.Node{Sites: n.GetSites()}) {
+		fields = append(fields, "sites")
+	}
 	if !slices.EqualFunc(old.GetHostPorts(), n.GetHostPorts(), sameHostPort) {
 		fields = append(fields, "host ports")
 	}
@@ -205,6 +208,7 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
 	}
 	a.chassis.SetAttributes(n.Attributes)
+	a.sites.AddTo(n)
 	n.Attributes[inventory.AttrAgentVersion] = a.cfg.Version
 	delete(n.Attributes, inventory.AttrDNSAddress)
 	if address := a.dnsAddress.Load(); address != nil && *address != "" {

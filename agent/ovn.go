@@ -7,6 +7,7 @@ import (
 	"regexp"
 
 	"github.com/berthd/berth/agent/internal/chassis"
+	"github.com/berthd/berth/agent/internal/sites"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -48,5 +49,12 @@ func (a *Agent) newChassis() *chassis.Chassis {
 		Sign: func(ctx context.Context, publicKey []byte) (*berthv1.SignChassisResponse, error) {
 			return a.client.SignChassis(ctx, publicKey) // a.client is set before the chassis runs
 		},
+	})
+}
+
+func (a *Agent) newSites() *sites.Manager {
+	return sites.New(sites.Config{
+		Dir: filepath.Join(a.cfg.DataDir, "sites"), NodeID: a.store.NodeID(), Chassis: a.chassis, Resources: a.resources,
+		Lookup: a.catalog.Lookup, OnChange: a.republish, Log: a.log,
 	})
 }

@@ -33,6 +33,8 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Task.identity":          true, // no identity token
 	"berth.v1.Group.mesh":             true, // no sidecar
 
+	"berth.v1.BGP.physical": true, // the neighbors are on the external network
+
 	"berth.v1.UpdateStrategy.traffic": true, // canaries get no traffic
 
 	"berth.v1.ImagePolicy.signature":       true, // the policy lacks the rule

@@ -110,7 +110,7 @@ func (f *Forwarder) resolve(ctx context.Context, client net.Addr, q *dns.Msg) *d
 		f = f.ForClient(from.Addr().Unmap())
 	}
 	if f.Tenant != nil && len(q.Question) == 1 && q.Opcode == dns.OpcodeQuery && q.Question[0].Qclass == dns.ClassINET {
-		return f.resolvePrivate(ctx, client, q, maxAliases)
+		return f.resolveTenant(ctx, client, q)
 	}
 	return f.resolvePublic(ctx, client, q)
 }

@@ -24,6 +24,8 @@ type Tenant struct {
 	Subnets []netip.Prefix
 	// Zones are the private zones of Networks. Of two with the same domain, the first answers.
 	Zones []*Zone
+	// NAT64, if valid, is the /96 in which the client reaches IPv4 addresses.
+	NAT64 netip.Prefix
 }
 
 // sees reports whether a name can exist for t, which is nil for a client on the nodes' network.

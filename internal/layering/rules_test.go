@@ -118,6 +118,8 @@ var rules = []rule{
 		why: "boot files are served only through the netboot gate"},
 	{but: []string{"cmd/berth-device-nvidia"}, forbid: []string{"lib:github.com/NVIDIA/go-nvml"},
 		why: "go-nvml needs cgo, and berth is a static binary"},
+	{but: []string{"agent/internal/sites"}, forbid: []string{"lib:github.com/strongswan/govici"},
+		why: "one package controls strongSwan"},
 	{but: []string{"jobspec/cron"}, forbid: []string{"lib:github.com/robfig/cron"},
 		why: "one package defines cron behavior across clock changes"},
 	{but: []string{"agent", "drivers", "command/internal/doctor"}, forbid: []string{"lib:github.com/vishvananda/netlink", "lib:github.com/shirou/gopsutil"},

@@ -101,6 +101,12 @@ func admitExternalNetwork(a Admission, n *berthv1.ExternalNetwork) error {
 		return err
 	}
 	for r := range a.others("", a.Ref) {
+		if r.GetKind() == BGP.Name {
+			if err := checkSpeakers(BGP.Spec(r), n); err != nil {
+				return conflict("ranges", "%s would become invalid: %s", a.describe(r), problem.From(err).Reason).WithRemedy("change or delete it first")
+			}
+			continue
+		}
 		if !opensTo(n, r.GetNamespace()) {
 			return conflict("namespaces", "%s uses the network", a.describe(r)).WithRemedy("change or delete it first")
 		}

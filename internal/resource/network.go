@@ -88,7 +88,7 @@ func admitNetwork(a Admission, n *berthv1.TenantNetwork) error {
 		if n.GetGateway() != "" {
 			return conflict("gateway", "the network is on router %q, so it cannot have a gateway of its own", r.GetName()).WithRemedy("set gateway in the router")
 		}
-		return a.checkRouting(r.GetNamespace(), Router.Spec(r), "subnets", n.GetSubnets())
+		return cmp.Or(a.checkRouting(r.GetNamespace(), Router.Spec(r), "subnets", n.GetSubnets()), checkDisjoint("subnets", prefixes(n.GetSubnets()), a.siteSegments(r.Ref())))
 	}
 	return a.checkRouting(a.Ref.GetNamespace(), &berthv1.Router{Networks: []string{a.Ref.GetName()}, Gateway: n.GetGateway()}, "subnets", n.GetSubnets())
 }

@@ -22,6 +22,7 @@ func init() {
 		AdmissionWebhook,
 		ApplySet,
 		BackupTarget,
+		BGP,
 		DefaultLimits,
 		DNSZone,
 		ExternalNetwork,
@@ -31,6 +32,7 @@ func init() {
 		LoadBalancer,
 		Maintenance,
 		MetricsSource,
+		NAT64,
 		Network,
 		NodePool,
 		OVN,
@@ -46,6 +48,7 @@ func init() {
 		StoragePool,
 		TrafficMirror,
 		VirtualIP,
+		VPN,
 	)
 }
 

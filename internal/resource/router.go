@@ -78,5 +78,5 @@ func admitRouter(a Admission, r *berthv1.Router) error {
 			return conflict("networks", "network %q has a gateway, and so a router of its own", name).WithRemedy("first remove gateway from the network")
 		}
 	}
-	return cmp.Or(admitGateway(a, "gateway", r.GetGateway()), a.checkRouting(a.Ref.GetNamespace(), r, "networks", nil))
+	return cmp.Or(admitGateway(a, "gateway", r.GetGateway()), a.checkRouting(a.Ref.GetNamespace(), r, "networks", nil), a.keepsSites(r))
 }

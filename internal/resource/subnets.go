@@ -119,10 +119,15 @@ func admitPhysical(a Admission, p *berthv1.PhysicalNetwork) error {
 	if stored := a.Resource(a.Ref); stored != nil && physicalOf(stored).GetName() != p.GetName() {
 		return conflict("physical", "the physical network of an existing %s cannot change", a.Ref.GetKind()).WithRemedy("create a new %s", a.Ref.GetKind())
 	}
+	return admitSegment(a, p)
+}
+
+// admitSegment refuses a physical network and VLAN that another resource uses. p may be nil.
+func admitSegment(a Admission, p *berthv1.PhysicalNetwork) error {
 	if p == nil {
 		return nil
 	}
-	for _, kind := range []string{"external_network", "network"} {
+	for _, kind := range []string{"external_network", "network", "bgp"} {
 		for r := range a.Resources(kind, "") {
 			if other := physicalOf(r); other.GetName() == p.GetName() && other.GetVlan() == p.GetVlan() && r.Ref().Key() != a.Ref.Key() {
 				return conflict("physical", "physical network %s is used by %s", formatPhysical(p), a.describe(r)).WithRemedy("choose another VLAN")

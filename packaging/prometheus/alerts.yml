@@ -132,6 +132,27 @@ groups:
         annotations:
           summary: Job {{ $labels.namespace }}/{{ $labels.workload }} of a load balancer lacks a replica.
 
+      - alert: BerthBGPNotReady
+        expr: berth_resources{kind="bgp", ready="false"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: A BGP session is down. Run berth get bgp.
+
+      - alert: BerthVPNNotReady
+        expr: berth_resources{kind="vpn", ready="false"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} VPNs are down or incomplete. Run berth get vpn -A.'
+
+      - alert: BerthNAT64NotReady
+        expr: berth_resources{kind="nat64", ready="false"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} NAT64 gateways are not ready. Run berth get nat64 -A.'
+
       - alert: BerthLoadBalancerNotReady
         expr: berth_resources{kind="load_balancer", ready="false"} > 0
         for: 10m

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// checkVariableUnused returns an error if a load balancer, or a job that may still start tasks, names a variable.
+// checkVariableUnused returns an error if a resource, or a job that may still start tasks, names a variable.
 func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
 	for job := range view.Jobs(v.GetNamespace(), "") {
 		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
@@ -27,6 +27,15 @@ func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
 		if r.GetDeleteTime() == nil && slices.Contains(resource.TLSSecrets(resource.LoadBalancer.Spec(r)), v.GetName()) {
 			return problem.New(problem.Conflict, "name", "variable %q is used by load balancer %s", v.GetName(), r.GetName()).
 				WithRemedy("change the load balancer first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
+		}
+	}
+	for _, r := range slices.Concat(slices.Collect(view.Resources(resource.VPN.Name, v.GetNamespace())), slices.Collect(view.Resources(resource.BGP.Name, ""))) {
+		named := func(n *berthv1.VariableName) bool {
+			return n.GetNamespace() == v.GetNamespace() && n.GetVariable() == v.GetName()
+		}
+		if r.GetDeleteTime() == nil && slices.ContainsFunc(resource.SiteVariables(r), named) {
+			return problem.New(problem.Conflict, "name", "variable %q is used by %s %s", v.GetName(), r.GetKind(), r.GetName()).
+				WithRemedy("change the %s first, or delete the variable anyway with %s %s", r.GetKind(), problem.Command("berth var delete"), v.GetName())
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ func isGenerated(t *berthv1.Topic) bool {
 	return berthv1.IsGeneratedVariable(t.GetVariable().GetVariable())
 }
 
-// permittedTopics removes the variables that no task on the node reads. The agent gets no response
-// for them, because it would cache "does not exist" and use that result for the next allocation.
+// permittedTopics removes the variables that no task, VPN or BGP speaker on the node reads. The agent
+// gets no response for them, because it would cache "does not exist" and use that result for the next allocation.
 // Generated variables are restricted in unsecured clusters too.
 func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
 	if slices.ContainsFunc(topics, isGenerated) {
@@ -32,6 +32,11 @@ func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*
 	for namespace, task := range s.server.tasksOn(view, s.nodeID) {
 		for _, name := range varuse.Of(task) {
 			needed[variableKey{namespace, name}] = true
+		}
+	}
+	for r := range view.ResourcesForNode(s.nodeID) {
+		for _, v := range resource.SiteVariables(r) {
+			needed[variableKey{v.GetNamespace(), v.GetVariable()}] = true
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(topics), func(t *berthv1.Topic) bool {

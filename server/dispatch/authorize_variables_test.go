@@ -49,3 +49,22 @@ func TestOnlyReplicasGetCertificates(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAppliancesGetTheirKeys(t *testing.T) {
+	store := state.New()
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{
+			Kind: resource.VPN.Name, Namespace: "shop", Name: "office", Spec: resource.Encode(&berthv1.VPN{Key: "psk"}), Status: &berthv1.ResourceStatus{NodeIds: []string{"n1"}},
+		})
+		tx.PutResource(&berthv1.Resource{
+			Kind: resource.BGP.Name, Name: "edge", Spec: resource.Encode(&berthv1.BGP{Neighbors: []*berthv1.BGPNeighbor{{Password: "ops/bgp/a"}}}),
+			Status: &berthv1.ResourceStatus{NodeIds: []string{"n2"}},
+		})
+	})
+	topics := []*berthv1.Topic{berthv1.VariableTopic("shop", "psk"), berthv1.VariableTopic("ops", "bgp/a"), berthv1.VariableTopic("rival", "psk"), berthv1.VariableTopic("shop", "other")}
+	for node, want := range map[string][]*berthv1.Topic{"n1": topics[:1], "n2": topics[1:2], "n3": nil} {
+		if got := (&session{server: &Dispatcher{}, nodeID: node, certified: true}).permittedTopics(store.View(), topics); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", node, got, want)
+		}
+	}
+}

@@ -71,11 +71,20 @@ func (f *follower) currentTopics() []*berthv1.Topic {
 
 func (f *follower) run(ctx context.Context) {
 	sent := map[string]*berthv1.Known{}
+	var refused []state.Topic // a resource that moves to the node can permit a variable
 	for ctx.Err() == nil {
 		topics := f.currentTopics()
-		watch := f.s.server.cfg.Store.Watch(append(stateTopics(topics), f.s.permissionTopics(topics)...)...)
+		watch := f.s.server.cfg.Store.Watch(slices.Concat(stateTopics(topics), f.s.permissionTopics(topics), refused)...)
 		view := f.s.server.cfg.Store.View()
-		sent = f.sendChanged(view, f.s.permittedTopics(view, topics), sent)
+		permitted := f.s.permittedTopics(view, topics)
+		sent = f.sendChanged(view, permitted, sent)
+		if len(permitted) == len(topics) {
+			refused = nil
+		} else if refused == nil {
+			refused = []state.Topic{{Table: state.TableResources}}
+			watch.Close()
+			continue
+		}
 		select {
 		case <-ctx.Done():
 		case <-watch.C:

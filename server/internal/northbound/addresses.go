@@ -13,7 +13,7 @@ import (
 // in its ledger, commits it in the status, and only then configures it in OVN. A new leader reads
 // the ledger from the statuses, so it loses only reservations that were never used.
 
-// claim is the need of a router or a floating IP for external addresses.
+// claim is the need of a router, a floating IP or a VPN for external addresses.
 type claim struct {
 	owner    owner
 	external *external // nil if it needs none
@@ -37,6 +37,8 @@ func newClaim(r *berthv1.Resource) *claim {
 		c.stored = parseAddresses(detailsOf(r, &berthv1.RouterStatus{}).GetExternalAddresses()...)
 	case kindFloating:
 		c.stored = parseAddresses(detailsOf(r, &berthv1.FloatingIPStatus{}).GetAddress())
+	case kindVPN:
+		c.stored = parseAddresses(detailsOf(r, &berthv1.VPNStatus{}).GetAddress())
 	default:
 		return nil
 	}

@@ -21,6 +21,8 @@ type pending struct {
 	offline error
 
 	everything, gateways bool
+	// sites is set if the appliances' nodes or reports have changed.
+	sites bool
 	// resources is true for a change of the spec, and false for a change of the status.
 	resources map[owner]bool
 	ports     map[owner]bool
@@ -52,14 +54,20 @@ func (p *projector) noteChange(c *state.Change) {
 			p.note(func(n *pending) { n.everything = true })
 		} else if gatewayState(before) != gatewayState(after) {
 			p.note(func(n *pending) { n.gateways = true })
+		} else if siteState(before) != siteState(after) || !slices.EqualFunc(before.GetSites(), after.GetSites(), sameReport) {
+			p.note(func(n *pending) { n.sites = true })
 		}
 	case *berthv1.Resource:
 		before, _ := c.Before().(*berthv1.Resource)
 		after, _ := c.Item().(*berthv1.Resource)
 		o, spec := ownerOf(item), versionOf(before) != versionOf(after)
 		switch {
-		case spec && (o.kind == resource.OVN.Name || o.kind == kindExternal):
+		case spec && (o.kind == resource.OVN.Name || o.kind == kindExternal || o.kind == kindBGP):
 			p.note(func(n *pending) { n.everything = true })
+		case o.kind == resource.LoadBalancer.Name:
+			for r := range p.Store.View().Resources(kindBGP, "") {
+				p.note(func(n *pending) { n.edited[ownerOf(r)] = true })
+			}
 		case !slices.Contains(namespacedKinds, o.kind):
 		case spec || !proto.Equal(before.GetStatus().GetDetails(), after.GetStatus().GetDetails()):
 			p.note(func(n *pending) { n.resources[o] = n.resources[o] || spec })
@@ -114,6 +122,52 @@ func (p *projector) apply(n pending) {
 		}
 		p.markExternal()
 	}
+	if n.gateways || n.sites {
+		p.applySites()
+	}
+}
+
+func sameReport(a, b *berthv1.SiteReport) bool { return proto.Equal(a, b) }
+
+// applySites marks the resources that have appliances, and the routers whose learned routes have changed.
+func (p *projector) applySites() {
+	w, before := p.world, p.world.routes
+	w.routes = map[string][]route{}
+	for name, routes := range before {
+		if e := w.external(name); e != nil && !slices.Equal(routes, w.learned(e)) {
+			for _, s := range w.spaces {
+				for _, r := range s.uplinked(e) {
+					p.dirty[r.owner] = true
+				}
+			}
+		}
+	}
+	for _, kind := range []string{kindBGP, kindVPN, kindNAT64} {
+		for r := range w.view.Resources(kind, "") {
+			p.dirty[ownerOf(r)] = true
+		}
+	}
+}
+
+// markDependents marks the resources whose status summarizes the dirty owners: a NAT64 gateway lists the
+// nodes of its networks, and BGP announces the addresses that work.
+func (p *projector) markDependents() {
+	if len(p.dirty) == 0 {
+		return
+	}
+	for o := range p.dirty {
+		if o.kind != kindNetwork {
+			continue
+		}
+		if n := p.world.space(o.namespace).networks[o.name]; n != nil && n.router != nil {
+			for _, s := range n.router.sites {
+				p.dirty[s.owner] = true
+			}
+		}
+	}
+	for r := range p.world.view.Resources(kindBGP, "") {
+		p.dirty[ownerOf(r)] = true
+	}
 }
 
 // reload rebuilds the world and marks every owner. Reservations of addresses remain.
@@ -147,6 +201,9 @@ func (p *projector) markAll() {
 	}
 	for members := range p.world.usage.sets {
 		p.dirty[members.set] = true
+	}
+	for r := range p.world.view.Resources(kindBGP, "") { // also one that has been deleted since
+		p.dirty[ownerOf(r)] = true
 	}
 	p.markExternal()
 }

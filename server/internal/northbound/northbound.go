@@ -6,7 +6,8 @@
 // That one path creates, updates, repairs and garbage-collects. Rows without this cluster's mark
 // are never changed.
 //
-// The package also assigns external addresses, chooses gateways, and traces connections for the API.
+// The package also assigns external addresses, chooses gateways and the nodes of VPNs and NAT64 gateways,
+// computes the routes that BGP announces, and traces connections for the API.
 package northbound
 
 import (
@@ -156,7 +157,8 @@ func newProjector(cfg Config) *projector {
 		kindNetwork: reporter(p, resource.Network), kindRouter: reporter(p, resource.Router),
 		kindGroup: reporter(p, resource.SecurityGroup), kindFloating: reporter(p, resource.FloatingIP),
 		kindMirror: reporter(p, resource.TrafficMirror), kindExternal: reporter(p, resource.ExternalNetwork),
-		kindVirtual: reporter(p, resource.VirtualIP),
+		kindVirtual: reporter(p, resource.VirtualIP), kindVPN: reporter(p, resource.VPN),
+		kindNAT64: reporter(p, resource.NAT64), kindBGP: reporter(p, resource.BGP),
 	}
 	return p
 }

@@ -48,7 +48,7 @@ func (w *world) accepted(r *router) (peers []*router) {
 
 // conflict returns a subnet of peer that r already reaches another way.
 func (w *world) conflict(r, peer *router) (netip.Prefix, bool) {
-	taken := r.prefixes()
+	taken := append(r.prefixes(), r.sitePrefixes()...)
 	if r.gateway != nil {
 		taken = append(taken, prefixesOf(r.gateway.subnets)...)
 	}

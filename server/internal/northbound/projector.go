@@ -77,6 +77,7 @@ func (p *projector) reconcile(ctx context.Context, _ struct{}) (again time.Durat
 // flush writes the dirty resources and a batch of ports.
 func (p *projector) flush(ctx context.Context) error {
 	p.assignAddresses()
+	p.markDependents()
 	var owners, ports []owner
 	for o := range p.dirty {
 		if o.kind != kindPort {
@@ -117,7 +118,7 @@ func (p *projector) assignAddresses() {
 	assign := func(owners map[owner]bool) (released bool) {
 		var claims []*claim
 		for o := range owners {
-			if o.kind == kindNetwork || o.kind == kindRouter || o.kind == kindFloating {
+			if o.kind == kindNetwork || o.kind == kindRouter || o.kind == kindFloating || o.kind == kindVPN {
 				claims, p.dirty[o] = append(claims, cmp.Or(w.space(o.namespace).claims[o], &claim{owner: o})), true
 			}
 		}

@@ -66,7 +66,9 @@ func (p *projection) uplink(r *router, addresses []netip.Addr) {
 	for _, a := range addresses {
 		s, _ := subnetOf(r.gateway.subnets, a)
 		port.Networks = append(port.Networks, netip.PrefixFrom(a, s.Prefix.Bits()).String())
-		p.addRoute(familyOf(a).all(), s.Router, port.Name)
+		if !p.learnRoutes(r, familyOf(a), port.Name) {
+			p.addRoute(familyOf(a).all(), s.Router, port.Name)
+		}
 		public = append(public, hostPrefix(a))
 		for _, inside := range familyOf(a).prefixes(r.inside()) {
 			if r.snat() {

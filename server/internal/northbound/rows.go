@@ -30,8 +30,11 @@ var (
 	kindMirror   = resource.TrafficMirror.Name
 	kindVirtual  = resource.VirtualIP.Name
 	kindExternal = resource.ExternalNetwork.Name
+	kindVPN      = resource.VPN.Name
+	kindNAT64    = resource.NAT64.Name
+	kindBGP      = resource.BGP.Name
 	// namespacedKinds are the kinds of resources in a space.
-	namespacedKinds = []string{kindNetwork, kindRouter, kindGroup, kindFloating, kindMirror, kindVirtual}
+	namespacedKinds = []string{kindNetwork, kindRouter, kindGroup, kindFloating, kindMirror, kindVirtual, kindVPN, kindNAT64}
 )
 
 // The kinds of owners that are not resources.
@@ -114,6 +117,10 @@ func (w *world) project(o owner) *projection {
 		p.externalNetwork(w.external(o.name))
 		return p
 	}
+	if o.kind == kindBGP {
+		p.bgp(live(w.view.Resource(resource.BGP.Ref("", o.name))))
+		return p
+	}
 	s := w.space(o.namespace)
 	p.reasons = append(p.reasons, s.problems[o]...)
 	switch o.kind {
@@ -131,6 +138,10 @@ func (w *world) project(o owner) *projection {
 		p.virtualIP(s.virtual[o.name])
 	case kindMirror:
 		p.mirror(s.mirrors[o.name])
+	case kindVPN:
+		p.vpn(s)
+	case kindNAT64:
+		p.nat64(s.sites[o])
 	}
 	return p
 }

@@ -20,6 +20,7 @@ type space struct {
 	mirrors  map[string]*berthv1.TrafficMirror
 	floating []*floatingIP // oldest first
 	virtual  map[string]*virtualIP
+	sites    map[owner]*site
 	// listeners are the ports of each load balancer, by the name of its replicas' service.
 	listeners map[string][]tenantnet.Ports
 
@@ -45,12 +46,13 @@ type router struct {
 	spec     *berthv1.Router
 	networks []*network
 	routes   []route
+	sites    []*site
 	gateway  *external // nil if there is none, or it cannot be used
 	// peered is the state of the peerings in the stored status.
 	peered map[string]string
 }
 
-// route is a static route.
+// route is a static route, or one that BGP has learned, which has no network.
 type route struct {
 	to      netip.Prefix
 	via     netip.Addr
@@ -64,7 +66,7 @@ func (w *world) space(name string) *space {
 	s := &space{
 		name: name, networks: map[string]*network{}, routers: map[string]*router{}, groups: map[string]*berthv1.SecurityGroup{},
 		mirrors: map[string]*berthv1.TrafficMirror{}, resources: map[owner]*berthv1.Resource{}, claims: map[owner]*claim{}, problems: map[owner][]string{},
-		virtual: map[string]*virtualIP{}, listeners: map[string][]tenantnet.Ports{},
+		virtual: map[string]*virtualIP{}, listeners: map[string][]tenantnet.Ports{}, sites: map[owner]*site{},
 	}
 	if name == "" { // from a mark that was edited by hand
 		return s
@@ -108,6 +110,10 @@ func (s *space) add(w *world, r *berthv1.Resource) {
 		s.mirrors[o.name] = resource.TrafficMirror.Spec(r)
 	case kindVirtual:
 		s.addVirtual(r)
+	case kindVPN:
+		s.addVPN(w, r)
+	case kindNAT64:
+		s.addSite(r, resource.NAT64.Spec(r).GetRouter())
 	case kindFloating:
 		f := &floatingIP{owner: o, spec: resource.FloatingIP.Spec(r)}
 		s.floating = append(s.floating, f)

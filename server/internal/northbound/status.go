@@ -71,6 +71,9 @@ func (b *batch) outcome(o owner) *outcome {
 			r = e.resource
 		}
 	}
+	if o.kind == kindBGP {
+		r = b.world.view.Resource(resource.BGP.Ref("", o.name))
+	}
 	if r == nil {
 		return nil
 	}

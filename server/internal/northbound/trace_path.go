@@ -113,6 +113,11 @@ func (t *tracer) fromOutside(to endpoint) bool {
 		if slices.ContainsFunc(t.activePeers(n.router), func(peer *router) bool { return contains(peer.prefixes(), t.src) }) {
 			return t.step(n.router.owner, netip.Addr{}, true, "accepted from a peer") && t.route(n.router)
 		}
+		for _, site := range n.router.sites {
+			if contains(site.prefixes, t.src) {
+				return t.crossSite(site, t.dst) && t.route(n.router)
+			}
+		}
 		if n.router.gateway != nil && !n.router.snat() {
 			return t.crossGateway(n.router, "routed without NAT") && t.route(n.router)
 		}
@@ -169,6 +174,13 @@ func (t *tracer) route(r *router) bool {
 			return t.step(r.owner, none, true, "static route %s via %s", route.to, route.via) && t.deliver(route.network, route.via)
 		})
 	}
+	for _, s := range r.sites {
+		for _, p := range s.prefixes {
+			consider(p, func() bool {
+				return t.step(r.owner, none, true, "route %s to %s %q", p, s.kind, s.name) && t.crossSite(s, t.src)
+			})
+		}
+	}
 	for _, peer := range t.activePeers(r) {
 		for _, p := range peer.prefixes() {
 			consider(p, func() bool {
@@ -186,6 +198,20 @@ func (t *tracer) route(r *router) bool {
 		return t.step(r.owner, none, false, "no route to %s: no gateway, peer or static route leads there", t.dst)
 	}
 	return follow()
+}
+
+// crossSite adds the step through a VPN or a NAT64 gateway. local is the address on the router's side.
+func (t *tracer) crossSite(s *site, local netip.Addr) bool {
+	var none netip.Addr
+	switch {
+	case s.kind == kindNAT64:
+		return t.step(s.owner, none, true, "translated; the connection in the other address family is not traced")
+	case !contains(prefixesOf(s.tunnelled()), local):
+		return t.step(s.owner, none, false, "%s is not on a network of the tunnel", local)
+	case detailsOf(s.resource, &berthv1.VPNStatus{}).GetTunnel() != "up":
+		return t.step(s.owner, none, false, "the tunnel is down")
+	}
+	return t.step(s.owner, none, true, "carried by the tunnel; the remote site's rules are unknown")
 }
 
 // crossGateway adds the step on a router's preferred gateway.

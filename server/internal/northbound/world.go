@@ -26,6 +26,7 @@ type world struct {
 	spaces    map[string]*space
 	externals map[string]*external
 	gateways  map[string][]*berthv1.Node // by physical network
+	routes    map[string][]route         // learned by BGP, by external network
 
 	// A trace has neither.
 	usage  *usage
@@ -35,7 +36,7 @@ type world struct {
 func newWorld(view *state.View) *world {
 	return &world{
 		view: view, cluster: view.ClusterID(), ovn: resource.OVN.Spec(live(view.Resource(resource.OVN.Ref("", resource.OVN.FixedName)))),
-		spaces: map[string]*space{}, externals: map[string]*external{}, gateways: map[string][]*berthv1.Node{},
+		spaces: map[string]*space{}, externals: map[string]*external{}, gateways: map[string][]*berthv1.Node{}, routes: map[string][]route{},
 	}
 }
 

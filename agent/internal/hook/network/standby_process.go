@@ -54,6 +54,7 @@ func runStandby(updates *json.Decoder) {
 		guests[u.Endpoint.Guest] = &u.Endpoint
 	}
 	tenants := &tenantResolvers{names: names}
+	tenants.dns64.load(cfg.ZonesDir)
 	_ = tenants.zones.load(cfg.ZonesDir) // names in an unreadable zone are forwarded
 	var wg sync.WaitGroup
 	for _, u := range all {

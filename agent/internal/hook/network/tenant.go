@@ -57,6 +57,7 @@ type tenantAlloc struct {
 // An error means that some private zones are unreadable until the servers send them again.
 func (h *Hook) EnableTenantNetworks(chassis Chassis, names *dns.Server) error {
 	h.tenant.chassis, h.tenant.resolvers.names = chassis, names
+	h.tenant.resolvers.dns64.load(h.standby.cfg.ZonesDir)
 	return h.tenant.resolvers.zones.load(h.standby.cfg.ZonesDir)
 }
 

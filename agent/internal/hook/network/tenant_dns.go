@@ -67,6 +67,7 @@ func (n *tenantNetworks) leave(ctx context.Context, allocID string, p tenantPort
 type tenantResolvers struct {
 	names *dns.Server
 	zones zoneStore
+	dns64 dns64Store
 
 	mu        sync.Mutex
 	endpoints map[string]*endpoint // by allocation ID
@@ -161,7 +162,7 @@ func (r *tenantResolvers) forwarder(on tenantPort, e *endpoint) *dns.Forwarder {
 	if e == nil {
 		e = &endpoint{Ports: []tenantPort{on}}
 	}
-	tenant := &dns.Tenant{Namespace: on.Tenant}
+	tenant := &dns.Tenant{Namespace: on.Tenant, NAT64: r.dns64.prefixFor(e.Ports)}
 	for _, p := range e.Ports {
 		tenant.Networks, tenant.Subnets = append(tenant.Networks, p.Network), append(tenant.Subnets, p.Addresses...)
 	}

@@ -1,0 +1,200 @@
+package sites
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/strongswan/govici/vici"
+	"github.com/vishvananda/netlink"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	minKeyLength, maxKeyLength = 8, 1024
+	// initiateInterval is the time between two attempts after the remote gateway has refused one.
+	initiateInterval = 5 * time.Second
+	// outsideDevice is the appliance's port on the external network.
+	outsideDevice = "eth1"
+)
+
+// tunnel runs strongSwan. The key reaches the daemon through its socket, and is never written to a file.
+type tunnel struct {
+	// datapath is "kernel" or "userspace", once it has been probed.
+	datapath string
+	// failure is the last known cause. It stays until the tunnel is up, so that the status does not
+	// change with every retry.
+	failure   error
+	initiated time.Time
+}
+
+func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
+	spec, status := resource.VPN.Spec(r), resource.Details(r, &berthv1.VPNStatus{})
+	if err := t.route(a, spec); err != nil {
+		return err
+	}
+	s.report.Datapath = t.datapath
+	s.received, s.sent = a.traffic(outsideDevice)
+	key, err := a.secret(ctx, r.GetNamespace(), spec.GetKey(), "key")
+	if err == nil && (len(key) < minKeyLength || len(key) > maxKeyLength) {
+		err = fmt.Errorf("it must have %d to %d bytes", minKeyLength, maxKeyLength)
+	}
+	conn := connection(spec, status)
+	if pid, _ := a.running(); err != nil && (pid == 0 || !errors.Is(err, errNoServer)) {
+		return errors.Join(fmt.Errorf("cannot use the key: %w", err), a.stop())
+	} else if err == nil {
+		if err := t.start(a, fmt.Sprint(conn, key)); err != nil {
+			return err
+		}
+	}
+	var associations []ikeSA
+	if err := a.query(ctx, charon, func() (err error) { associations, err = t.sync(ctx, a, conn, key); return err }); err != nil {
+		return err
+	}
+	t.failure = cmp.Or(diagnose(a.newLogLines()), t.failure)
+	if err := summarize(associations, slices.Concat(status.GetLocalSubnets(), spec.GetRemoteSubnets()), s.report); s.report.GetUp() {
+		t.failure = nil
+		return err
+	}
+	return cmp.Or(t.failure, errors.New("connecting to the remote gateway"))
+}
+
+// route probes the kernel. Its ESP needs routes that lead to the policies. The userspace one adds its own.
+func (t *tunnel) route(a *appliance, spec *berthv1.VPN) error {
+	if t.datapath == "" {
+		if err := a.ns.Do(func() error {
+			t.datapath = map[bool]string{true: "kernel", false: "userspace"}[hasKernelESP()]
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	routes := map[netip.Prefix]nextHop{}
+	for _, text := range spec.GetRemoteSubnets() {
+		if to, err := tenantnet.ParsePrefix(text); err == nil && t.datapath == "kernel" {
+			routes[to] = nextHop{device: outsideDevice}
+		}
+	}
+	return a.setRoutes(engineRoutes, routes)
+}
+
+// start runs the daemon. Any change of the connection or the key restarts it, so no association outlives
+// the settings that permitted it.
+func (t *tunnel) start(a *appliance, settings string) error {
+	d, config := charonDaemon(a, t.datapath == "kernel")
+	if err := os.WriteFile(a.file("strongswan.conf"), []byte(config), 0o600); err != nil {
+		return err
+	}
+	if pid, _ := a.running(); pid == 0 && t.datapath == "kernel" { // a daemon that was killed leaves its associations
+		if err := a.ns.Do(func() error { return errors.Join(netlink.XfrmPolicyFlush(), netlink.XfrmStateFlush(0)) }); err != nil {
+			return err
+		}
+	}
+	d.revision = config + settings
+	started, err := a.ensure(d)
+	if started {
+		t.failure, t.initiated = nil, time.Time{}
+	}
+	return err
+}
+
+// ikeSA and childSA are the security associations in the response to list-sas.
+type ikeSA struct {
+	State     string             `vici:"state"`
+	Cipher    string             `vici:"encr-alg"`
+	KeySize   string             `vici:"encr-keysize"`
+	Integrity string             `vici:"integ-alg"`
+	PRF       string             `vici:"prf-alg"`
+	Group     string             `vici:"dh-group"`
+	Children  map[string]childSA `vici:"child-sas"`
+}
+
+type childSA struct {
+	State     string   `vici:"state"`
+	Cipher    string   `vici:"encr-alg"`
+	KeySize   string   `vici:"encr-keysize"`
+	Integrity string   `vici:"integ-alg"`
+	Local     []string `vici:"local-ts"`
+	Remote    []string `vici:"remote-ts"`
+}
+
+// sync loads the connection into a new daemon, initiates it if the daemon has given up, and returns the
+// security associations. key is empty if it is unknown.
+func (t *tunnel) sync(ctx context.Context, a *appliance, conn map[string]any, key string) (all []ikeSA, err error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	session, err := vici.NewSession(vici.WithSocketPath(a.file("vici")))
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close()
+	call := func(command string, arguments map[string]any) (*vici.Message, error) {
+		m, err := vici.MarshalMessage(arguments)
+		if err != nil {
+			return nil, err
+		}
+		return session.Call(ctx, command, m)
+	}
+	loaded, err := call("get-conns", map[string]any{})
+	if err != nil {
+		return nil, err
+	}
+	if names, _ := loaded.Get("conns").([]string); len(names) == 0 && key != "" {
+		if _, err := call("load-shared", map[string]any{"id": connectionName, "type": "IKE", "data": key}); err != nil {
+			return nil, err
+		}
+		if _, err := call("load-conn", conn); err != nil {
+			return nil, err
+		}
+	}
+	for event, err := range session.CallStreaming(ctx, "list-sas", "list-sa", nil) {
+		if err != nil {
+			return nil, err
+		}
+		var sa ikeSA
+		if m, ok := event.Get(connectionName).(*vici.Message); ok && vici.UnmarshalMessage(m, &sa) == nil {
+			all = append(all, sa)
+		}
+	}
+	if busy := slices.ContainsFunc(all, func(sa ikeSA) bool { return sa.State != "ESTABLISHED" || len(sa.Children) > 0 }); !busy && time.Since(t.initiated) > initiateInterval {
+		t.initiated = time.Now()
+		_, err = call("initiate", map[string]any{"child": connectionName, "timeout": -1})
+	}
+	return all, err
+}
+
+// summarize reports the algorithms of an established tunnel. It returns an error if the remote gateway has
+// narrowed the tunnel to fewer subnets.
+func summarize(associations []ikeSA, subnets []string, report *berthv1.SiteReport) error {
+	algorithms := func(cipher, keySize string, others ...string) string {
+		return strings.Join(strings.Fields(strings.TrimSuffix(cipher+"-"+keySize, "-")+" "+strings.Join(others, " ")), "/")
+	}
+	carried := map[netip.Prefix]bool{}
+	for _, sa := range associations {
+		for _, child := range sa.Children {
+			if child.State != "INSTALLED" && child.State != "REKEYING" {
+				continue
+			}
+			if ike := algorithms(sa.Cipher, sa.KeySize, sa.Integrity, sa.PRF, sa.Group); ike > report.GetIke() { // the same one every time
+				report.Up, report.Ike, report.Esp = true, ike, algorithms(child.Cipher, child.KeySize, child.Integrity)
+			}
+			for _, text := range slices.Concat(child.Local, child.Remote) {
+				p, _ := tenantnet.ParsePrefix(text)
+				carried[p] = true
+			}
+		}
+	}
+	if slices.ContainsFunc(subnets, func(text string) bool { p, _ := tenantnet.ParsePrefix(text); return !carried[p] }) {
+		return errNarrowed
+	}
+	return nil
+}

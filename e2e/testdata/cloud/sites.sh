@@ -1,0 +1,58 @@
+# Shared by the tests of BGP, VPNs and NAT64.
+# shellcheck shell=bash source=e2e/cloudlab/lib.sh
+. cloudlab/lib.sh
+examples=$PWD/../examples
+outside() { cloudlab on outside "$@"; }
+
+# The web servers answer /cgi-bin/me with the client's address, and /big with 300 kB.
+mkdir -p "$LAB/www/cgi-bin"
+# shellcheck disable=SC2016 # expanded by the server
+printf '#!/bin/sh\necho; echo "from $REMOTE_ADDR."\n' >"$LAB/www/cgi-bin/me"
+chmod +x "$LAB/www/cgi-bin/me"
+head -c 300000 /dev/zero >"$LAB/www/big"
+outside setsid -f busybox httpd -f -p 8080 -h "$LAB/www" </dev/null >/dev/null 2>&1
+
+# web NAME NETWORK ADDRESS SECURITY_GROUP prints a job with such a server on h1.
+web() {
+	cat <<END
+job "$1" {
+  constraint {
+    attribute = "node.name"
+    value     = "h1"
+  }
+  group "g" {
+    network {
+      attach "$2" {
+        address         = "$3"
+        security_groups = ["$4"]
+      }
+      port "http" { to = 8080 }
+    }
+    service "$1" { port = "http" }
+    task "httpd" {
+      driver = "exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "mkdir -p cgi-bin; printf '#!/bin/sh\\\\necho; echo from \$REMOTE_ADDR.\\\\n' >cgi-bin/me; chmod +x cgi-bin/me; head -c 300000 /dev/zero >big; exec busybox httpd -f -p 8080"]
+      }
+    }
+  }
+}
+END
+}
+
+# inside JOB COMMAND... runs a command in a job's instance.
+inside() {
+	berth alloc exec "$(berth alloc status -t '{{range .}}{{.id}} {{.job}} {{.status}}{{"\n"}}{{end}}' | awk -v job="$1" '$2 == job && $3 == "running" { print $1; exit }')" "${@:2}"
+}
+# from_job JOB HOST [PATH] and from_outside SOURCE HOST [PATH] request a page.
+from_job() { inside "$1" timeout 10 busybox wget -Y off -qO- "http://$2:8080/${3:-cgi-bin/me}"; }
+from_outside() { outside curl -gfsS --noproxy '*' --max-time 5 --interface "$1" "http://$2:8080/${3:-cgi-bin/me}"; }
+big() { [ "$("$@" big | wc -c)" -eq 300000 ]; }
+not() { ! "$@"; }
+# shows KIND NAME REGEXP waits for a resource's description, and prints the matching line.
+shows() { output_of prints "$3" berth describe "$1" "$2" | cut -c 1-300; }
+ready() { shows "$1" "$2" "$2 +ready"; }
+# daemons PROGRAM prints the PIDs of the lab's processes of an engine.
+daemons() { pgrep -x "$1" || true; }
+no_appliances() { for host in "$LAB"/h?; do ! prints 'bs[0-9a-f]{13}' cloudlab on "${host##*/}" ip link || return; done; }
