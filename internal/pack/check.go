@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -76,6 +77,9 @@ func (r *Rendered) check() error {
 	checkNames(c, "ports", "port", "_", m.GetPorts())
 	if len(m.GetVersion()) > maxVersion {
 		c.add("version", "the version is longer than %d bytes", maxVersion)
+	}
+	if err := debimage.Check(m.GetImage().GetPackages()); err != nil && m.GetImage() != nil {
+		c.add("image.packages", "%s", problem.From(err).Reason)
 	}
 	for _, name := range m.GetImmutable() {
 		if _, ok := r.Effective[name]; !ok {

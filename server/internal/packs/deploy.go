@@ -126,7 +126,25 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 	if _, err := d.cluster.Plan(ctx, d.changes); err != nil {
 		return err
 	}
+	d.skipCompleted(ctx)
 	return d.checkOwnership()
+}
+
+// skipCompleted skips the unchanged batch jobs that have been garbage-collected since they completed.
+func (d *deployment) skipCompleted(ctx context.Context) {
+	if latest(d.record).GetResult() != stateDeployed || d.record.GetOperation() == opUninstall {
+		return
+	}
+	for _, c := range d.changes {
+		if c.Live != nil || !slices.Contains(d.record.GetTransient(), c.Key()) {
+			continue
+		}
+		if previous, err := d.rendered(ctx); err == nil && previous.Job(c.Name) != nil {
+			job := previous.Job(c.Name)
+			job.Namespace = c.Namespace
+			c.Skipped = proto.Equal(job, c.Spec())
+		}
+	}
 }
 
 func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (string, error) {
