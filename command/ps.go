@@ -91,7 +91,7 @@ func unreadyInstances(ctx context.Context, c *client.Client) (map[string]string,
 			return nil, err
 		}
 		for _, i := range r.GetInstances() {
-			if !i.GetReady() {
+			if !i.GetReady() && !i.LacksOnlyRole() {
 				reasons[i.GetAllocId()] = i.GetReason()
 			}
 		}

@@ -51,7 +51,7 @@ mkdir roles
 cat >roles/pack.hcl <<'END'
 pack "roles" {
   version     = "1"
-  description = "Member 0 is the primary"
+  description = "Member 1 is the primary"
 }
 variable "release" { default = 1 }
 job {
@@ -68,7 +68,7 @@ job {
       check "script" {
         on       = "routing"
         interval = "1s"
-        command  = ["/bin/sh", "-c", "test $BERTH_ALLOC_INDEX = 0"]
+        command  = ["/bin/sh", "-c", "test $BERTH_ALLOC_INDEX = 1"]
       }
     }
     task "t" {
@@ -85,4 +85,4 @@ berth pack install ./roles db
 until_true ready db-rw 1
 berth pack upgrade db -set release=2
 order=$(berth alloc status -t '{{range .}}{{.job}} {{.job_version}} {{.create_revision}} {{or .index 0}}{{"\n"}}{{end}}' | awk '$1 == "db" && $2 == 2' | sort -nk3 | awk '{ print $4 }' | xargs)
-[ "$order" = "1 2 0" ] || fail "the members were replaced in the order $order"
+[ "$order" = "2 0 1" ] || fail "the members were replaced in the order $order"

@@ -61,7 +61,7 @@ func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 // nextRole returns the old instances whose role comes first in update.order. Instances with a listed
 // role wait until no index is unavailable, so that a primary has healthy successors.
 func (r *reconciler) nextRole(g *group, old []*berthv1.Alloc, unavailable int) (next []*berthv1.Alloc) {
-	order := g.rollout.strategy.GetOrder()
+	order := g.spec.GetUpdate().GetOrder()
 	if len(order) == 0 || r.Serves == nil {
 		return old
 	}

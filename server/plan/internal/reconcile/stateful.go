@@ -194,6 +194,12 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 			break
 		}
 	}
+	r.replaceAvailable(g, up, budget, mayUpdate)
+}
+
+// replaceAvailable replaces available instances within a budget, in descending order within each role.
+func (r *reconciler) replaceAvailable(g *group, up []*berthv1.Alloc, budget disruptionBudget, mayUpdate bool) {
+	next := r.nextRole(g, up, budget.unavailable)
 	for _, a := range slices.Backward(up) {
 		allowed := budget.update
 		switch {
@@ -201,6 +207,8 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 			allowed = budget.move
 		case !mayUpdate:
 			continue
+		case len(next) < len(up) && !slices.Contains(next, a):
+			allowed = 0
 		}
 		if allowed <= 0 {
 			r.result.Rolling = true
@@ -246,7 +254,11 @@ func (r *reconciler) stopFirstAsk(g *group, a *berthv1.Alloc) Ask {
 }
 
 // disruptionBudget is the number of available instances that may be stopped now for updates and for drains.
-type disruptionBudget struct{ update, move int }
+type disruptionBudget struct {
+	update, move int
+	// unavailable is the number of indexes without an available instance.
+	unavailable int
+}
 
 // replaceable returns a stateful group's budget. An ordered group stops one instance at a time,
 // and only when all others are available.
@@ -264,7 +276,7 @@ func (r *reconciler) replaceable(g *group, list []ordinal, settled bool) disrupt
 	if strategy := g.spec.GetUpdate(); strategy != nil {
 		out.update = max(1, scheduler.Share(strategy.GetMaxParallel(), len(list), 1))
 	}
-	out.update -= missing
+	out.update, out.unavailable = out.update-missing, missing
 	if inOrder(g.spec) {
 		limit := 0
 		if settled {
