@@ -113,7 +113,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	./e2e/demo/metal.sh
 
 .PHONY: demo-cloud
-demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales to zero behind HTTPS, and a failover of volumes on Ceph, on three hosts in network namespaces
+demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales to zero behind HTTPS, and failovers of volumes on Ceph and of PostgreSQL, on three hosts in network namespaces
 	@hack/need qemu-system-x86_64 qemu-system-x86
 	@hack/need qemu-img qemu-utils
 	@hack/need busybox busybox-static
@@ -128,6 +128,7 @@ demo-cloud: build ovn lab storage ## Run tenant networks, a service that scales 
 	$(GO) build -o $(BUILD)/storagelab ./e2e/storagelab
 	$(BUILD)/storagelab images $(BUILD)
 	e2e/cloudlab/cloudlab run e2e/demo/storage.sh $(BUILD)
+	e2e/cloudlab/packtest e2e/demo/postgresql.sh
 
 # Dependencies of e2e/cloudlab.
 .PHONY: lab
@@ -332,7 +333,7 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 
 SCRIPTS = hack/dist examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-standby hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
-	e2e/cloudlab/packtest $(wildcard e2e/testdata/packs/*.sh) \
+	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh) \
 	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 
 .PHONY: lint
@@ -344,7 +345,7 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
-	pyflakes3 drivers/cloudinit/testdata
+	pyflakes3 drivers/cloudinit/testdata internal/pack/catalogue/postgresql/files
 	cd terraform && $(abspath $(TOOLS))/golangci-lint run ./...
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 

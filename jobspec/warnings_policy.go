@@ -1,6 +1,8 @@
 package jobspec
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/berthd/berth/jobspec/internal/syntax"
@@ -14,7 +16,11 @@ func policyWarnings(g *berthv1.Group, where string, warn func(string, ...any)) {
 	}
 	if g.GetStateful() != nil {
 		d := g.GetOnDisconnect()
-		if d.GetStopAfter().AsDuration() == 0 && !g.Leased() {
+		// An instance with its own volume in the pool "local" cannot be replaced in any case.
+		bound := slices.ContainsFunc(g.GetVolumes(), func(v *berthv1.VolumeRequest) bool {
+			return v.GetPerInstance() != nil && cmp.Or(v.GetPerInstance().GetPool(), "local") == "local"
+		})
+		if d.GetStopAfter().AsDuration() == 0 && !g.Leased() && !bound {
 			warn("%s: without on_disconnect { stop_after }, an instance on a lost node is not replaced until the node returns or is removed", where)
 		}
 		if d != nil && (d.Replace != nil && !d.GetReplace() || d.GetReconcile() != "" && d.GetReconcile() != "keep_new") {

@@ -6,8 +6,9 @@ lab_hosts=$(cd "$LAB" && echo h?)
 all_servers=$BERTH_ADDR
 
 # instances SERVICE prints "INDEX READY NODE ADDRESS PORT ALLOC" for each instance of a service.
+# It avoids an isolated server even in a background job that started earlier.
 instances() {
-	berth service info -t '{{range .instances}}{{or .index 0}} {{or .ready false}} {{.node_name}} {{.address}} {{or .port 0}} {{.alloc_id}}{{"\n"}}{{end}}' "$1"
+	BERTH_ADDR=$(cat "$LAB/servers" 2>/dev/null || echo "$BERTH_ADDR") berth service info -t '{{range .instances}}{{or .index 0}} {{or .ready false}} {{.node_name}} {{.address}} {{or .port 0}} {{.alloc_id}}{{"\n"}}{{end}}' "$1"
 }
 first_line() { awk 'NF && !found { print; found = 1 } END { exit !found }'; }
 
@@ -113,11 +114,13 @@ check_one_writable() {
 # isolate HOST cuts a host off, and rejoin HOST reconnects it.
 isolate() {
 	avoid "$1"
+	echo "$BERTH_ADDR" >"$LAB/servers"
 	show cloudlab cut "$1"
 }
 rejoin() {
 	show cloudlab heal "$1"
 	export BERTH_ADDR=$all_servers
+	rm -f "$LAB/servers"
 }
 
 # survive_cut HOST [CHECK...] has the writer continue while a host is cut off, and after CHECK reports its return.

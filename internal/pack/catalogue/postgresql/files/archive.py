@@ -1,0 +1,175 @@
+"""Store the members' WAL, create base backups, and serve both.
+
+/backups is this installation's volume, and /source that of restore_from. Each has wal/FILE.zst, and
+base/TIME, which is named after the time at which the backup ended.
+"""
+
+import http.server
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import threading
+import time
+from pathlib import Path
+
+from common import CA, DOMAIN, NAME, PORTS, SETTINGS, Server, derive, issue_certificate, log
+
+ROOT = Path("/backups")
+SEGMENT_BYTES = 16 << 20
+WAL = re.compile(r"/(backups|source)/wal/([0-9A-F]{8}[0-9A-Za-z.]{0,40})")
+BASE = re.compile(r"/(backups|source)/base(/[0-9TZ]{16}/(base\.tar\.zst|pg_wal\.tar))?")
+backup_lock, system_lock = threading.Lock(), threading.Lock()
+
+
+class Refused(Exception):
+    """A failure that the client should report."""
+
+
+def sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def commit(temporary: Path, final: Path) -> None:
+    sync(temporary)
+    temporary.rename(final)
+    sync(final.parent)
+
+
+def check_system(identifier: str) -> None:
+    """Refuse the files of another database, whose names would collide with the stored ones."""
+    stored = ROOT / "system-id"
+    with system_lock:
+        if not stored.exists():
+            (ROOT / "tmp/system-id").write_text(identifier)
+            commit(ROOT / "tmp/system-id", stored)
+    if stored.read_text() != identifier:
+        raise Refused(f"the volume {NAME}-backups-0 has the backups of another database: delete it, or use another installation name")
+
+
+def base_backups(root: Path) -> list[Path]:
+    return sorted(root.glob("base/*"))
+
+
+def create_backup() -> str:
+    with backup_lock, tempfile.TemporaryDirectory(dir=ROOT / "tmp") as temporary:
+        new = Path(temporary, "base")
+        source = f"host={NAME}-rw.{DOMAIN} port={PORTS['sql']} user=replicator sslmode=verify-ca sslrootcert={CA} connect_timeout=5 keepalives_idle=30"
+
+        def run(*command: str | Path) -> str:
+            result = subprocess.run(command, env=os.environ | {"PGPASSWORD": derive("replicator")}, capture_output=True, text=True)
+            if result.returncode != 0:
+                raise Refused("cannot create a base backup: " + result.stderr.strip())
+            return result.stdout
+
+        check_system(f"{int(run('psql', '-At', source + ' replication=true', '-c', 'IDENTIFY_SYSTEM').split('|')[0]):016x}")
+        run("pg_basebackup", "-d", source, "-D", new, "--format=tar", "--compress=client-zstd", "--checkpoint=fast")
+        time.sleep(1 - time.time() % 1)  # the name must not be earlier than the end
+        name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        commit(new, ROOT / "base" / name)
+        prune(Path(temporary))
+        return name
+
+
+def prune(trash: Path) -> None:
+    """Delete the oldest base backups, and the WAL that no remaining one needs."""
+    backups = base_backups(ROOT)
+    for old in backups[: -SETTINGS["keep"]]:
+        old.rename(trash / old.name)
+    manifest = json.loads((backups[-SETTINGS["keep"] :][0] / "backup_manifest").read_text())
+    high, low = (int(part, 16) for part in manifest["WAL-Ranges"][-1]["Start-LSN"].split("/"))
+    first = f"{high:08X}{low // SEGMENT_BYTES:08X}"
+    for file in (ROOT / "wal").iterdir():
+        if ".history" not in file.name and file.name[8:24] < first:
+            file.unlink()
+
+
+def first_backup() -> None:
+    reported = ""
+    while not base_backups(ROOT):
+        try:
+            log("created the first base backup, " + create_backup())
+        except (Refused, OSError) as error:
+            if str(error) != reported:
+                log(reported := str(error))
+            time.sleep(2)
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def log_request(self, code: int | str = "-", size: int | str = "-") -> None:
+        pass
+
+    def reply(self, status: int, text: str = "") -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(text.encode())))
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(text.encode())
+
+    def send_file(self, path: Path) -> None:
+        try:
+            file = path.open("rb")
+        except FileNotFoundError:
+            return self.reply(404)
+        with file:
+            self.send_response(200)
+            self.send_header("Content-Length", str(os.fstat(file.fileno()).st_size))
+            self.end_headers()
+            if self.command != "HEAD":
+                shutil.copyfileobj(file, self.wfile)
+
+    def receive_file(self, path: Path) -> None:
+        size = int(self.headers["Content-Length"])
+        if size > 2 * SEGMENT_BYTES or len(data := self.rfile.read(size)) != size:
+            raise Refused("the WAL file is too large or truncated")
+        check_system(self.headers["System-Id"])
+        with tempfile.TemporaryDirectory(dir=ROOT / "tmp") as temporary:
+            Path(temporary, "wal").write_bytes(data)
+            commit(Path(temporary, "wal"), path)
+        self.reply(201)
+
+    def route(self) -> None:
+        wal, base = WAL.fullmatch(self.path), BASE.fullmatch(self.path)
+        if wal and self.command == "PUT":
+            self.receive_file(ROOT / "wal" / (wal[2] + ".zst"))
+        elif wal:
+            if self.command == "HEAD":
+                check_system(self.headers["System-Id"])
+            self.send_file(Path(self.path + ".zst"))
+        elif base and self.command == "POST":
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.reply(201, create_backup())
+        elif base and base[2]:
+            self.send_file(Path(self.path))
+        elif base:
+            backups = base_backups(Path("/", base[1]))
+            self.reply(200, json.dumps([{"name": b.name, "bytes": sum(f.stat().st_size for f in b.iterdir())} for b in backups]))
+        else:
+            self.reply(400, "unknown path\n")
+
+    def do_GET(self) -> None:
+        try:
+            self.route()
+        except (Refused, OSError) as error:
+            log(f"{self.command} {self.path}: {error}")
+            self.reply(409, f"{error}\n")
+
+    do_HEAD = do_PUT = do_POST = do_GET
+
+
+def main() -> None:
+    issue_certificate()
+    shutil.rmtree(ROOT / "tmp", ignore_errors=True)
+    for name in ("wal", "base", "tmp"):
+        (ROOT / name).mkdir(exist_ok=True)
+    threading.Thread(target=first_backup, daemon=True).start()
+    Server("archive", Handler).serve_forever()
+
+
+main()

@@ -1,0 +1,132 @@
+job {
+  name = pack.name
+
+  update {
+    order             = ["${pack.name}-rw"]
+    max_parallel      = 1
+    min_healthy_time  = var.replicas > 1 ? "10s" : "2s" # time for Patroni to choose a synchronous replica
+    healthy_deadline  = "1h"
+    progress_deadline = "70m"
+  }
+
+  group "member" {
+    count = var.replicas
+    stateful { order = "parallel" }
+    disruption { max_unavailable = "1" }
+    restart {
+      attempts = 5
+      interval = "1m"
+      mode     = "delay"
+    }
+
+    # Static ports also keep the members on different nodes.
+    network {
+      mode = "host"
+      dynamic "port" {
+        for_each = ["sql", "patroni", "etcd", "peer"]
+        content {
+          name     = port.value
+          static   = local.ports[port.value]
+          protocol = "tcp"
+        }
+      }
+    }
+
+    volume "data" {
+      source = "${pack.name}-data"
+      per_instance {
+        size   = var.size
+        pool   = var.pool
+        owner  = "999:999"
+        follow = true
+      }
+    }
+
+    service {
+      name = "${pack.name}-members"
+      port = "peer"
+      tags = ["m${BERTH_ALLOC_INDEX}"]
+    }
+    dynamic "service" {
+      for_each = {
+        ""    = { on = "readiness", path = "/read-only" }
+        "-rw" = { on = "routing", path = "/primary" }
+        "-ro" = { on = "routing", path = var.replicas > 1 ? "/replica" : "/primary" }
+      }
+      content {
+        name = "${pack.name}${service.key}"
+        port = "sql"
+        check "patroni" {
+          type              = "http"
+          on                = service.value.on
+          port              = "patroni"
+          path              = service.value.path
+          method            = "HEAD"
+          tls               = true
+          tls_skip_verify   = true
+          interval          = service.key == "-rw" ? "1s" : "2s"
+          failure_threshold = 2
+          start_period      = service.key == "" ? "2m" : null
+        }
+      }
+    }
+
+    dynamic "task" {
+      for_each = {
+        etcd     = { files = ["etcd.py"], secrets = ["cluster"], cpu = "50m", memory = "192MiB" }
+        postgres = { files = ["postgres.py", "bootstrap.py", "admin.py", "wal.sh"], secrets = ["cluster", "password", "superuser"], cpu = var.cpu, memory = var.memory }
+      }
+      content {
+        name         = task.key
+        driver       = "container"
+        user         = "999:999"
+        kill_timeout = task.key == "postgres" ? "2m" : "10s"
+        # A sidecar stops last, so Patroni can still release the leader's lock.
+        dynamic "lifecycle" {
+          when = task.key == "etcd"
+          content {
+            hook    = "prestart"
+            sidecar = true
+          }
+        }
+        config {
+          image      = pack.image
+          entrypoint = ["tini", "--", "python3", "/local/${task.key}.py"]
+          shm_size   = "256MiB"
+          tmpfs { path = "/run/postgresql" }
+        }
+        env {
+          PGHOST              = "/run/postgresql"
+          PGPORT              = local.ports.sql
+          PGUSER              = "postgres"
+          PYTHONPYCACHEPREFIX = "/tmp/pycache"
+        }
+        resources {
+          cpu    = task.value.cpu
+          memory = task.value.memory
+        }
+        volume_mount {
+          volume      = "data"
+          destination = "/data"
+        }
+        dynamic "template" {
+          for_each = merge({ "settings.json" = jsonencode(local.member_settings) }, { for f in concat(["common.py"], task.value.files) : f => file("files/${f}") })
+          content {
+            destination    = template.key
+            data           = template.value
+            left_delimiter = "<<<"
+          }
+        }
+        dynamic "template" {
+          for_each = task.value.secrets
+          content {
+            destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+            data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+            perms       = "0400"
+            change_mode = "none"
+          }
+        }
+      }
+    }
+  }
+}

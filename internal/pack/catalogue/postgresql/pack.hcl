@@ -1,0 +1,71 @@
+pack "postgresql" {
+  version     = "1.0.0"
+  description = "PostgreSQL 15 with automatic failover, scheduled backups and point-in-time restore"
+  category    = "Databases"
+  immutable   = ["database", "user", "pool", "port"]
+
+  image {
+    packages = ["postgresql-15", "patroni", "etcd-server", "python3-etcd", "python3-cryptography", "curl", "zstd"]
+  }
+
+  port "sql" { prefer = 5432 }
+  port "patroni" { prefer = 8008 }
+  port "etcd" { prefer = 12379 }
+  port "peer" { prefer = 12380 }
+  port "archive" { prefer = 8432 }
+
+  secret "password" { description = "Password of the application's user" }
+  secret "superuser" { description = "Password of the user postgres" }
+  secret "cluster" { description = "Seed of the members' certificate authority and replication passwords" }
+
+  action "status" {
+    description = "Show the members' roles and replication lag"
+    job         = pack.name
+    task        = "postgres"
+    service     = pack.name
+    command     = ["python3", "/local/admin.py", "status"]
+  }
+  action "switchover" {
+    description = "Make a replica the primary"
+    job         = pack.name
+    task        = "postgres"
+    service     = "${pack.name}-rw"
+    command     = ["python3", "/local/admin.py", "switchover"]
+    parameter "to" {
+      description = "Member, such as m1. Default: the synchronous or most advanced replica"
+      default     = ""
+      pattern     = "(m[0-2])?"
+    }
+  }
+  action "restart-pending" {
+    description = "Restart the members that have not applied a changed parameter"
+    job         = pack.name
+    task        = "postgres"
+    all         = true
+    command     = ["python3", "/local/admin.py", "restart-pending"]
+  }
+  action "ca" {
+    description = "Print the CA certificate for sslmode=verify-full"
+    job         = pack.name
+    task        = "postgres"
+    service     = pack.name
+    command     = ["cat", "/run/postgresql/ca.pem"]
+  }
+  dynamic "action" {
+    when     = var.backups
+    for_each = { backup = "Create a base backup", backups = "List the base backups" }
+    content {
+      name        = action.key
+      description = action.value
+      job         = "${pack.name}-archive"
+      command     = ["python3", "/local/admin.py", action.key]
+      timeout     = "24h"
+    }
+  }
+
+  notes = <<-END
+    Connect to ${pack.name}-rw.${local.domain}:${local.ports.sql} as the user ${var.user}, database ${var.database}.
+    The password is in the variable ${pack.name}/password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    Outside the cluster, `berth service info -n ${pack.namespace} ${pack.name}-rw` shows the primary's address.
+  END
+}

@@ -1,0 +1,159 @@
+variable "replicas" {
+  type        = number
+  description = "Number of members, each on its own node. Members after the third only serve reads"
+  default     = 1
+  options     = [1, 3, 4, 5]
+}
+
+variable "synchronous" {
+  type        = bool
+  description = "With several members, acknowledge a commit only when a replica has it"
+  default     = true
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each member's volume"
+  default     = "5GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each member"
+  default     = "250m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each member. A quarter is used for shared_buffers"
+  default     = "1GiB"
+}
+
+variable "port" {
+  type        = number
+  description = "Port for clients. 0: the first free one from 5432"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "database" {
+  type        = string
+  description = "Name of the application's database"
+  default     = "app"
+  validation {
+    condition     = can(regex("^[a-z_][a-z0-9_]{0,62}$", var.database)) && !contains(["postgres", "template0", "template1"], var.database)
+    error_message = "use up to 63 lower-case letters, digits and underscores, and not the name of a built-in database"
+  }
+}
+
+variable "user" {
+  type        = string
+  description = "Name of the user that owns the database"
+  default     = "app"
+  validation {
+    condition     = can(regex("^[a-z_][a-z0-9_]{0,62}$", var.user)) && !can(regex("^(pg_.*|postgres|replicator|rewinder|public|none)$", var.user))
+    error_message = "use up to 63 lower-case letters, digits and underscores, and not a reserved name"
+  }
+}
+
+variable "parameters" {
+  type        = map(string)
+  description = "PostgreSQL settings, such as { max_connections = 200 }"
+  default     = {}
+  validation {
+    condition     = !contains([for name, value in var.parameters : can(regex("^[a-z_][a-z0-9_.]*$", name)) && !can(regex("[\\r\\n]", value))], false)
+    error_message = "use lower-case names, and values of one line"
+  }
+  validation {
+    condition     = !contains([for name in keys(var.parameters) : can(regex("^(listen_addresses|port|cluster_name|data_directory|.*_file|ssl|unix_socket_.*|archive_(mode|command|library)|restore_command|recovery_target.*|primary_.*|synchronous_standby_names|hot_standby|wal_log_hints)$", name))], true)
+    error_message = "the pack manages the settings for addresses, files, TLS keys, archiving, recovery and standby names"
+  }
+}
+
+variable "backups" {
+  type        = bool
+  description = "Archive the WAL and create base backups, in a separate volume"
+  default     = true
+}
+
+variable "backup_schedule" {
+  type        = string
+  description = "When to create base backups, as a cron expression in UTC"
+  default     = "0 2 * * *"
+}
+
+variable "backup_keep" {
+  type        = number
+  description = "Number of base backups to keep, with the WAL since the oldest"
+  default     = 7
+  validation {
+    condition     = var.backup_keep >= 1 && var.backup_keep <= 1000 && floor(var.backup_keep) == var.backup_keep
+    error_message = "use a whole number from 1 to 1000"
+  }
+}
+
+variable "backup_size" {
+  type        = string
+  description = "Size of the backup volume. Empty: the same as size"
+  default     = ""
+}
+
+variable "backup_target" {
+  type        = string
+  description = "A backup_target that receives a copy of the backup volume every hour"
+  default     = ""
+  validation {
+    condition     = var.backup_target == "" || var.backups
+    error_message = "needs backups = true"
+  }
+}
+
+variable "restore_from" {
+  type        = string
+  description = "Installation whose backups a new installation starts from. It never replaces existing data"
+  default     = ""
+  validation {
+    condition     = var.restore_from == "" || (var.backups && can(regex("^[a-z][a-z0-9-]{0,31}$", var.restore_from)))
+    error_message = "use the name of an installation in this namespace, and backups = true"
+  }
+}
+
+variable "restore_time" {
+  type        = string
+  description = "Point in time to restore, such as 2026-03-01T14:30:00Z. Empty: the end of the archive"
+  default     = ""
+  validation {
+    condition     = var.restore_time == "" || (var.restore_from != "" && can(formatdate("YYYY", var.restore_time)))
+    error_message = "use a time in RFC 3339 with its zone, such as 2026-03-01T14:30:00Z, and set restore_from"
+  }
+}
+
+locals {
+  domain = "${pack.namespace}.berth"
+  ports  = merge(pack.ports, var.port == 0 ? {} : { sql = var.port })
+
+  # jsonencode escapes "<", so no value can contain the templates' delimiter.
+  settings = {
+    name  = pack.name
+    ports = local.ports
+  }
+  member_settings = merge(local.settings, {
+    replicas     = var.replicas
+    synchronous  = var.synchronous && var.replicas > 1
+    database     = var.database
+    user         = var.user
+    parameters   = var.parameters
+    backups      = var.backups
+    restore      = var.restore_from != ""
+    restore_time = var.restore_time
+  })
+}
