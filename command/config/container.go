@@ -13,6 +13,7 @@ type Container struct {
 	AllowCapabilities []string          `cfg:"allow_capabilities" doc:"Linux capabilities that jobs may request with cap_add, in addition to the default set."`
 	AllowDevices      []string          `cfg:"allow_devices" check:"path" doc:"Host devices, or directories of devices, that containers may list in devices. Default: none."`
 	HostPaths         []string          `cfg:"host_paths" check:"path" doc:"Host files and directories that containers may bind-mount. Default: none."`
+	CgroupParent      string            `cfg:"cgroup_parent" doc:"Parent cgroup of the containers, for a host with several agents. Do not set it on a node that runs best-effort groups, and drain the node before changing it. Default: that of the other tasks."`
 	LXCFSDir          string            `cfg:"lxcfs_dir" check:"path" doc:"Mount point of lxcfs, for containers with lxcfs = true. Default /var/lib/lxcfs."`
 	ImageDirs         []string          `cfg:"image_dirs" check:"path" doc:"Directories from which jobs may load image archives. Default: none; with -dev: all."`
 	DockerConfig      string            `cfg:"docker_config" check:"path" doc:"Directory that contains Docker's config.json, for registry credentials and credential helpers. Default: $DOCKER_CONFIG or ~/.docker."`

@@ -17,6 +17,8 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	c := d.cfg.Agent.Container
 	cfg := container.Config{
 		Socket: c.Socket, Runtimes: c.Runtimes, LogProgram: exec.ShimProgram, Log: d.log,
+		CgroupParent: c.CgroupParent,
+
 		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths, Devices: c.AllowDevices, LXCFS: c.LXCFSDir},
 		Images: container.Images{
 			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
