@@ -89,6 +89,7 @@ func (a *app) applyCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&r.prune, "prune", false, "delete the members of -set that are no longer declared, except those that hold data")
 	cmd.Flags().BoolVar(&r.detach, "detach", false, "do not wait until the objects are ready")
 	cmd.Flags().DurationVar(&r.wait, "wait", 5*time.Minute, "how long to wait until the objects are ready")
+	r.addContextFlags(cmd)
 	return cmd
 }
 

@@ -48,15 +48,19 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 	root := a.root()
 	args = cli.Normalize(root, args)
 	root.SetArgs(args)
+	a.args = args
 	cmd, _, _ := root.Find(args) // Execute reports errors
 	return a.RunInterruptibly(ctx, cli.NeedsTimeToStop(cmd), func(ctx context.Context) int { return a.Execute(ctx, root) })
 }
 
 // app adds this package's commands to the state of an invocation.
-type app struct{ *cli.App }
+type app struct {
+	*cli.App
+	args []string
+}
 
 func newApp(streams Streams) *app {
-	a := &app{cli.New(cli.Streams(streams))}
+	a := &app{App: cli.New(cli.Streams(streams))}
 	a.Version = Version
 	return a
 }

@@ -32,6 +32,9 @@ var examples = map[string][]string{
 	"job dispatch": {"berth job dispatch -meta input=a.png -follow convert"},
 	"explain":      {"berth explain training"},
 
+	"context add": {"berth context add -addr 10.1.0.1:7461 lab", "berth login -context eu -addr https://berth.eu.example.com:7460"},
+	"context use": {"berth context use eu", "berth status -context '*'", "berth apply -f shop.hcl -context eu,us -context-var us:replicas=5"},
+
 	"alloc list":            {`berth alloc list -filter 'job == "web" and status == "running"'`},
 	"alloc logs":            {"berth alloc logs -f -tail 20 8f3a", "berth alloc logs -stderr 8f3a proxy"},
 	"alloc migrate":         {"berth alloc migrate -node n2 8f3a"},

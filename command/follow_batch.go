@@ -53,7 +53,7 @@ func (w *watchFlags) checkFollow(job *berthv1.Job) error {
 // wait limits how long the job may be blocked.
 func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, wait time.Duration) error {
 	logs := a.newLogStreams(c, job, &instanceFlags{}, &berthv1.LogsRequest{Follow: true})
-	status := &app{&cli.App{Streams: cli.Streams{Out: logs.stderr(), Err: logs.stderr(), Getenv: a.Getenv}, Flags: a.Flags}}
+	status := &app{App: &cli.App{Streams: cli.Streams{Out: logs.stderr(), Err: logs.stderr(), Getenv: a.Getenv}, Flags: a.Flags}}
 	status.Printf("%s\n", formatJob(job, r.GetVersion()))
 
 	watchCtx, cancel := context.WithCancelCause(ctx)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,8 +30,11 @@ func LoginCommand(core *cli.App) *cobra.Command {
 	var f loginFlags
 	cmd := a.Leaf("login", "Log in with OIDC or a token, and save the login",
 		"Without a token, prints the login URL of the cluster's OIDC provider, which you open in a browser. The address, CA certificate, namespace and token are saved in "+
-			"BERTH_LOGIN_FILE (default ~/.config/berth/login.json). Flags and environment variables override them.",
+			"BERTH_LOGIN_FILE (default ~/.config/berth/login.json). Flags and environment variables override them. "+
+			"With -context, the login is saved under that name; see `berth context`.",
 		func(ctx context.Context, _ []string) error {
+			// A token in the environment must not be sent to the address that the context has saved.
+			a.Flags.Saving = a.Flags.Address != ""
 			secret, err := a.obtainToken(ctx, f)
 			if err != nil {
 				return err
@@ -121,6 +125,10 @@ func (a *app) newLogin(permissions *berthv1.Policy) (cli.Login, error) {
 	}
 	if cfg.TLS != nil {
 		l.ServerName = cfg.TLS.ServerName
+	}
+	if cert, key := a.Flags.ClientFiles(a.Getenv); cert != "" {
+		l.ClientCert, _ = filepath.Abs(cert) // Config has read both files
+		l.ClientKey, _ = filepath.Abs(key)
 	}
 	if file := cmp.Or(a.Flags.CACert, a.Getenv(cli.Environment["ca-cert"])); file != "" {
 		pem, err := os.ReadFile(file)

@@ -85,13 +85,17 @@ type App struct {
 	Version string
 	// SpecNamespace is the namespace of the job spec that the command loaded, if any.
 	SpecNamespace string
+	// Capture, if set, receives tables and structured results instead of Out.
+	Capture *Capture
 	// stalest describes the most outdated response received with -stale, or is nil.
 	stalest *client.Freshness
 }
 
 // New returns the state of an invocation that uses streams.
 func New(streams Streams) *App {
-	return &App{Streams: streams, Term: ui.DetectTerminal(streams.In, streams.Out, streams.Err, streams.Getenv)}
+	a := &App{Streams: streams, Term: ui.DetectTerminal(streams.In, streams.Out, streams.Err, streams.Getenv)}
+	a.Getenv = a.Flags.environment(streams.Getenv)
+	return a
 }
 
 // Close closes the API client.

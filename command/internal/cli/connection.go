@@ -19,6 +19,10 @@ type connectionFlags struct {
 	Address, Namespace, Token     string
 	CACert, cert, key, serverName string
 	stale, noColor                bool
+	// Context is one context, a comma-separated list or "*". Pinned is the one of them that is in use.
+	Context, Pinned string
+	// Saving is set by commands that save the connection settings. They read the environment despite -context.
+	Saving bool
 	// resolved caches the gRPC address of each HTTP URL.
 	resolved map[string]string
 }
@@ -26,6 +30,7 @@ type connectionFlags struct {
 // Environment maps flags to their environment variables.
 var Environment = map[string]string{
 	"addr":            "BERTH_ADDR",
+	"context":         "BERTH_CONTEXT",
 	"namespace":       "BERTH_NAMESPACE",
 	"token":           "BERTH_TOKEN",
 	"ca-cert":         "BERTH_CACERT",
@@ -39,6 +44,7 @@ var Environment = map[string]string{
 // Register adds the global flags.
 func (f *connectionFlags) Register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Address, "addr", "", "server `address`: host:port of the gRPC API, or its HTTP URL; a comma-separated list is tried in order (default "+client.DefaultAddress+")")
+	flags.StringVar(&f.Context, "context", "", "`name` of the saved login to use; lists and apply accept a comma-separated list, and lists \"*\"")
 	flags.StringVar(&f.Namespace, "namespace", "", "`namespace` to use (default \"default\"); \"*\" lists all namespaces")
 	flags.StringVar(&f.Token, "token", "", "API `token` (default: from the saved login)")
 	flags.StringVar(&f.CACert, "ca-cert", "", "`file` with CA certificates for verifying servers; enables TLS")
@@ -62,6 +68,9 @@ func (f *connectionFlags) Config(getenv func(string) string) (client.Config, err
 	if err != nil {
 		return cfg, err
 	}
+	if name := CurrentContext(getenv); name != DefaultContext && cfg.Address == "" && saved.Address == "" {
+		return cfg, UnknownContext(name) // the default address is probably another cluster
+	}
 	wantsTLS := strings.Contains(strings.ToLower(cfg.Address), "https://")
 	if cfg.Address, err = f.resolveURLs(cfg.Address, getenv); err != nil {
 		return cfg, err
@@ -80,7 +89,7 @@ func (f *connectionFlags) Config(getenv func(string) string) (client.Config, err
 func (f *connectionFlags) tlsConfig(getenv func(string) string, saved Login, required bool) (*tls.Config, error) {
 	get := func(flag, name string) string { return cmp.Or(flag, getenv(Environment[name])) }
 	caFile, serverName := get(f.CACert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)
-	cfg, err := clienttls.Load(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
+	cfg, err := clienttls.Load(caFile, cmp.Or(get(f.cert, "client-cert"), saved.ClientCert), cmp.Or(get(f.key, "client-key"), saved.ClientKey), serverName)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +122,11 @@ func (f *connectionFlags) SavedLogin(getenv func(string) string) (Login, error) 
 		return Login{}, nil
 	}
 	return saved, nil
+}
+
+// ClientFiles returns the client certificate and its key from the flags or the environment.
+func (f *connectionFlags) ClientFiles(getenv func(string) string) (cert, key string) {
+	return cmp.Or(f.cert, getenv(Environment["client-cert"])), cmp.Or(f.key, getenv(Environment["client-key"]))
 }
 
 // CurrentNamespace returns the namespace from the flag, the environment or the saved login, or "".

@@ -19,10 +19,16 @@ type Login struct {
 	ServerName string `json:"tls_server_name,omitempty"`
 	Namespace  string `json:"namespace,omitempty"`
 	Token      string `json:"token,omitempty"`
+	// ClientCert and ClientKey are absolute paths.
+	ClientCert string `json:"client_cert,omitempty"`
+	ClientKey  string `json:"client_key,omitempty"`
 }
 
-// LoginPath returns the file of the saved login, or "" if the user has no home directory.
-func LoginPath(getenv func(string) string) string {
+// LoginPath returns the file of the current context's login, or "" if the user has no home directory.
+func LoginPath(getenv func(string) string) string { return ContextPath(getenv, CurrentContext(getenv)) }
+
+// defaultLoginPath returns the file of the context "default".
+func defaultLoginPath(getenv func(string) string) string {
 	switch {
 	case getenv("BERTH_LOGIN_FILE") != "":
 		return getenv("BERTH_LOGIN_FILE")
@@ -34,10 +40,18 @@ func LoginPath(getenv func(string) string) string {
 	return ""
 }
 
-// LoadLogin returns the saved login, or the zero value if there is none.
+// LoadLogin returns the current context's login, or the zero value if there is none.
 func LoadLogin(getenv func(string) string) (Login, error) {
+	return LoadContext(getenv, CurrentContext(getenv))
+}
+
+// LoadContext returns a context's login, or the zero value if there is none.
+func LoadContext(getenv func(string) string, name string) (Login, error) {
+	if err := CheckContextName(name); err != nil {
+		return Login{}, err
+	}
 	var saved Login
-	path := LoginPath(getenv)
+	path := ContextPath(getenv, name)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return saved, nil // HOME may be another user's, as after su
 	}
@@ -54,6 +68,9 @@ func LoadLogin(getenv func(string) string) (Login, error) {
 
 // SaveLogin atomically replaces the saved login. Only the user can read the file.
 func (a *App) SaveLogin(l Login) error {
+	if err := CheckContextName(CurrentContext(a.Getenv)); err != nil {
+		return err
+	}
 	path := LoginPath(a.Getenv)
 	if info, err := os.Stat(path); path == "" || err == nil && !info.Mode().IsRegular() {
 		return problem.New(problem.Invalid, path, "cannot save the login: the path is unset or not a regular file").WithRemedy("set HOME or BERTH_LOGIN_FILE")

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -46,7 +47,7 @@ func (a *App) AddFormatFlag(cmd *cobra.Command) {
 	format := &formatFlag{json: json.Value}
 	flags.VarPF(format, "output", "o", "output `format`: json, yaml or text").Hidden = true
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if format.yaml && !flags.Changed("template") {
+		if format.yaml && !flags.Changed("template") && a.Capture == nil {
 			a.Out = &ui.YAMLWriter{W: a.Out}
 		}
 		return run(cmd, args)
@@ -76,7 +77,7 @@ func (a *App) Show(o *Output, m proto.Message, text func() error) error {
 	if err != nil {
 		return err
 	}
-	return ui.PrintJSON(a.Out, raw, o.Template)
+	return a.printJSON(raw, o.Template)
 }
 
 // ShowList is like Show for a list of messages.
@@ -88,11 +89,32 @@ func ShowList[M proto.Message](a *App, o *Output, items []M, text func() error) 
 	if err != nil {
 		return err
 	}
-	return ui.PrintJSON(a.Out, raw, o.Template)
+	return a.printJSON(raw, o.Template)
 }
 
 // Table prints t at the terminal's width.
-func (a *App) Table(t *ui.Table) error { return t.Render(a.Out, a.Term.Width, a.Paint) }
+func (a *App) Table(t *ui.Table) error {
+	if c := a.Capture; c != nil && c.KeepTables {
+		c.Tables = append(c.Tables, t)
+		return nil
+	}
+	return t.Render(a.Out, a.Term.Width, a.Paint)
+}
+
+// Capture holds the results of a command that runs for one of several contexts.
+type Capture struct {
+	KeepTables bool
+	Tables     []*ui.Table
+	JSON       json.RawMessage
+}
+
+func (a *App) printJSON(raw json.RawMessage, template string) error {
+	if a.Capture != nil {
+		a.Capture.JSON = raw
+		return nil
+	}
+	return ui.PrintJSON(a.Out, raw, template)
+}
 
 // Printf prints to standard output.
 func (a *App) Printf(format string, args ...any) { fmt.Fprintf(a.Out, format, args...) }

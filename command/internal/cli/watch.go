@@ -24,7 +24,7 @@ var watchable = []string{"list", "status", "info", "members", "queue", "explain"
 var namespacedLists = []string{
 	"status", "ps", "top", "queue", "events", "job list", "job status", "job periodic list", "alloc list", "alloc status",
 	"deployment list", "eval list", "service list", "var list", "volume list", "recycle list", "network list", "network status",
-	"image list", "image search", "image check", "pack list",
+	"image list", "image search", "image check", "pack list", "peer service list",
 }
 
 // AddAllNamespacesFlag adds -A to a command that lists namespaced objects.
@@ -58,10 +58,15 @@ func (a *App) NamespaceCell(namespace string) string {
 	return ""
 }
 
+// OnlyReads reports whether a command is a list or a status.
+func OnlyReads(cmd *cobra.Command) bool {
+	return slices.Contains(watchable, cmd.Name()) && cmd.Flags().Lookup("json") != nil
+}
+
 // AddWatchFlag adds -watch to a command that only reads.
 func (a *App) AddWatchFlag(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	if !slices.Contains(watchable, cmd.Name()) || flags.Lookup("json") == nil || flags.Lookup("watch") != nil || flags.ShorthandLookup("w") != nil {
+	if !OnlyReads(cmd) || flags.Lookup("watch") != nil || flags.ShorthandLookup("w") != nil {
 		return
 	}
 	watch, run := flags.BoolP("watch", "w", false, "refresh the output every 2 s until Ctrl-C"), cmd.RunE
@@ -82,6 +87,9 @@ func (a *App) AddWatchFlag(cmd *cobra.Command) {
 // Repeat runs a command until ctx is cancelled, and prints its output whenever that changes. Text
 // is redrawn on a terminal. After the first run, an unreachable server is not fatal.
 func (a *App) Repeat(ctx context.Context, text bool, run func() error) error {
+	if a.Capture != nil { // the invocation that spans the contexts repeats
+		return run()
+	}
 	out := a.Out
 	defer func() { a.Out = out }()
 	var shown []byte

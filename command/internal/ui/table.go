@@ -49,6 +49,13 @@ func (t *Table) Add(values ...any) {
 	t.rows = append(t.rows, row)
 }
 
+// AddTable appends the rows of a table that lacks t's first column, and sets that column to first.
+func (t *Table) AddTable(first string, other *Table) {
+	for _, row := range other.rows {
+		t.rows = append(t.rows, append([]Cell{{Text: first}}, row...))
+	}
+}
+
 // Status returns a cell in the colour of status.
 func Status(status string) Cell { return Cell{Text: status, Style: StatusStyle(status)} }
 

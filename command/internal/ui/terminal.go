@@ -53,12 +53,12 @@ const (
 // StatusStyle returns the style of a status word.
 func StatusStyle(status string) Style {
 	switch status {
-	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "placed", "deployed":
+	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "placed", "deployed", "connected":
 		return Good
 	case "pending", "blocked", "initializing", "disconnected", "unknown", "canary", "not ready", "ineligible", "suspect", "waiting", "preparing", "paused", "suspended", "not placed",
-		"starting", "degraded", "restarting", "stopping":
+		"starting", "degraded", "restarting", "stopping", "joining", "slow":
 		return Warn
-	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked", "crash-looping":
+	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked", "crash-looping", "incompatible", "refused":
 		return Bad
 	case "dead", "superseded", "left", "stopped", "cancelled":
 		return Faint

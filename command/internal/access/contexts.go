@@ -1,0 +1,149 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+)
+
+// ContextCommands returns `berth context`.
+func ContextCommands(core *cli.App) *cobra.Command {
+	a := &app{core}
+	return a.Group("context", "Manage saved logins, and switch among clusters",
+		"A context is a saved login with a name. `berth login -context NAME` creates one, and a login without a name is the context \"default\". "+
+			"The flag -context overrides BERTH_CONTEXT, which overrides `berth context use`. The flag also overrides BERTH_ADDR, BERTH_TOKEN and the TLS variables.",
+		a.contextList(), a.contextUse(), a.contextAdd(), a.contextDelete(),
+		a.Leaf("current", "Show the name of the current context", "", func(context.Context, []string) error {
+			a.Printf("%s\n", cli.CurrentContext(a.Getenv))
+			return nil
+		}))
+}
+
+// contextRow is a context in a list. It has no token.
+type contextRow struct {
+	Name      string `json:"name"`
+	Current   bool   `json:"current"`
+	Address   string `json:"address"`
+	Namespace string `json:"namespace"`
+	LoggedIn  bool   `json:"logged_in"`
+}
+
+func (a *app) contextList() *cobra.Command {
+	var o cli.Output
+	cmd := a.Leaf("list", "List the contexts", "", func(context.Context, []string) error {
+		rows := []contextRow{}
+		t := ui.NewTable(ui.Column{Title: "CURRENT"}, ui.Column{Title: "NAME"}, ui.Column{Title: "ADDRESS", Shrink: 21}, ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "TOKEN"})
+		for _, name := range cli.Contexts(a.Getenv) {
+			l, err := cli.LoadContext(a.Getenv, name)
+			if err != nil {
+				a.PrintError(err)
+			}
+			r := contextRow{name, name == cli.CurrentContext(a.Getenv), l.Address, cmp.Or(l.Namespace, "default"), l.Token != ""}
+			rows = append(rows, r)
+			t.Add(map[bool]string{true: "*"}[r.Current], name, r.Address, r.Namespace, map[bool]string{true: "saved", false: "none"}[r.LoggedIn])
+		}
+		switch {
+		case o.Structured():
+			raw, _ := json.Marshal(rows) // it has only strings and booleans
+			return ui.PrintJSON(a.Out, raw, o.Template)
+		case len(rows) == 0:
+			a.Note("No contexts. Create one with: berth login -context NAME -addr ADDRESS")
+			return nil
+		}
+		return a.Table(t)
+	})
+	o.Register(cmd)
+	return cmd
+}
+
+// onContext returns a command whose argument is an existing context.
+func (a *app) onContext(use, short, long string, do func(name string) error) *cobra.Command {
+	cmd := a.Leaf(use, short, long, func(_ context.Context, args []string) error {
+		if err := cli.CheckContextName(args[0]); err != nil {
+			return err
+		}
+		if args[0] != cli.DefaultContext && !slices.Contains(cli.Contexts(a.Getenv), args[0]) {
+			return cli.UnknownContext(args[0])
+		}
+		return do(args[0])
+	})
+	cmd.ValidArgsFunction = func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+		return cli.Contexts(a.Getenv), cobra.ShellCompDirectiveNoFileComp
+	}
+	return cmd
+}
+
+func (a *app) contextUse() *cobra.Command {
+	return a.onContext("use NAME", "Switch to a context", "", func(name string) error {
+		if err := cli.SaveContext(a.Getenv, name); err != nil {
+			return err
+		}
+		a.Printf("Switched to context %s.\n", name)
+		for _, flag := range []string{"context", "addr", "token"} {
+			if variable := cli.Environment[flag]; a.Getenv(variable) != "" {
+				a.Warn([]string{variable + " is set, and overrides the context"})
+			}
+		}
+		return nil
+	})
+}
+
+func (a *app) contextAdd() *cobra.Command {
+	return a.Leaf("add NAME", "Save the connection settings as a context",
+		"Saves the address, namespace, token and TLS settings from the flags, the environment and the current context, without contacting the cluster. "+
+			"Use it for a cluster without access control, or to name the current login.",
+		func(_ context.Context, args []string) error {
+			name := args[0]
+			if err := cli.CheckContextName(name); err != nil {
+				return err
+			}
+			if slices.Contains(cli.Contexts(a.Getenv), name) {
+				return problem.New(problem.Conflict, "context", "context %q already exists", name).WithRemedy("delete it first, or replace it with berth login -context %s", name)
+			}
+			if _, err := a.API(); err != nil { // it validates the address
+				return err
+			}
+			l, err := a.newLogin(nil)
+			if err != nil {
+				return err
+			}
+			l.Namespace = a.Flags.CurrentNamespace(a.Getenv)
+			a.Pin(name)
+			if err = a.SaveLogin(l); err == nil {
+				a.Printf("Added context %s for %s. Switch to it with: berth context use %[1]s\n", name, l.Address)
+			}
+			return err
+		})
+}
+
+func (a *app) contextDelete() *cobra.Command {
+	var yes bool
+	cmd := a.onContext("delete NAME", "Delete a context", "Its token stays valid. To revoke the token, run `berth logout -context NAME` first.", func(name string) error {
+		if !slices.Contains(cli.Contexts(a.Getenv), name) {
+			return cli.UnknownContext(name)
+		}
+		if l, _ := cli.LoadContext(a.Getenv, name); l.Token != "" { // an unreadable login can be deleted
+			if err := a.Confirm(yes, "Delete context %s with its token?", name); err != nil {
+				return err
+			}
+		}
+		if err := os.Remove(cli.ContextPath(a.Getenv, name)); err != nil {
+			return err
+		}
+		a.Printf("Deleted context %s.\n", name)
+		if name != cli.DefaultContext && cli.SavedContext(a.Getenv) == name { // switching silently would send commands to another cluster
+			a.Note("It was the current context. Select another with: berth context use NAME")
+		}
+		return nil
+	})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
