@@ -67,6 +67,7 @@ type Client struct {
 	Nodes        berthv1.NodeServiceClient
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
+	Peering      berthv1.PeeringServiceClient
 	Recycle      berthv1.RecycleServiceClient
 	Keyring      berthv1.KeyringServiceClient
 	Variables    berthv1.VariableServiceClient
@@ -132,6 +133,7 @@ func New(cfg Config) (*Client, error) {
 		Nodes:        berthv1.NewNodeServiceClient(conn),
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
+		Peering:      berthv1.NewPeeringServiceClient(conn),
 		Recycle:      berthv1.NewRecycleServiceClient(conn),
 		Keyring:      berthv1.NewKeyringServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),

@@ -32,6 +32,7 @@ var examples = map[string][]string{
 	"job dispatch": {"berth job dispatch -meta input=a.png -follow convert"},
 	"explain":      {"berth explain training"},
 
+	"peer token":  {"berth peer token -context eu us | berth peer join -context us -", "berth peer token -ttl 24h -share shop -advertise eu.example.com:7465 us"},
 	"context add": {"berth context add -addr 10.1.0.1:7461 lab", "berth login -context eu -addr https://berth.eu.example.com:7460"},
 	"context use": {"berth context use eu", "berth status -context '*'", "berth apply -f shop.hcl -context eu,us -context-var us:replicas=5"},
 

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/command/internal/node"
 	"github.com/berthd/berth/command/internal/operator"
 	"github.com/berthd/berth/command/internal/packs"
+	"github.com/berthd/berth/command/internal/peer"
 )
 
 // section is a heading of the top-level help and its commands.
@@ -29,7 +30,7 @@ func (a *app) sections() []section {
 		{"Data", list(a.varCommands(), a.certificateCommands(), a.volumeCommands(), a.backupCommands(), a.imageCommands(), a.recycleCommands())},
 		{"Capacity and scheduling", list(node.Commands(a.App), node.IncidentCommands(a.App), machine.Commands(a.App), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(access.LoginCommand(a.App), access.LogoutCommand(a.App), access.WhoamiCommand(a.App), access.ContextCommands(a.App), access.TokenCommands(a.App), access.PolicyCommands(a.App))},
-		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), a.configCommands(), a.doctorCommand(),
+		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), cluster.Commands(a.App), peer.Commands(a.App), a.configCommands(), a.doctorCommand(),
 			operator.Commands(a.App), operator.SystemCommands(a.App), operator.EventsCommand(a.App))},
 		{"Tools", list(a.simCommands(), a.benchCommands(), a.CompletionCommand(), a.versionCommand())},
 	}

@@ -40,6 +40,9 @@ type Config struct {
 	IdentityIssuer string
 	// ImageBuildCache is a directory that keeps the layers of built images. Empty: they are not kept.
 	ImageBuildCache string
+	// PeeringPort is the port on which the leader accepts other clusters, while it has issued a peering
+	// token. 0 selects a free one.
+	PeeringPort int
 	// TraceCollector, if set, receives a trace for each allocation while this server is the leader.
 	TraceCollector *otlp.Collector
 	// Dispatch sets the timing of agent heartbeats.

@@ -82,6 +82,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 		"node-pools":          untilCancelled(l.runNodePools),
 		"telemetry":           untilCancelled(s.telemetry.Lead),
 		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
+		"peering":             untilCancelled(s.peering.Run),
 		"prefetch":            untilCancelled(s.api.RunPrefetches),
 		"service-policies":    untilCancelled(mesh.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
 		"sidecars":            untilCancelled(s.api.RunSidecars),

@@ -31,6 +31,7 @@ import (
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/ovndb"
+	"github.com/berthd/berth/server/internal/peering"
 	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/internal/telemetry"
 	"github.com/berthd/berth/server/internal/trust"
@@ -50,6 +51,7 @@ type Server struct {
 	spiffe    *spiffe.Authority
 
 	certificates *certificates.Manager
+	peering      *peering.Manager
 
 	ovn       *ovndb.Service
 	leader    *leader
@@ -91,11 +93,12 @@ func New(cfg Config) (*Server, error) {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.keyring = s.newKeyring()
-	s.spiffe = spiffe.New(spiffe.Config{Store: s.store, Propose: s.cluster.Propose, Keyring: s.keyring})
+	s.spiffe = spiffe.New(spiffe.Config{Store: s.store, Propose: s.cluster.Propose, Keyring: s.keyring, Federated: peerBundles})
 	s.certificates = certificates.New(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "certificates")}, s.keyring)
 	s.ovn = s.newOVN()
 	s.telemetry = telemetry.New()
 	s.dispatch = s.newDispatcher()
+	s.peering = s.newPeering()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.runTerm)
 	if err := s.newAPI(); err != nil {
@@ -122,7 +125,7 @@ func (s *Server) openImages() error {
 
 func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
-		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
+		ServerID: s.consensus.ID(), Region: s.cfg.Consensus.Cluster, Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
 		Keyring: s.keyring, SPIFFE: s.spiffe, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
 		Endpoints: s.httpEndpoints,
 	}
@@ -146,7 +149,7 @@ func (s *Server) newAPI() (err error) {
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
-		OnDemandOVN: s.onDemandOVN(), Process: s.process(),
+		OnDemandOVN: s.onDemandOVN(), Process: s.process(), Peering: s.peering,
 	})
 	if err != nil {
 		return err

@@ -53,6 +53,8 @@ func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
 		return answer{answer: s.addresses(q, []netip.Addr{n.address})}
 	case serviceName:
 		topic = berthv1.ServiceTopic(n.namespace, n.service)
+	case importName:
+		topic = berthv1.ImportTopic(n.region, n.namespace, n.service)
 	case nodeName:
 		topic = berthv1.NodeTopic(n.node)
 	case instanceName:
@@ -70,6 +72,8 @@ func (s *Server) answerAs(ctx context.Context, q dns.Question, n name) answer {
 	switch n.kind {
 	case serviceName, instanceName:
 		return s.service(q, n, s.tenant.visible(s.tenant.offered(n, data)))
+	case importName:
+		return s.service(q, n, s.tenant.visible(s.tenant.gateways(data.GetInstances())))
 	case nodeName:
 		return s.node(q, data)
 	}

@@ -24,6 +24,7 @@ const (
 	nodeName                 // <node>.node.berth.
 	addressName              // <address in hexadecimal>.addr.berth.
 	instanceName             // <group>-<index>.<job>.<namespace>.berth., on tenant networks
+	importName               // <service>.<namespace>.<region>.berth., exported by a peer
 	reverseName              // 7.0.0.10.in-addr.arpa.
 )
 
@@ -32,7 +33,7 @@ type name struct {
 	kind               kind
 	tag                string
 	service, namespace string
-	node               string
+	node, region       string
 	address            netip.Addr
 }
 
@@ -81,6 +82,11 @@ func readings(qname, region string) []name {
 			if n := (name{kind: instanceName, service: labels[:last], namespace: labels[last+1:]}); !slices.Contains(all, n) {
 				all = append(all, n)
 			}
+		}
+	}
+	if last := strings.LastIndexByte(rest, '.'); last >= 0 && rest[last+1:] != strings.ToLower(region) {
+		if n := parseService(rest[:last]); n.kind == serviceName && n.tag == "" {
+			all = append(all, name{kind: importName, service: n.service, namespace: n.namespace, region: rest[last+1:]})
 		}
 	}
 	return all

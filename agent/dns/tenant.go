@@ -33,7 +33,7 @@ func (t *Tenant) sees(n name) bool {
 	switch n.kind {
 	case nodeName:
 		return t == nil
-	case serviceName:
+	case serviceName, importName:
 		return t == nil || n.namespace == t.Namespace
 	case instanceName:
 		return t != nil && n.namespace == t.Namespace
@@ -55,6 +55,14 @@ func (t *Tenant) offered(n name, data *berthv1.Known) []*berthv1.ServiceInstance
 		return data.GetInstances()
 	}
 	return []*berthv1.ServiceInstance{v}
+}
+
+// gateways returns the replicas of the peer gateways that are on t's networks, which may be the nodes' network.
+func (t *Tenant) gateways(replicas []*berthv1.ServiceInstance) []*berthv1.ServiceInstance {
+	if t == nil {
+		return replicas
+	}
+	return slices.DeleteFunc(slices.Clone(replicas), func(i *berthv1.ServiceInstance) bool { return !slices.Contains(t.Networks, i.GetNetwork()) })
 }
 
 // visible returns the instances that t, which may be nil, sees. An instance on tenant networks

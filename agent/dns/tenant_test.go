@@ -49,6 +49,8 @@ func TestTenantNames(t *testing.T) {
 	virtual := &berthv1.ServiceInstance{Network: "back", Port: 443, Ready: true, Addresses: berthv1.TenantAddresses(
 		&berthv1.AttachmentGrant{Network: "back", Addresses: []string{"10.30.0.254/24", "fd30::ff/64"}})}
 	c["service:shop/stable"], c["service:shop/idle"] = &berthv1.Known{VirtualIp: virtual, Instances: []*berthv1.ServiceInstance{app}}, &berthv1.Known{VirtualIp: virtual}
+	gateway := &berthv1.ServiceInstance{Address: "10.0.0.9", Port: 7467, Ready: true}
+	c["service:shop/api@us"] = &berthv1.Known{Instances: []*berthv1.ServiceInstance{gateway, app}}
 	corp, err := NewZone(&berthv1.DNSZone{Domain: "Corp.Example", Records: []*berthv1.DNSRecord{
 		record("db", "A", "10.20.0.15", "10.20.0.16"), record("db", "AAAA", "fd20::15"), record("@", "MX", "10 mail"), record("@", "CAA", `0 issue "ca.example"`),
 		record("_pg._tcp", "SRV", "1 2 5432 db.corp.example."), record("p", "PTR", "db"), record("t", "TXT", `a "b" \n; c`), record("long", "TXT", strings.Repeat("x", 256)),
@@ -61,6 +63,7 @@ func TestTenantNames(t *testing.T) {
 	server := New(Config{Region: "eu", Catalog: c, Log: slog.New(slog.DiscardHandler)})
 	clients := map[string]*Tenant{
 		"front": {Namespace: "shop", Networks: []string{"front"}, Subnets: []netip.Prefix{netip.MustParsePrefix("10.20.0.9/24")}, Zones: []*Zone{corp}},
+		"back":  {Namespace: "shop", Networks: []string{"back"}},
 		"third": {Namespace: "shop", Networks: []string{"third"}},
 		"rival": {Namespace: "default", Networks: []string{"front"}},
 		"host":  nil,
@@ -82,6 +85,13 @@ third SRV _stable._tcp.shop.berth. = NOERROR 1 1 443 0a1e00fe.addr.berth.
 front A stable.shop.berth. = NOERROR 10.20.0.4
 rival A stable.shop.berth. = NXDOMAIN
 host A stable.shop.berth. = NXDOMAIN
+host A api.shop.us.berth. = NOERROR 10.0.0.9
+host SRV _api._tcp.shop.US.berth. = NOERROR 1 1 7467 0a000009.addr.berth.
+host A api.shop.asia.berth. = NXDOMAIN
+host A tag.api.shop.us.berth. = NXDOMAIN
+back A api.shop.us.berth. = NOERROR 10.30.0.4
+third A api.shop.us.berth. = NXDOMAIN
+rival A api.shop.us.berth. = NXDOMAIN
 third A db.corp.example. = REFUSED
 rival A app.shop.berth. = NXDOMAIN
 rival A web-0.my.job.shop.berth. = NXDOMAIN

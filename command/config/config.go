@@ -149,6 +149,8 @@ type Ports struct {
 	GRPC   int `cfg:"grpc" check:"between 0 and 65535" doc:"gRPC API for clients, agents and servers. Default 7461."`
 	Raft   int `cfg:"raft" check:"between 0 and 65535" doc:"Raft replication between servers. Default 7462."`
 	Gossip int `cfg:"gossip" check:"between 0 and 65535" doc:"Gossip between servers. Default 7463."`
+
+	Peering int `cfg:"peering" check:"between 0 and 65535" doc:"Links from [peered clusters](../operate/clusters.md), on the address of the gRPC API. Use the same port on all servers. Only the leader opens it, and only after berth peer token. Default 7465."`
 }
 
 // TLS names the files of manually managed certificates.
@@ -166,6 +168,8 @@ const (
 	PortRaft   = 7462
 	PortGossip = 7463
 	PortDNS    = 7464
+
+	PortPeering = 7465
 )
 
 // Default returns the default configuration.
@@ -173,7 +177,7 @@ func Default() *Config {
 	return &Config{
 		DataDir: "/var/lib/berth", Region: "global", LogLevel: "info", LogFormat: "text", Bind: "127.0.0.1",
 		Agent: Agent{DNS: DNS{Address: "127.0.0.1:" + strconv.Itoa(PortDNS), TTL: time.Second}},
-		Ports: Ports{HTTP: PortHTTP, GRPC: PortGRPC, Raft: PortRaft, Gossip: PortGossip},
+		Ports: Ports{HTTP: PortHTTP, GRPC: PortGRPC, Raft: PortRaft, Gossip: PortGossip, Peering: PortPeering},
 	}
 }
 

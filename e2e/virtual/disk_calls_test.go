@@ -64,6 +64,9 @@ var callRules = map[string]callRule{
 	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},
 	"NodeService/ClearNodeConditions": {harmless: "affects only new placements"},
 
+	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},
+	"PeeringService/JoinPeering":        {harmless: "affects no allocation"},
+
 	"BackupService/RestoreAlloc":  exercisedBy((*markedVM).restoreInPlace),
 	"BackupService/StageBackup":   exercisedBy(func(v *markedVM) { v.restoreAsJob(false) }, func(v *markedVM) { v.restoreAsJob(true) }),
 	"BackupService/BackupAlloc":   {harmless: "exercised with RestoreAlloc"},

@@ -19,8 +19,13 @@ func HostName(group string, index uint32) string {
 // ServiceTarget precedes the name of a service in the target of a forwarded port.
 const ServiceTarget = "service:"
 
-// IsLoadBalancerName reports whether a name has the form that LoadBalancerName returns.
-func IsLoadBalancerName(name string) bool { return strings.HasPrefix(name, "berth-lb-") }
+// IsProxyName reports whether a name has the form that LoadBalancerName or PeerGatewayName returns.
+func IsProxyName(name string) bool {
+	return strings.HasPrefix(name, "berth-lb-") || strings.HasPrefix(name, PeerGatewayName(""))
+}
+
+// PeerGatewayName returns the name of both the job and the service of a peer gateway's replicas.
+func PeerGatewayName(name string) string { return "berth-peer-" + name }
 
 // LoadBalancerName returns the name of both the job and the service of a load balancer's replicas.
 // It is a DNS label.

@@ -247,6 +247,13 @@ groups:
         annotations:
           summary: Calls of the admission webhook {{ $labels.webhook }} fail.
 
+      - alert: BerthPeerDown
+        expr: berth_peerings{state=~"disconnected|incompatible|ended"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} peerings are {{ $labels.state }}. Run berth peer list."
+
       - alert: BerthNodeCondition
         expr: berth_nodes_with_condition > 0
         for: 5m

@@ -39,6 +39,7 @@ import (
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/packs"
+	"github.com/berthd/berth/server/internal/peering"
 	"github.com/berthd/berth/server/internal/rebalancer"
 	"github.com/berthd/berth/server/internal/registry"
 	"github.com/berthd/berth/server/internal/repair"
@@ -108,6 +109,9 @@ type Config struct {
 	// ImageBuilder builds container images from Debian packages. If it is nil, builds are refused.
 	ImageBuilder *debimage.Builder
 
+	// Peering maintains the connections to other clusters. May be nil.
+	Peering *peering.Manager
+
 	// Process describes the daemon in diagnostics. May be nil.
 	Process *Process
 
@@ -160,6 +164,7 @@ type API struct {
 
 	imagePolicies *imagepolicy.Checker
 	revertChecks  revertChecks
+	peering       *peering.Manager
 
 	onDemandOVN func() error
 	auth        *accessControl
@@ -193,6 +198,7 @@ func New(c Config) (*API, error) {
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk, images: c.Images,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
 		keyring: c.keyring(), exportKeys: c.ExportKeys, onDemandOVN: c.OnDemandOVN,
+		peering:    c.Peering,
 		process:    cmp.Or(c.Process, &Process{}),
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
@@ -275,6 +281,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
 	berthv1.RegisterPackServiceServer(r, packService{a: a})
 	berthv1.RegisterImageUseServiceServer(r, imageUseService{a: a})
+	berthv1.RegisterPeeringServiceServer(r, peeringService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
 	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})

@@ -247,6 +247,11 @@ var permissions = map[string]rule{
 	"ClusterService/ApproveConductor":  inCluster(acl.Admin).strict(),
 	"ClusterService/RevokeConductor":   inCluster(acl.Admin).strict(),
 
+	"PeeringService/CreatePeeringToken": inCluster(acl.Admin).strict(),
+	"PeeringService/JoinPeering":        inCluster(acl.Admin).strict(),
+	"PeeringService/ListPeers":          inCluster(acl.ClusterRead),
+	"PeeringService/ListImports":        listing(acl.Read),
+
 	"KeyringService/GetKeyring":               inCluster(acl.ClusterRead),
 	"KeyringService/RotateKeyring":            inCluster(acl.Admin),
 	"KeyringService/ExportServerKeys":         inCluster(acl.Admin).strict(),

@@ -96,7 +96,7 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 // mayRead reports whether the caller may see a resource, or a job that uses one.
 func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 	needs := acl.Read
-	if ref.GetKind() == repair.Kind {
+	if ref.GetKind() == repair.Kind || ref.GetKind() == resource.KindImport {
 		needs = acl.ClusterRead
 	} else if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)

@@ -94,6 +94,7 @@ const heartbeatsPerSecond = 5000
 // Config configures a Dispatcher.
 type Config struct {
 	ServerID string
+	Region   string
 	Store    *state.Store
 	Proposer Proposer
 	Cluster  Cluster

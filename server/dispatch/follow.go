@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/peerroutes"
 	"github.com/berthd/berth/server/internal/spiffe"
 	"github.com/berthd/berth/server/state"
 )
@@ -74,8 +75,13 @@ func (f *follower) run(ctx context.Context) {
 	var refused []state.Topic // a resource that moves to the node can permit a variable
 	for ctx.Err() == nil {
 		topics := f.currentTopics()
-		watch := f.s.server.cfg.Store.Watch(slices.Concat(stateTopics(topics), f.s.permissionTopics(topics), refused)...)
+		peers := peerTopics(f.s.server.cfg.Store, topics)
+		watch := f.s.server.cfg.Store.Watch(slices.Concat(stateTopics(topics), f.s.permissionTopics(topics), refused, peers)...)
 		view := f.s.server.cfg.Store.View()
+		if !slices.Equal(peers, peerTopics(f.s.server.cfg.Store, topics)) { // it has changed before the watch began
+			watch.Close()
+			continue
+		}
 		permitted := f.s.permittedTopics(view, topics)
 		sent = f.sendChanged(view, permitted, sent)
 		if len(permitted) == len(topics) {
@@ -114,6 +120,9 @@ func (f *follower) sendChanged(view *state.View, topics []*berthv1.Topic, sent m
 		if id := topic.GetGangOf(); id != "" {
 			data.Gang = f.roster(view, id, sent[key].GetGang())
 		}
+		if id := topic.GetGatewayOf(); id != "" {
+			data.Gateway = peerroutes.Routes(view, f.s.server.cfg.Region, f.s.nodeID, id)
+		}
 		if !f.addSecrets(view, data) {
 			continue
 		}
@@ -136,14 +145,21 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 	}
 	for _, topic := range topics {
 		switch t := topic.GetTopic().(type) {
+		case *berthv1.Topic_GatewayOf:
+			add(state.Topic{Table: state.TableResources})
+			add(state.Topic{Table: state.TableAllocs, Key: t.GatewayOf})
 		case *berthv1.Topic_Service:
+			if service, region, ok := t.Service.Import(); ok {
+				add(state.ResourceTopic(peerroutes.ImportRef(region, t.Service.GetNamespace(), service)))
+				continue
+			}
 			add(state.Topic{Table: state.TableServices, Key: state.JobKey(t.Service.GetNamespace(), t.Service.GetService())})
 			add(state.ResourceTopic(virtualIPRef(t.Service)))
 			add(state.ResourceTopic(routeRef(t.Service)))
 		case *berthv1.Topic_Policy:
 			add(state.ResourceTopic(policyRef(t.Policy)))
 		case *berthv1.Topic_Svid:
-			add(spiffe.Topic)
+			add(state.Topic{Table: spiffe.Topic.Table}) // the CA, and the key of a first peering; see peerTopics
 			add(state.Topic{Table: state.TableAllocs, Key: t.Svid.GetAllocId()})
 		case *berthv1.Topic_Address:
 			add(state.Topic{Table: state.TableServices})
@@ -169,6 +185,10 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	k := &berthv1.Known{Topic: topic}
 	switch t := topic.GetTopic().(type) {
 	case *berthv1.Topic_Service:
+		if service, region, ok := t.Service.Import(); ok {
+			k.Instances = peerroutes.Instances(view, region, t.Service.GetNamespace(), service)
+			break
+		}
 		k.VirtualIp = virtualInstance(view.Resource(virtualIPRef(t.Service)))
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
 			sent := withoutChecks(i)

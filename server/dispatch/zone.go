@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/peerroutes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -70,6 +71,10 @@ func zoneOf(view *state.View) *berthv1.Known {
 		service.Instances = append(service.Instances, i)
 	}
 	if names, complete = withVirtualIPs(view, names); !complete {
+		return zone
+	}
+	imports, complete := peerroutes.Names(view, maxZoneInstances)
+	if names = append(names, imports...); !complete {
 		return zone
 	}
 	nodes := map[string]*berthv1.Known{}

@@ -53,7 +53,7 @@ func (d *daemon) newServer(ctx context.Context) error {
 	version.Region = cfg.Region
 	server.TuneGC()
 	s, err := server.New(server.Config{
-		IdentityIssuer: cfg.Server.IdentityIssuer, ImageBuildCache: d.imageBuildCache(), TraceCollector: collector,
+		IdentityIssuer: cfg.Server.IdentityIssuer, ImageBuildCache: d.imageBuildCache(), TraceCollector: collector, PeeringPort: cfg.Ports.Peering,
 		Consensus: consensus.Config{
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
 			Listener: listeners["raft"], RaftAdvertise: advertised.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,

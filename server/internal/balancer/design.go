@@ -25,7 +25,7 @@ const (
 	// handoverDelay is how long a stopping replica accepts connections while its address moves.
 	handoverDelay = 3 * time.Second
 	// Berth's default ports. A replica that bound one could keep a server or agent from restarting.
-	firstOwnPort, lastOwnPort = 7460, 7464
+	firstOwnPort, lastOwnPort = 7460, 7465
 )
 
 // placement is where a load balancer listens: on a tenant network, on an address of a pool, or, if

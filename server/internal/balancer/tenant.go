@@ -26,16 +26,6 @@ func (b *balancer) owned(kind resource.Definition) *berthv1.Resource {
 	return owned.Resource(b.view, b.r, kind, b.ownedName())
 }
 
-// gateway returns the external network of a network or its router, or "".
-func (b *balancer) gateway(network *berthv1.Resource) string {
-	for user := range b.view.ResourceUsers(network.Ref()) {
-		if user.GetKind() == resource.Router.Name && user.GetDeleteTime() == nil {
-			return resource.Router.Spec(user).GetGateway()
-		}
-	}
-	return resource.Network.Spec(network).GetGateway()
-}
-
 // tenantSpecs returns the virtual IP and the floating IP that the load balancer needs on a network. Either
 // may be nil. An address inside the network keeps it private, unless external_network is set.
 func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floating *berthv1.FloatingIP, err error) {
@@ -43,7 +33,7 @@ func (b *balancer) tenantSpecs(name string) (virtual *berthv1.VirtualIP, floatin
 	if network == nil {
 		return nil, nil, nil
 	}
-	spec, gateway := resource.Network.Spec(network), b.gateway(network)
+	spec, gateway := resource.Network.Spec(network), resource.ExternalNetworkOf(b.view, network)
 	address, _ := netip.ParseAddr(b.spec.GetAddress())
 	inside := slices.ContainsFunc(tenantnet.Subnets(spec), func(s tenantnet.Subnet) bool { return s.Prefix.Contains(address) })
 	virtual = &berthv1.VirtualIP{Network: name}

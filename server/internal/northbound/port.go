@@ -63,7 +63,7 @@ func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 	}
 	for _, service := range group.GetServices() {
 		// Only the replicas belong to the service of a load balancer, whose ports are open to every client.
-		if name := service.GetName(); tenantnet.IsName(name) && (!tenantnet.IsLoadBalancerName(name) || name == stored.GetJob()) {
+		if name := service.GetName(); tenantnet.IsName(name) && (!tenantnet.IsProxyName(name) || name == stored.GetJob()) {
 			p.sets = append(p.sets, owner{kindService, namespace, service.GetName()})
 		}
 	}

@@ -59,7 +59,7 @@ func (v *virtualIP) incomplete() bool { return len(v.addresses) < len(v.network.
 // port 0 if its service has none. With draining, it returns those that still run but are not ready.
 func (w *world) backends(n *network, service string, f family, draining bool) (all []netip.AddrPort) {
 	for i := range w.view.ServiceInstances(n.namespace, service) {
-		if i.GetReady() == draining || tenantnet.IsLoadBalancerName(service) && i.GetJob() != service {
+		if i.GetReady() == draining || tenantnet.IsProxyName(service) && i.GetJob() != service {
 			continue
 		}
 		for _, own := range i.GetAddresses() {

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/haproxy"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -116,6 +117,9 @@ func requestOf(job *berthv1.Job, g *berthv1.Group, name *berthv1.SVIDName) (req 
 		}
 	case owner != "":
 		req.Path, req.TTL = "/ns/"+job.GetNamespace()+"/"+owner, berthv1.MaxIdentityTTL
+		if gateway, ok := strings.CutPrefix(owner, resource.PeerGateway.Name+"/"); ok {
+			req.DNSNames = append(req.DNSNames, "*."+haproxy.GatewayDomain(job.GetNamespace()+"/"+gateway))
+		}
 	case task.IsMeshSidecar():
 		req.Path, req.TTL = taskPath, g.GetMesh().GetCertificateTtl().AsDuration()
 	case task.GetIdentity().GetX509():

@@ -88,6 +88,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler,
+		berthv1.RegisterPeeringServiceHandler,
 		berthv1.RegisterRegistryServiceHandler,
 		berthv1.RegisterImageUseServiceHandler,
 		berthv1.RegisterPackServiceHandler,

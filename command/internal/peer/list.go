@@ -1,0 +1,98 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a app) list() *cobra.Command {
+	var o cli.Output
+	cmd := a.leaf("list", "List the peers with their health and capacity", "CPU, memory and GPUs are allocated of total. The figures of a disconnected peer are its last report.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			r, err := c.Peering.ListPeers(ctx, &berthv1.ListPeersRequest{})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, r.GetPeers(), func() error { return a.printPeers(r) })
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a app) printPeers(r *berthv1.ListPeersResponse) error {
+	if len(r.GetPeers()) == 0 {
+		a.Note("Region %s has no peers. Create a token for another cluster with: berth peer token REGION", r.GetRegion())
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "REGION"}, ui.Column{Title: "STATE"}, ui.Column{Title: "CONTACT", Drop: 4}, ui.Column{Title: "VERSION", Drop: 6},
+		ui.Column{Title: "SERVERS", Drop: 5}, ui.Column{Title: "NODES", Drop: 1}, ui.Column{Title: "CPU", Drop: 2}, ui.Column{Title: "MEMORY", Drop: 2},
+		ui.Column{Title: "GPUS", Drop: 3}, ui.Column{Title: "EXPORTS", Drop: 7}, ui.Column{Title: "IMPORTS", Drop: 7})
+	for _, p := range r.GetPeers() {
+		var contact, servers, nodes, cpu, memory, gpus string
+		if p.GetRoundTrip() != nil {
+			contact = p.GetRoundTrip().AsDuration().Round(100 * time.Microsecond).String()
+		} else if p.GetContactTime() != nil {
+			contact = ui.Ago(p.GetContactTime(), time.Now())
+		}
+		if h := p.GetHealth(); h != nil {
+			used, total := h.GetAllocated(), h.GetCapacity()
+			servers, nodes = fmt.Sprintf("%d/%d", h.GetAliveServers(), h.GetServers()), fmt.Sprintf("%d/%d", h.GetReadyNodes(), h.GetNodes())
+			cpu, memory = ui.Milli(used.GetCpuMilli())+"/"+ui.Milli(total.GetCpuMilli()), ui.MiB(used.GetMemoryMib())+"/"+ui.MiB(total.GetMemoryMib())
+			if total.GetGpuMilli() > 0 {
+				gpus = ui.Milli(used.GetGpuMilli()) + "/" + ui.Milli(total.GetGpuMilli())
+			}
+		}
+		t.Add(p.GetRegion(), ui.Status(p.GetState()), contact, p.GetHealth().GetVersion(), servers, nodes, cpu, memory, gpus, p.GetExports(), p.GetImports())
+	}
+	err := a.Table(t)
+	for _, p := range r.GetPeers() {
+		if p.GetReason() != "" {
+			a.Printf("%s: %s\n", p.GetRegion(), ui.OneLine(p.GetReason()))
+		}
+	}
+	return err
+}
+
+func (a app) services() *cobra.Command {
+	var o cli.Output
+	cmd := a.leaf("list", "List the services that peers export to this cluster", "STATUS is the peer's last report. List this cluster's exports with `berth get exported_service`.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			r, err := c.Peering.ListImports(ctx, &berthv1.ListImportsRequest{})
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, r.GetImports(), func() error { return a.printImports(r.GetImports()) })
+		})
+	o.Register(cmd)
+	return cmd
+}
+
+func (a app) printImports(imports []*berthv1.Import) error {
+	if len(imports) == 0 {
+		a.Note("No peer exports a service to namespace %s.", a.Client.Namespace())
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "PORT"}, ui.Column{Title: "PROTOCOL"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "FAILOVER", Drop: 1})
+	unserved := false
+	for _, i := range imports {
+		ports := strings.ReplaceAll(strings.Trim(fmt.Sprint(i.GetPorts()), "[]"), " ", ",")
+		if ports == "" {
+			ports, unserved = "-", true
+		}
+		t.Add(i.GetDnsName(), ports, i.GetProtocol(), ui.Status(map[bool]string{true: "ready", false: "not ready"}[i.GetAvailable()]), strings.Join(i.GetFailover(), ","))
+	}
+	err := a.Table(t)
+	if unserved {
+		a.Note("A name without a port does not resolve, because this cluster has no gateway. Create one by applying: peer_gateway \"main\" {}")
+	}
+	return err
+}
