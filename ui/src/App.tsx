@@ -29,6 +29,7 @@ import { Overview } from "./pages/Overview";
 import { Catalogue } from "./pages/pack/Catalogue";
 import { Pack } from "./pages/pack/Pack";
 import { Packs } from "./pages/pack/Packs";
+import { Peers } from "./pages/Peers";
 import { Queue } from "./pages/Queue";
 import { Quotas } from "./pages/Quotas";
 import { Recycle } from "./pages/Recycle";
@@ -47,6 +48,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
     ["/", "Overview", "cluster-read"],
     ["/nodes", "Nodes", "cluster-read"],
     ["/machines", "Machines", "cluster-read"],
+    ["/peers", "Peers", "cluster-read"],
     ["/incidents", "Incidents", "cluster-read"],
     ["/resources/maintenance", "Maintenance", "cluster-read"],
     ["/resources/rebalance_policy", "Rebalancing", "cluster-read"],
@@ -176,6 +178,7 @@ function Content() {
         <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to="/jobs" replace />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
+        <Route path="/peers" component={Peers} />
         <Route path="/incidents" component={Incidents} />
         <Route path="/incidents/:id">{({ id }) => <Incident key={id} id={Number(id)} />}</Route>
         <Route path="/machines" component={Machines} />
