@@ -130,7 +130,7 @@ func (r *importRenderer) remoteBackend(name, mode, region string, s *berthv1.Pee
 		r.section("backend %s", check)
 		r.line("load-server-state-from-file global")
 		for _, a := range endpoints {
-			r.line("server %s %s %s check check-sni %s inter 2s fastinter 500ms fall 2 rise 2", digest(a.String()), gatewayAddress(a), tls, serverName("check"))
+			r.line("server %s %s %s check check-sni %s inter 2s fastinter 500ms fall 3 rise 2", digest(a.String()), gatewayAddress(a), tls, serverName("check"))
 		}
 	}
 	r.section("backend %s", name)

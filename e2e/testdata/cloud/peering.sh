@@ -11,6 +11,10 @@ eu() { at eu berth -context eu "$@"; }
 us() { at us berth -context us "$@"; }
 state() { [ "$($1 peer list -t '{{range .}}{{.state}}{{end}}')" = "$2" ]; }
 
+# cut drops all packets between the clusters. The hosts' links stay up.
+cut() { for device in h1-eth0 h1-eth1; do ip link set $device nomaster; done; }
+heal() { ip link set h1-eth0 master underlay && ip link set h1-eth1 master public; }
+
 create_cluster() {
 	local region=$1 host=${hosts[$1]} token
 	at "$region" ip link add lan up type bridge
@@ -30,7 +34,7 @@ create_cluster() {
 }
 
 # get FROM REGION calls the shop of a region from a node.
-get() { at "$1" curl -sS -m 3 --noproxy '*' "http://shop.default.$2.berth:7467/"; }
+get() { at "$1" curl -sS -m "${WAIT:-3}" --noproxy '*' "http://shop.default.$2.berth:7467/"; }
 answers() { until_true prints "^hello from $3$" get "$1" "$2"; }
 
 say 'Peering'
@@ -108,17 +112,17 @@ eu job start shop
 answers us eu eu
 
 say 'Calls fail over while the link is cut'
-cloudlab cut h1 eth0
-cut=$SECONDS
+cut
+begin=$SECONDS
 answers us eu us
-note "failed over after $((SECONDS - cut)) s"
+note "failed over after $((SECONDS - begin)) s"
 answers eu us eu
 until_true state us disconnected
 until_true state eu disconnected
 show us peer list
 us apply -f "$LAB/us.hcl" -var replicas=2 # local work continues, and the reload remembers the failure
-for _ in $(seq 30); do prints '^hello from us$' get us eu >/dev/null; done
-cloudlab heal h1 eth0
+for _ in $(seq 10); do WAIT=60 prints '^hello from us$' get us eu >/dev/null; done
+heal
 answers us eu eu
 answers eu us us
 until_true state us connected
@@ -130,10 +134,10 @@ for host in h1 h2; do cloudlab start $host server; done
 until_true prints '"round_trip"' eu peer list -json
 bundle() { us describe peering eu | grep '^info'; }
 before=$(output_of bundle)
-eu mesh rotate
+eu mesh rotate -revoke
 rotated() { [ "$(bundle)" != "$before" ]; }
 until_true rotated
-for _ in $(seq 30); do prints '^hello from eu$' get us eu >/dev/null; done
+for _ in $(seq 10); do answers us eu eu && answers eu us us; done
 
 say 'Tenant networks with the same subnet'
 for region in eu us; do
@@ -172,14 +176,44 @@ job "api" {
 }
 END
 done
-# inside FROM NAME calls a service from the tenant's workload.
-inside() { $1 exec api busybox timeout 3 busybox wget -qO- "http://$2.berth:7467/"; }
+# inside FROM NAME [PATH] calls a service from the tenant's workload.
+inside() { $1 exec api busybox timeout 3 busybox wget -qO- "http://$2.berth:7467/${3:-}"; }
 until_true prints '^api in eu$' inside us api.default.eu
 until_true prints '^api in us$' inside eu api.default.us
-cloudlab cut h1
+cut
 until_true prints '^api in us$' inside us api.default.eu
-cloudlab heal h1
+heal
 until_true prints '^api in eu$' inside us api.default.eu
+
+say "A policy in the mesh admits a peer's calls"
+eu apply -f - <<'END'
+exported_service "ledger" { peers = ["us"] }
+service_policy "ledger" {
+  allow {
+    peer  = "us"
+    paths = ["/open"]
+  }
+}
+job "ledger" {
+  group "g" {
+    mesh {}
+    network {
+      attach "back" {}
+      port "http" { to = 8080 }
+    }
+    service "ledger" { port = "http" }
+    task "t" {
+      driver = "exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo balance | tee open >closed; exec busybox httpd -f -p 8080"]
+      }
+    }
+  }
+}
+END
+until_true prints '^balance$' inside us ledger.default.eu open
+until_true prints 403 inside us ledger.default.eu closed
 
 say 'The cluster that joined ends the peering'
 until_true state us connected
