@@ -1,0 +1,26 @@
+#!/bin/sh
+# Runs Memcached with its cache in shared memory. A clean stop saves the cache to the volume for the next start.
+set -eu
+
+# The saved cache is used once: after a crash it would bring back values that have changed since.
+if [ -e /data/cache.meta ]; then
+	cp --sparse=always /data/cache /data/cache.meta /dev/shm || rm -f /dev/shm/cache*
+fi
+rm -f /data/cache.meta /data/cache
+sync /data
+
+save() {
+	kill -USR1 "$server"
+	wait "$server" || true
+	if ! { cp --sparse=always /dev/shm/cache /data && sync /data/cache && cp /dev/shm/cache.meta /data; }; then
+		echo "Cannot save the cache, so the member will start empty. Check that size exceeds memory." >&2
+		rm -f /data/cache.meta /data/cache
+	fi
+	exit 0
+}
+
+memcached --listen 0.0.0.0 --port "$BERTH_PORT_CLIENT" --auth-file /secrets/users \
+	--memory-limit "$CACHE_MIB" --memory-file /dev/shm/cache --conn-limit "$MAX_CONNECTIONS" &
+server=$!
+trap save TERM INT
+wait "$server"

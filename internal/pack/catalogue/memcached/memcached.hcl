@@ -1,0 +1,90 @@
+locals {
+  port       = var.port != 0 ? var.port : pack.ports.client
+  memory_mib = tonumber(regex("^[0-9]+", var.memory)) * (can(regex("GiB$", var.memory)) ? 1024 : 1)
+}
+
+job {
+  name = pack.name
+
+  update {
+    max_parallel     = 1
+    min_healthy_time = "2s"
+  }
+
+  group "member" {
+    count = var.replicas
+
+    stateful { order = "parallel" }
+    disruption { max_unavailable = "1" }
+    restart {
+      attempts  = 10
+      interval  = "1m"
+      max_delay = "10s"
+      mode      = "delay"
+    }
+
+    network {
+      mode = "host"
+      port "client" { static = local.port }
+    }
+
+    volume "data" {
+      source = "${pack.name}-data"
+      per_instance {
+        size   = var.size
+        pool   = var.pool
+        owner  = "999:999"
+        follow = true
+      }
+    }
+
+    service {
+      name = "${pack.name}-members"
+      port = "client"
+      tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = pack.name
+      port = "client"
+      check "listening" {
+        type     = "tcp"
+        interval = "2s"
+      }
+    }
+
+    task "server" {
+      driver       = "container"
+      user         = "999:999"
+      kill_timeout = "2m"
+
+      config {
+        image      = pack.image
+        entrypoint = ["tini", "--", "/bin/sh", "/local/start.sh"]
+        shm_size   = var.memory
+        ulimits    = { nofile = "${var.max_connections + 100}" }
+      }
+      env = {
+        CACHE_MIB       = "${floor(local.memory_mib * 3 / 4)}"
+        MAX_CONNECTIONS = "${var.max_connections}"
+      }
+      resources {
+        cpu    = var.cpu
+        memory = var.memory
+      }
+      volume_mount {
+        volume      = "data"
+        destination = "/data"
+      }
+
+      template {
+        destination = "start.sh"
+        data        = file("files/start.sh")
+      }
+      template {
+        destination = "$${BERTH_SECRETS_DIR}/users"
+        data        = "app:{{ (var \"${pack.name}/password\").value }}\n"
+        perms       = "0400"
+      }
+    }
+  }
+}
