@@ -56,3 +56,6 @@ ready() { shows "$1" "$2" "$2 +ready"; }
 # daemons PROGRAM prints the PIDs of the lab's processes of an engine.
 daemons() { pgrep -x "$1" || true; }
 no_appliances() { for host in "$LAB"/h?; do ! prints 'bs[0-9a-f]{13}' cloudlab on "${host##*/}" ip link || return; done; }
+# exports HOST REGEXP waits for a metric of an agent that the script has restarted.
+export BERTH_AGENT_METRICS_ADDRESS=127.0.0.1:7467
+exports() { until_true prints "$2" cloudlab on "$1" curl -fsS --noproxy '*' "http://$BERTH_AGENT_METRICS_ADDRESS/metrics"; }

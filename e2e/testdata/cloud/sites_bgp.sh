@@ -182,6 +182,8 @@ until_true from_outside 172.20.0.1 198.18.0.80
 for host in h1 h2; do cloudlab start $host agent; done
 works
 [ "$(daemons gobgpd)" = "$before" ] || fail 'gobgpd was restarted with its agent'
+exports h1 '^berth_bgp_session_up.*"border".* 1$'
+exports h1 '^berth_bgp_received_routes.*"border".*"ignored".* 3$'
 # shellcheck disable=SC2086 # one argument per process
 kill -9 $before
 replaced() { [ "$(daemons gobgpd | grep -cvxF "$before")" -eq 2 ]; }

@@ -31,6 +31,8 @@ until_true cloudlab on h1 sh -c 'for ns in /run/berth/netns/*-*-*-*; do nsenter 
 for host in $(printf '%s\n' h1 "$node" | sort -u); do cloudlab start "$host" agent; done
 until_true from_job six four.default.berth
 [ "$(daemons tayga)" = "$pid" ] || fail 'tayga was restarted with its agent'
+exports "$node" '^berth_nat64_up.*"mixed".* 1$'
+exports "$node" '^berth_nat64_bytes_total.*"sent".* [1-9]'
 kill -9 "$pid"
 until_true from_job six four.default.berth
 
@@ -39,6 +41,12 @@ berth node drain -detach "$node" # the workloads have no other node, so they sta
 until_true not prints "\"$node\"" berth describe nat64 mixed
 ready nat64 mixed
 until_true from_job six four.default.berth
+
+say 'The well-known prefix reaches public addresses'
+outside ip address add 198.20.0.1/32 dev lo # tayga refuses the ranges for documentation
+sed 's|^  router = "mixed"|&\n  prefix = "64:ff9b::/96"|' "$examples/sites/nat64.hcl" | berth apply -f - -wait 5m
+until_true prints 'from .*203\.0\.113\.10\W' from_job six '[64:ff9b::c614:1]'
+berth apply -f "$examples/sites/nat64.hcl" -wait 5m
 
 say 'Deletion removes the gateway and the synthesized records'
 lookup() { inside six busybox nslookup outside.corp.example fd60::2; }

@@ -89,6 +89,8 @@ until_true from_outside 192.168.7.1 10.20.0.10
 cloudlab start "$node" agent
 works
 [ "$(daemons charon-systemd)" = "$before" ] || fail 'the daemon was restarted with its agent'
+exports "$node" '^berth_vpn_up.*"office".* 1$'
+exports "$node" '^berth_vpn_bytes_total.*"received".* [1-9]'
 
 say 'The tunnel moves when its node loses the outside link'
 node=$(detail vpn office node) start=$SECONDS
