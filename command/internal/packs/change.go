@@ -27,6 +27,7 @@ type change struct {
 	source  sourceFlags
 	values  valueFlags
 	secrets []string
+	uploads []string
 	wait    time.Duration
 	planned bool
 }
@@ -53,6 +54,7 @@ func (a *app) newChange(operation, use, short, long string, prepare func(context
 func (c *change) withValues(cmd *cobra.Command) *cobra.Command {
 	c.values.register(cmd)
 	cmd.Flags().StringArrayVar(&c.secrets, "secret", nil, "supply a secret instead of generating it, as `name=@path`; repeatable")
+	cmd.Flags().StringArrayVar(&c.uploads, "upload", nil, "store a file of any size for a variable that takes one, such as a JAR, as `name=path`; repeatable")
 	if c.q.GetOperation() != "install" {
 		cmd.Flags().StringArrayVar(&c.q.Unset, "unset", nil, "return the variable with this `name` to its default; repeatable")
 	}
@@ -91,7 +93,9 @@ func (c *change) execute(ctx context.Context) error {
 		return err
 	}
 	c.q.Values, c.q.ValueFiles, c.q.Timeout = in.Values, in.ValueFiles, durationpb.New(c.wait)
-	err = c.call(ctx, c.q, c.print)
+	if err = c.upload(ctx); err == nil {
+		err = c.call(ctx, c.q, c.print)
+	}
 	switch {
 	case err != nil && ctx.Err() != nil && !c.q.GetDryRun():
 		c.Note("Interrupted. Repeat the command to continue; a rollout that has started keeps running.")

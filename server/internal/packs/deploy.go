@@ -93,6 +93,9 @@ func (d *deployment) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := d.checkOverlay(described.Manifest().GetImage(), described.Build() == nil); err != nil {
+		return err
+	}
 	if d.input.Ports, err = d.choosePorts(described.Manifest().GetPorts()); err != nil {
 		return err
 	}
@@ -157,7 +160,7 @@ func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (
 		return "", fmt.Errorf("building the image: %w", err)
 	}
 	d.report("image", "image", built.GetReference())
-	return built.GetReference(), nil
+	return d.addOverlay(ctx, built.GetReference(), image.GetOverlay())
 }
 
 func (d *deployment) writes() bool {

@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Functions serve behind their load balancers, scale to zero, and survive a broken upgrade.
+# pack: function
+# image: nodejs unzip
+# needs: haproxy
+# shellcheck source=e2e/cloudlab/packs.sh
+. "$(dirname "$0")/../../cloudlab/packs.sh"
+
+url() { berth get load_balancer "$1" | grep -oE 'https?://[^ ,]+' | first_line; }
+call() { curl -sS --noproxy '*' -m 120 -u "app:$(secret "$1/password")" "$(url "$1")$2" "${@:3}"; }
+stopped() { [ -z "$(instances "$1" 2>/dev/null)" ]; }
+cd "$LAB"
+berth var put shop/env 'GREETING=say "hi"'
+
+cat >handler.py <<'END'
+import os
+def handler(request, response):
+    response.status, response.headers["X-Path"] = 201, request.path
+    return f"{len(request.body)} {request.json()['n']} {request.query['q']} {os.environ['GREETING']} " + "{{ ${x} }}"
+END
+cat >handler.js <<'END'
+exports.handler = async (request, response) => {
+  [response.status, response.headers["X-Path"]] = [201, request.path];
+  return `${request.body.length} ${request.json().n} ${request.query.q} ${process.env.GREETING} ` + "{{ ${x} }}";
+};
+END
+for runtime in python:py node:js; do
+	name=${runtime%:*}
+	say "A function in $name"
+	show berth pack install function "$name" -set runtime="$name" -set cpu=400m -set env_from=shop/env
+	prints '"hello": ?"you"' call "$name" '/?name=you'
+	show berth pack upgrade "$name" -set-file source="handler.${runtime#*:}"
+	for framing in 'X-Unused: 1' 'Transfer-Encoding: chunked'; do
+		call "$name" '/a/b?q=x%20y' -i -d '{"n":5}' -H "$framing" >response
+		for line in 'HTTP/1.1 201' 'x-path: /a/b' '7 5 x y say "hi" {{ ${x} }}'; do grep -iF "$line" response || fail "$(cat response)"; done
+	done
+	prints 'the function failed' call "$name" / -d 'not JSON'
+	prints unauthorized call "$name" / -u app:wrong
+	prints 'exceeds 16 MiB' call "$name" / --data-binary @<(head -c 17M /dev/zero)
+done
+berth pack uninstall node
+
+say 'Scaling to zero, and a request that starts an instance'
+show berth pack upgrade python -set idle_after=2s -set stop_after=2s
+until_true stopped python
+prints '^7 5' call python '/?q=1' -d '{"n":5}'
+
+say 'A broken upgrade leaves the old version serving'
+show berth pack upgrade python -set min=1
+! show berth pack upgrade python -set source='def handler(' -wait 20s || fail 'a syntax error was deployed'
+prints '^7 5' call python '/?q=1' -d '{"n":5}'
+show berth pack rollback python
+
+say 'A public function from an archive, with a volume and HTTPS'
+mkdir archive
+head -c 8M /dev/urandom >archive/model.bin
+cat >archive/handler.py <<'END'
+import hashlib, shutil
+def handler(request, response):
+    return hashlib.sha256(open(shutil.copy("model.bin", "/data"), "rb").read()).hexdigest()
+END
+in_image PACK:function sh -c "cd $LAB/archive && python3 -m zipfile -c ../archive.zip handler.py model.bin"
+show berth pack install function big -upload archive=archive.zip -set cpu=400m -set public=true -set size=64MiB -set tls=true
+berth certificate ca >ca.pem
+prints "$(sha256sum <archive/model.bin | cut -c -64)" curl -sS --noproxy '*' --cacert ca.pem "$(url big)"

@@ -1,0 +1,1 @@
+exports.handler = async (request, response) => ({ hello: request.query.name ?? "world" });

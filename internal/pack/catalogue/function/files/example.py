@@ -1,0 +1,2 @@
+def handler(request, response):
+    return {"hello": request.query.get("name", "world")}

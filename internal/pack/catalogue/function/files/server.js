@@ -1,0 +1,50 @@
+// Serves handler(request, response) from handler.js in the working directory.
+const { createHash, timingSafeEqual } = require("node:crypto");
+const { readFileSync } = require("node:fs");
+const { createServer } = require("node:http");
+
+const maxBody = 16 << 20;
+const credentials = readFileSync("/secrets/credentials", "utf8");
+const hash = (text) => createHash("sha256").update(text).digest();
+const expected = hash(`Basic ${Buffer.from(credentials).toString("base64")}`);
+
+// encode returns a handler's result as a body and its content type.
+function encode(result) {
+  if (result instanceof Uint8Array) return [result, "application/octet-stream"];
+  if (result == null || typeof result === "string") return [result ?? "", "text/plain; charset=utf-8"];
+  return [JSON.stringify(result), "application/json"];
+}
+
+async function serve(handler, incoming, out) {
+  if (credentials !== "public" && !timingSafeEqual(hash(incoming.headers.authorization ?? ""), expected)) {
+    return out.writeHead(401, { "www-authenticate": 'Basic realm="function"' }).end("unauthorized\n");
+  }
+  const chunks = [];
+  let size = 0;
+  for await (const chunk of incoming) {
+    if ((size += chunk.length) <= maxBody) chunks.push(chunk);
+  }
+  if (size > maxBody) return out.writeHead(413).end("the body exceeds 16 MiB\n");
+  const [, path, query] = incoming.url.match(/^([^?]*)(.*)/);
+  const { method, headers } = incoming;
+  const body = Buffer.concat(chunks);
+  const request = { method, path, query: Object.fromEntries(new URLSearchParams(query)), headers, body, json: () => JSON.parse(body) };
+  const response = { status: 200, headers: {} };
+  const [result, type] = encode(await handler(request, response));
+  out.setHeader("content-type", type);
+  return out.writeHead(response.status, response.headers).end(result);
+}
+
+import(`${process.cwd()}/handler.js`).then((module) => {
+  const handler = module.handler ?? module.default?.handler;
+  if (typeof handler !== "function") throw new Error("handler.js exports no function named handler");
+  const server = createServer((incoming, out) =>
+    serve(handler, incoming, out).catch((error) => {
+      console.error(error);
+      if (out.headersSent) out.destroy();
+      else out.writeHead(500, "Internal Server Error").end("the function failed; see its log\n");
+    }),
+  );
+  server.keepAliveTimeout = 0; // the load balancer closes idle connections
+  server.listen(process.env.BERTH_PORT_HTTP);
+});

@@ -1,0 +1,109 @@
+"""Serves handler(request, response) from handler.py in the working directory."""
+
+import base64
+import contextlib
+import hmac
+import importlib
+import json
+import os
+import sys
+import traceback
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from urllib.parse import parse_qsl
+
+MAX_BODY = 16 << 20
+CREDENTIALS = Path("/secrets/credentials").read_bytes()
+
+sys.stdout.reconfigure(line_buffering=True)
+sys.path[0] = os.getcwd()
+handler = importlib.import_module("handler").handler
+
+
+def encode(result: Any) -> tuple[bytes, str]:
+    """Returns a handler's result as a body and its content type."""
+    if isinstance(result, bytes):
+        return result, "application/octet-stream"
+    if result is None or isinstance(result, str):
+        return (result or "").encode(), "text/plain; charset=utf-8"
+    return json.dumps(result).encode(), "application/json"
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def read(self, size: int) -> Iterator[bytes]:
+        while size > 0 and (part := self.rfile.read(min(size, 65536))):
+            size -= len(part)
+            yield part
+
+    def body_parts(self) -> Iterator[bytes]:
+        """Yields the request's body. The load balancer has checked its framing."""
+        if "Transfer-Encoding" not in self.headers:
+            yield from self.read(int(self.headers.get("Content-Length", 0)))
+            return
+        while size := int(self.rfile.readline(100).split(b";")[0], 16):
+            yield from self.read(size)
+            self.rfile.read(2)
+        while self.rfile.readline(65536).strip():  # trailers
+            pass
+
+    def read_body(self, limit: int) -> bytes | None:
+        """Returns the body, or None if it exceeds limit. It reads all of it, or the client would miss the reply."""
+        parts, size = [], 0
+        for part in self.body_parts():
+            if (size := size + len(part)) <= limit:
+                parts.append(part)
+        return b"".join(parts) if size <= limit else None
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):  # the load balancer resets idle connections
+            super().handle()
+
+    def reply(self, status: int, headers: dict[str, str], body: bytes) -> None:
+        self.send_response(status)
+        for name, value in {**headers, "content-length": len(body)}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        if self.command != "HEAD" and status not in (204, 304):
+            self.wfile.write(body)
+
+    def serve(self) -> None:
+        expected = b"Basic " + base64.b64encode(CREDENTIALS)
+        if CREDENTIALS != b"public" and not hmac.compare_digest(self.headers.get("Authorization", "").encode(), expected):
+            self.read_body(0)
+            return self.reply(401, {"www-authenticate": 'Basic realm="function"'}, b"unauthorized\n")
+        if (body := self.read_body(MAX_BODY)) is None:
+            return self.reply(413, {}, b"the body exceeds 16 MiB\n")
+        path, _, query = self.path.partition("?")
+        request = SimpleNamespace(method=self.command, path=path, query=dict(parse_qsl(query, keep_blank_values=True)), body=body,
+                                  headers={name.lower(): value for name, value in self.headers.items()}, json=lambda: json.loads(body))
+        response = SimpleNamespace(status=200, headers={})
+        try:
+            result, kind = encode(handler(request, response))
+            status, headers = int(response.status), {"content-type": kind} | {k.lower(): str(v) for k, v in response.headers.items()}
+            if not all((name + value).isprintable() and (name + value).isascii() for name, value in headers.items()):
+                raise ValueError("a response header contains a character that is not printable ASCII")
+        except Exception:
+            traceback.print_exc()
+            return self.reply(500, {}, b"the function failed; see its log\n")
+        return self.reply(status, headers, result)
+
+    do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = serve
+
+    def log_request(self, *_: object) -> None:
+        """Logs nothing, so that the log has only the function's output."""
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 1024  # held requests arrive together
+
+    def server_bind(self) -> None:
+        self.socket.bind(self.server_address)  # HTTPServer would look up its host name
+
+
+Server(("", int(os.environ["BERTH_PORT_HTTP"])), Handler).serve_forever()

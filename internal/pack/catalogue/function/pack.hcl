@@ -1,0 +1,141 @@
+pack "function" {
+  version     = "1.0.0"
+  description = "A Python or Node.js function behind a load balancer, scaling to zero"
+  category    = "Applications"
+  clone_data  = true
+
+  image {
+    packages = [var.runtime == "python" ? "python3" : "nodejs", "unzip"]
+    overlay  = var.archive
+  }
+
+  port "http" { prefer = 8080 }
+
+  secret "password" { description = "Password of the user app, unless the function is public" }
+
+  notes = <<-END
+    Show the URL: berth get load_balancer -n ${pack.namespace} ${pack.name}
+    ${var.public ? "Requests need no password." : "Authenticate as the user app. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password"}
+  END
+}
+
+variable "runtime" {
+  type        = string
+  description = "Language of the function"
+  default     = "python"
+  options     = ["python", "node"]
+}
+
+variable "source" {
+  type        = string
+  description = "Source code that defines handler(request, response), up to 128 KiB. Default: an example"
+  default     = ""
+  validation {
+    condition     = strlen(base64encode(var.source)) <= 174764
+    error_message = "the source exceeds 128 KiB; put it in a ZIP file and use -upload archive=FILE"
+  }
+}
+
+variable "archive" {
+  type        = string
+  description = "A ZIP file with handler.py or handler.js and its dependencies. Set it with -upload archive=FILE"
+  default     = ""
+  validation {
+    condition     = var.archive == "" || var.source == ""
+    error_message = "set source or archive, but not both"
+  }
+}
+
+variable "env" {
+  type        = map(string)
+  description = "Environment variables. Keep secrets in env_from instead"
+  default     = {}
+}
+
+variable "env_from" {
+  type        = string
+  description = "A variable of the namespace whose items become environment variables"
+  default     = ""
+  validation {
+    condition     = can(regex("^[A-Za-z0-9_./-]*$", var.env_from))
+    error_message = "use the path of a variable, such as shop/env"
+  }
+}
+
+variable "public" {
+  type        = bool
+  description = "Accept requests without the password"
+  default     = false
+}
+
+variable "port" {
+  type        = number
+  description = "Port of the load balancer. 0 chooses a free one"
+  default     = 0
+}
+
+variable "host" {
+  type        = string
+  description = "Host name that the load balancer serves. Default: any"
+  default     = ""
+}
+
+variable "tls" {
+  type        = bool
+  description = "Serve HTTPS, with a certificate from the cluster's CA"
+  default     = false
+}
+
+variable "min" {
+  type        = number
+  description = "Smallest number of instances. 0 scales to zero"
+  default     = 0
+}
+
+variable "max" {
+  type        = number
+  description = "Largest number of instances"
+  default     = 10
+}
+
+variable "requests" {
+  type        = number
+  description = "Requests per second that one instance should handle"
+  default     = 50
+}
+
+variable "idle_after" {
+  type        = string
+  description = "Time without requests after which the last instance goes to standby"
+  default     = "5m"
+}
+
+variable "stop_after" {
+  type        = string
+  description = "Time on standby after which the last instance stops"
+  default     = "1h"
+}
+
+variable "size" {
+  type        = string
+  description = "Size of a volume for each instance, at /data. Default: no volume"
+  default     = ""
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each instance"
+  default     = "100m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each instance"
+  default     = "128MiB"
+}
