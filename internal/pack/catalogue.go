@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/packaging/prometheus"
 	"github.com/berthd/berth/problem"
 )
 
@@ -29,7 +30,11 @@ func Builtin(name string) (*Pack, error) {
 		return nil, problem.New(problem.NotFound, "", "the catalogue has no pack %.80q", name).
 			WithRemedy("use one of %s, or a path that contains a slash", strings.Join(Catalogue(), ", "))
 	}
-	return loadEmbedded("catalogue/" + name)
+	p, err := loadEmbedded("catalogue/" + name)
+	if err == nil && name == "monitoring" { // the Debian package installs the same file
+		p.files["files/alerts.yml"] = prometheus.Alerts
+	}
+	return p, err
 }
 
 // Starter returns a small pack with the given name, for `berth pack init`.

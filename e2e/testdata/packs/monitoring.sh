@@ -1,0 +1,80 @@
+#!/usr/bin/env bash
+# Prometheus scrapes a secured cluster without a token, and follows its servers and its CA.
+# hosts: 3
+# pack: monitoring
+# shellcheck source=e2e/cloudlab/packs.sh
+. "$(dirname "$0")/../../cloudlab/packs.sh"
+
+# returns VALUE EXPRESSION succeeds if promtool reports the value.
+returns() { prints "=> $1 @" in_image PACK:monitoring promtool query instant "http://admin:$password@$address" "$2"; }
+# scraped waits until every server has been scraped again.
+scraped() { until_true returns "$1" "count(up{job=\"berth-servers\"} == 1 and timestamp(up) > $(date +%s) + 2)"; }
+with_identity() { berth job exec prom -- sh -c 'curl -s --cacert /local/ca.pem -H "Authorization: Bearer $(cat /secrets/identity.jwt)" "$0"' "https://192.0.2.1:7460$1"; }
+
+say 'An agent and a service offer metrics'
+echo 'agent {
+  metrics { address = "0.0.0.0:7470" }
+}' >"$LAB/h2/agent.d/metrics.hcl"
+cloudlab stop h2 agent
+cloudlab start h2 agent
+berth namespace apply shop
+berth job run -n shop - <<'END'
+job "till" {
+  group "g" {
+    network {
+      port "http" {}
+    }
+    service "till" {
+      port = "http"
+      tags = ["metrics"]
+      meta = { metrics_path = "/stats" }
+    }
+    task "t" {
+      driver = "exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo orders_total 7 >stats; exec busybox httpd -f -p $BERTH_PORT_HTTP"]
+      }
+    }
+  }
+}
+END
+
+say 'Install'
+echo 'groups: [{name: own, rules: [{alert: Orders, expr: orders_total > 5, annotations: {summary: "{{ $value }} orders"}}]}]' >"$LAB/rules.yml"
+developer=$(berth token create dev developer:default -t '{{.secret}}')
+BERTH_TOKEN=$developer prints 'in every namespace' berth pack install monitoring prom || fail 'a tenant may monitor all namespaces'
+show berth pack install monitoring prom -set size=512MiB -set cpu=1 -set memory=256MiB -set interval=2s -set-file rules="$LAB/rules.yml"
+password=$(secret prom/password) address=$(address_of prom | tr ' ' :)
+prints Unauthorized curl -s --noproxy '*' "http://$address/api/v1/query?query=up"
+scraped 3
+until_true returns 1 'sum(berth_leader)'
+until_true returns 1 'count(berth_host_memory_bytes{node="h2"})'
+until_true returns 1 'sum(berth_job_instances_ready{namespace="shop"})'
+until_true returns 7 'sum(orders_total{namespace="shop"})'
+until_true prints '"alertname":"Orders"' berth pack run prom query
+
+say 'The identity reads nothing but metrics'
+prints '^berth_leader' with_identity /v1/metrics
+prints unauthenticated with_identity /v1/jobs
+
+say 'The CA is rotated'
+show berth cluster ca rotate
+until_true berth cluster ca rotate -finish
+scraped 3
+
+say "A lost server raises one of Berth's alerts"
+lost=h3
+[ "$(host_of prom)" != h3 ] || lost=h1
+isolate $lost
+until_true returns 0 "up{server=\"$lost\"}"
+until_true returns 1 'count(ALERTS{alertname="BerthServerUnresponsive"})'
+rejoin $lost
+scraped 3
+
+say 'An upgrade keeps the samples, and limits the scope to the namespace'
+before=$(date +%s)
+show berth pack upgrade prom -set scope=namespace
+scraped 3
+returns 7 "sum(orders_total @ $before)"
+! prints 'namespace="shop"|"shop"' with_identity /v1/prometheus/services || fail 'the identity sees another namespace'

@@ -1,0 +1,113 @@
+pack "monitoring" {
+  version     = "1.0.0"
+  description = "Prometheus 2.42, scraping Berth and evaluating its alerting rules"
+  category    = "Monitoring"
+  immutable   = ["pool"]
+  clone_data  = true
+
+  image { packages = ["prometheus", "apache2-utils", "curl"] }
+
+  port "http" { prefer = 9090 }
+
+  secret "password" { description = "Password of the user admin" }
+
+  action "query" {
+    description = "Evaluate a PromQL expression"
+    job         = pack.name
+    command     = ["sh", "/local/query.sh"]
+    parameter "expr" {
+      description = "The expression. By default, the firing alerts"
+      default     = "ALERTS{alertstate=\"firing\"}"
+    }
+  }
+
+  notes = <<-END
+    Open http://${pack.name}.${pack.namespace}.berth:${local.port} as the user admin.
+    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    Agents are scraped if they set agent.metrics.address, and services if they have the tag "metrics".
+  END
+}
+
+variable "replicas" {
+  type        = number
+  description = "Number of Prometheus servers. Each needs its own node, and scrapes all targets"
+  default     = 1
+  options     = [1, 2, 3]
+}
+
+variable "scope" {
+  type        = string
+  description = "Whose jobs and services to monitor: those of all namespaces, or of this one"
+  default     = "all"
+  options     = ["all", "namespace"]
+}
+
+variable "interval" {
+  type        = string
+  description = "Time between scrapes, and between evaluations of the rules"
+  default     = "15s"
+  validation {
+    condition     = can(regex("^[1-9][0-9]{0,2}[sm]$", var.interval))
+    error_message = "use seconds or minutes, such as 30s"
+  }
+}
+
+variable "retention" {
+  type        = string
+  description = "How long samples are kept. The oldest are deleted earlier if they fill 70% of the volume"
+  default     = "15d"
+  validation {
+    condition     = can(regex("^[1-9][0-9]{0,3}[hdwy]$", var.retention))
+    error_message = "use hours, days, weeks or years, such as 30d"
+  }
+}
+
+variable "alertmanagers" {
+  type        = list(string)
+  description = "Alertmanagers that receive the alerts, as HOST:PORT"
+  default     = []
+  validation {
+    condition     = length([for a in var.alertmanagers : a if !can(regex("^[][A-Za-z0-9.:-]+:[0-9]+$", a))]) == 0
+    error_message = "use HOST:PORT"
+  }
+}
+
+variable "rules" {
+  type        = string
+  description = "A Prometheus rule file to load in addition to Berth's"
+  default     = ""
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each member's volume"
+  default     = "20GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "port" {
+  type        = number
+  description = "Port of the web UI and the API. 0 chooses a free one"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each member"
+  default     = "250m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each member"
+  default     = "1GiB"
+}
