@@ -1,0 +1,64 @@
+pack "activemq" {
+  version     = "1.0.0"
+  description = "ActiveMQ Classic 5.17 with OpenWire and STOMP, as one broker or a network of brokers"
+  category    = "Messaging"
+  immutable   = ["pool"]
+  clone_data  = var.replicas == 1
+
+  image { packages = ["activemq"] }
+
+  port "openwire" { prefer = 61616 }
+  port "stomp" { prefer = 61613 }
+
+  secret "password" { description = "Password of the user app" }
+  secret "network-password" { description = "Password with which the brokers connect to each other" }
+
+  notes = <<-END
+    Connect to failover:(tcp://${pack.name}.${pack.namespace}.berth:${local.port}) as the user app. STOMP is on port ${pack.ports.stomp}.
+    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+  END
+}
+
+variable "replicas" {
+  type        = number
+  description = "Number of brokers. Each needs its own node. Messages are forwarded between them, but not replicated"
+  default     = 1
+  validation {
+    condition     = contains(range(1, 10), var.replicas)
+    error_message = "use 1 to 9 brokers"
+  }
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each member's volume"
+  default     = "10GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "port" {
+  type        = number
+  description = "Port for OpenWire clients. 0 chooses a free one"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each member"
+  default     = "250m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each member"
+  default     = "768MiB"
+}
