@@ -3,6 +3,7 @@
 # pack: function
 # image: nodejs unzip
 # needs: haproxy
+# shellcheck disable=SC2016 # single quotes protect text for other programs
 # shellcheck source=e2e/cloudlab/packs.sh
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 

@@ -2,6 +2,7 @@
 # A JAR of 64 MiB and a WAR serve behind a load balancer, scale to zero, and can be rolled back.
 # pack: java-app
 # needs: haproxy javac jar busybox
+# shellcheck disable=SC2016 # single quotes protect text for other programs
 # shellcheck source=e2e/cloudlab/packs.sh
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 

@@ -2,6 +2,7 @@
 # Prometheus scrapes a secured cluster without a token, and follows its servers and its CA.
 # hosts: 3
 # pack: monitoring
+# shellcheck disable=SC2016 # single quotes protect text for other programs
 # shellcheck source=e2e/cloudlab/packs.sh
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 
