@@ -30,7 +30,7 @@ write_on() { ON=$1 SQL_TIMEOUT=3 psql_at orders 127.0.0.1 "$orders_port" "insert
 # replicating COUNT succeeds if that many replicas stream from the primary, and one of them synchronously.
 replicating() {
 	local out
-	out=$(berth pack run orders status) && echo "$out" && grep -q synchronous <<<"$out" && ready orders-ro "$1" &&
+	out=$(berth pack run orders status 2>/dev/null) && echo "$out" && grep -q synchronous <<<"$out" && ready orders-ro "$1" &&
 		[ "$(sql orders 'select count(*) from pg_stat_replication')" = "$1" ]
 }
 # archive_wal waits until the archive has everything that was committed before the call.
@@ -41,3 +41,7 @@ archive_wal() {
 	segment=$(admin 'select pg_walfile_name(pg_switch_wal())')
 	until_true prints '^t$' admin "select left(last_archived_wal, 24) >= '$segment' from pg_stat_archiver"
 }
+# moved_from HOST succeeds if another host has the primary.
+moved_from() { prints "^h[^${1#h}]" host_of orders-rw; }
+# role_of ROLE prints the index of a member with a role.
+role_of() { output_of berth pack run orders status | awk -v role="$1" '$2 == role { sub(/m/, "", $1); print $1 }'; }

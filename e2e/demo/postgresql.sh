@@ -16,7 +16,7 @@ start_writer write_record
 watch_writable write_on
 acknowledged_more 10
 isolate "$primary"
-until_true prints "^h[^${primary#h}]" host_of orders-rw
+until_true moved_from "$primary"
 acknowledged_more 10
 show berth pack run orders status
 

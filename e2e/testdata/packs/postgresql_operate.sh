@@ -16,7 +16,7 @@ say 'Scheduled backups replace the oldest'
 show berth pack install postgresql orders "${values[@]}" -set backup_schedule='@every 15s'
 create_ledger
 sql orders 'insert into ledger select generate_series(1, 1000)'
-first=$(output_of prints Z backups | head -n 1)
+first=$(output_of prints Z backups | first_line)
 pruned() { list=$(backups) && [ "$(wc -l <<<"$list")" = 2 ] && ! grep "$first" <<<"$list"; }
 until_true pruned
 

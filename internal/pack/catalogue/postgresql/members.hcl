@@ -19,7 +19,8 @@ job {
       mode     = "delay"
     }
 
-    # Static ports also keep the members on different nodes.
+    constraint { operator = "distinct_hosts" }
+
     network {
       mode = "host"
       dynamic "port" {
