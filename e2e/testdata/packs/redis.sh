@@ -31,7 +31,7 @@ say "The primary's host is cut off"
 old=$(host_of cache-rw)
 watch_writable writable
 survive_cut "$old" replicating
-check_one_writable
+check_one_writable 1
 check_records records
 
 roll cache eviction=volatile-lru
@@ -43,7 +43,7 @@ watch_writable writable
 show berth pack run cache switchover
 until_true moved_from "$old"
 settled cache 3
-check_one_writable
+check_one_writable 1
 
 lose_volume cache
 power_cut cache replicating

@@ -1,0 +1,109 @@
+#!/bin/sh
+# Runs one member. It joins a running cluster if there is one. Otherwise it waits for all members, and the
+# one with the most transactions starts the cluster. That decision is never stored, so it cannot go stale.
+set -eu
+# shellcheck source=/dev/null
+. /local/lib.sh
+me=$BERTH_ALLOC_INDEX db=/data/db server=
+
+publish() { echo "$*" >/tmp/state.new && mv /tmp/state.new /tmp/state; }
+
+shut_down() {
+	publish starting
+	if [ -n "$server" ] && kill "$server" 2>/dev/null; then
+		timeout 100 tail --pid "$server" --sleep-interval 0.2 -f /dev/null || log "MariaDB did not shut down."
+	fi
+	exit "$1"
+}
+trap 'shut_down 0' TERM INT
+
+# position prints "UUID SEQNO" of the last transaction in this member's data.
+position() {
+	if [ -e $db/sst_in_progress ]; then
+		rm -f $db/grastate.dat $db/wsrep_sst.pid
+		echo partial -1
+	elif [ ! -d $db/mysql ]; then
+		echo empty -1
+	elif ! awk '$1 == "uuid:" { uuid = $2 } $1 == "seqno:" && $2 >= 0 { print uuid, $2; found = 1 } END { exit !found }' $db/grastate.dat 2>/dev/null; then
+		mariadbd --defaults-file=/tmp/my.cnf --wsrep-recover --wsrep-cluster-address=gcomm:// >/tmp/recovery.log 2>&1 || cat /tmp/recovery.log >&2
+		sed -n 's/.*Recovered position: \([0-9a-f-]*\):\(-\?[0-9]*\).*/\1 \2/p' /tmp/recovery.log | grep . || echo damaged -1
+	fi
+}
+
+create() {
+	log "No member has data. Creating the database."
+	rm -rf /data/new
+	mariadb-install-db --no-defaults --datadir=/data/new --auth-root-socket-user=app --skip-test-db --skip-name-resolve >/dev/null
+	mariadbd --no-defaults --datadir=/data/new --bootstrap <<-EOF
+		FLUSH PRIVILEGES;
+		CREATE DATABASE \`$DATABASE\` CHARACTER SET utf8mb4;
+		CREATE USER root@'%' IDENTIFIED BY '$(cat /secrets/root-password)';
+		GRANT ALL ON *.* TO root@'%' WITH GRANT OPTION;
+		CREATE USER app@'%' IDENTIFIED BY '$(cat /secrets/password)';
+		GRANT ALL ON \`$(echo "$DATABASE" | sed 's/_/\\_/g')\`.* TO app@'%';
+	EOF
+	mv -T /data/new $db
+}
+
+# choose_cluster sets peers to the addresses of a running cluster, or to nothing if this member starts it.
+choose_cluster() {
+	previous=
+	while :; do
+		states=$(survey "$(replicas)")
+		peers=$(echo "$states" | while read -r i state; do
+			[ "$state" != synced ] || address "$i" | sed "s/\$/:$BERTH_PORT_GALERA/"
+		done | paste -s -d ,)
+		[ -z "$peers" ] || return 0
+		# Two equal surveys show that all members were waiting at the same time.
+		if [ "$states" != "$previous" ]; then
+			log "No cluster is running. Members: $(echo "$states" | paste -s -d ,)"
+		elif [ "$(echo "$states" | elect "$([ ! -e /tmp/force ] || echo force)")" = "$me" ]; then
+			return 0
+		fi
+		previous=$states
+		sleep 1
+	done
+}
+
+# supervise returns if MariaDB exits or stays without a quorum. Galera waits for ever for members that
+# have restarted, so the remaining ones must take part in the next election.
+supervise() {
+	isolated=0
+	while kill -0 "$server" 2>/dev/null && [ $isolated -lt 10 ]; do
+		status=$(sql "SHOW STATUS WHERE variable_name IN ('wsrep_cluster_status', 'wsrep_local_state')" 2>/dev/null | sort | cut -f 2 | xargs)
+		case $status in
+		"Primary 4" | "Primary 2") publish synced && isolated=0 ;; # 2 is the donor of a state transfer
+		non-Primary* | Disconnected*) publish starting && isolated=$((isolated + 1)) ;;
+		*) publish starting ;;
+		esac
+		sleep 2 &
+		wait $!
+	done
+	log "MariaDB has exited or has no quorum. Restarting."
+}
+
+mkdir -p $db
+sh /local/tls.sh "IP:$BERTH_IP_GALERA"
+sh /local/configure.sh >/tmp/my.cnf
+position=$(position)
+publish waiting "$(date +%s%N)" "$position"
+socat -U "TCP4-LISTEN:$BERTH_PORT_STATE,fork,reuseaddr" OPEN:/tmp/state &
+choose_cluster
+publish starting
+
+set -- "--wsrep-cluster-address=gcomm://$peers"
+case $position in
+empty*) [ -n "$peers" ] || create ;;
+damaged*) rm -f $db/grastate.dat ;; # requests a full state transfer
+partial*) ;;
+*) set -- "$@" "--wsrep-start-position=$(echo "$position" | tr ' ' :)" ;;
+esac
+if [ -z "$peers" ]; then
+	log "Starting the cluster from this member."
+	[ ! -e $db/grastate.dat ] || sed -i 's/^safe_to_bootstrap:.*/safe_to_bootstrap: 1/' $db/grastate.dat
+	set -- "$@" --wsrep-new-cluster
+fi
+mariadbd --defaults-file=/tmp/my.cnf "$@" &
+server=$!
+supervise
+shut_down 1
