@@ -248,6 +248,7 @@ func (g generator) job() *berthv1.Job {
 				s.AddressMode = ""
 			}
 		}
+		validMesh(group)
 		validVolumes(group)
 	}
 	for _, group := range job.Groups { // after the repairs that may remove a gang
@@ -255,6 +256,29 @@ func (g generator) job() *berthv1.Job {
 	}
 	validWaits(job)
 	return job
+}
+
+// validMesh keeps the mesh block in groups that can have a sidecar.
+func validMesh(group *berthv1.Group) {
+	for _, s := range group.Services {
+		s.Protocol = "" // needs a port; full.hcl covers it
+	}
+	m := group.Mesh
+	if m == nil || group.MetalTask() != nil || slices.ContainsFunc(group.Tasks, (*berthv1.Task).HasNetworkStack) {
+		group.Mesh = nil
+		return
+	}
+	m.OpenPorts, m.CpuMilli, m.MemoryMib, m.CertificateTtl = nil, max(m.CpuMilli, minMeshCPU), max(m.MemoryMib, minMeshMemory), durationpb.New(time.Hour)
+	for i, u := range m.Upstreams {
+		if u.Service = fmt.Sprint("u", i); u.Namespace != "" {
+			u.Namespace = "ns"
+		}
+	}
+	for _, p := range group.GetNetwork().GetPorts() {
+		if m.OpenPorts = append(m.OpenPorts, p.Name); p.To > 10000 {
+			p.To = p.Static
+		}
+	}
 }
 
 // validWaits keeps restart.on and wait_for only in plain batch jobs, where any acyclic use is valid.

@@ -136,6 +136,19 @@ job "example" {
     # max_parallel = 10         # instances of a batch group that run at a time
     # best_effort = true        # a batch group runs on capacity that other work does not use
 
+    # A sidecar applies mutual TLS to the group's services, and to its calls of upstreams. A service can
+    # then set protocol = "http", "http2" or "tcp".
+    # mesh {
+    #   upstream "db" {
+    #     namespace = "data"
+    #     protocol  = "tcp"
+    #   }
+    #   open_ports      = ["metrics"] # stay outside the mesh
+    #   cpu             = "100m"
+    #   memory          = "128MiB"
+    #   certificate_ttl = "24h"
+    # }
+
     # Warn the tasks before preemption, a drain deadline or max_run_time.
     # checkpoint {
     #   signal = "SIGUSR1"
@@ -358,6 +371,7 @@ job "example" {
       # identity {
       #   audience = ["vault"]
       #   ttl      = "1h"
+      #   x509     = true # also a SPIFFE certificate, in $BERTH_SVID_FILE
       #   scrape   = "namespace" # read Berth's metrics; needs audience = ["berth"]
       # }
 

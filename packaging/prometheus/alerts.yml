@@ -287,3 +287,10 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: A node's kernel crashed in the last hour. Run berth node crashes.
+
+      - alert: BerthMeshCertificateStale
+        expr: berth_mesh_stale_certificates > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The certificates of {{ $value }} proxies on {{ $labels.instance }} are not renewed, and their calls will fail. Check the agent's session.

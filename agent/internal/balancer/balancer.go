@@ -66,10 +66,12 @@ type probe struct {
 
 // New returns a manager without replicas.
 func New(cfg Config) *Manager {
-	return &Manager{
-		cfg: cfg, metrics: newMetrics("berth_lb", "load_balancer"), sidecarMetrics: newMetrics("berth_mesh", "job_name"), mesh: newMeshMetrics(),
+	m := &Manager{
+		cfg: cfg, metrics: newMetrics("berth_lb", "load_balancer"), sidecarMetrics: newMetrics("berth_mesh", "job_name"),
 		reportInterval: reportInterval, sidecarReportInterval: sidecarReportInterval, portTimeout: portTimeout, replicas: map[string]*replica{},
 	}
+	m.mesh = m.newMeshMetrics()
+	return m
 }
 
 // Attributes returns the node attributes that describe HAProxy, or nil if it cannot run replicas.

@@ -56,6 +56,7 @@ type lab struct {
 	known   map[string]*berthv1.Known
 	offline bool
 	reports []submitted
+	denied  []*berthv1.DeniedCalls
 }
 
 type submitted struct {
@@ -194,12 +195,13 @@ func (l *lab) startAgent() *hook.Task {
 		Submit: func(r *berthv1.UsageReport, urgent bool) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
+			l.denied = append(l.denied, r.GetDenied()...)
 			for _, traffic := range r.GetTraffic() {
 				l.reports = append(l.reports, submitted{traffic, urgent})
 			}
 		},
 	})
-	l.m.reportInterval = l.reportInterval
+	l.m.reportInterval, l.m.sidecarReportInterval = l.reportInterval, l.reportInterval
 	return &hook.Task{
 		Alloc: hook.Alloc{
 			ID: "replica", Job: &berthv1.Job{Namespace: "default", Owner: "load_balancer/www"},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/haproxy"
 	"github.com/berthd/berth/internal/resource"
@@ -103,13 +104,28 @@ func (r *replica) countDenied(ctx context.Context, w *worker) {
 	w.denied = counts
 }
 
-// reportMesh adds the denied calls to a report, and exports the expiry of the identity.
+// reportMesh adds the denied calls to a report, and records when the identity is stale.
 func (r *replica) reportMesh(report *berthv1.UsageReport) {
 	for key, n := range r.denied {
 		report.Denied = append(report.Denied, &berthv1.DeniedCalls{AllocId: r.id, Service: key.Service, Caller: key.Caller, Count: n})
 	}
 	clear(r.denied)
 	if svid := r.accepted.SVID; svid != nil {
-		r.m.mesh.expiry.WithLabelValues(r.namespace, r.job, r.id).Set(float64(svid.GetExpireTime().GetSeconds()))
+		ttl := berthv1.MaxIdentityTTL
+		if r.isSidecar() {
+			ttl = r.group.Load().GetMesh().GetCertificateTtl().AsDuration()
+		}
+		r.staleAt.Store(new(svid.GetExpireTime().AsTime().Add(-ttl / 4)))
 	}
+}
+
+func (m *Manager) staleCertificates() (n float64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range m.replicas {
+		if at := r.staleAt.Load(); at != nil && time.Now().After(*at) {
+			n++
+		}
+	}
+	return n
 }

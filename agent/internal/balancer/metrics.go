@@ -12,15 +12,16 @@ type metrics struct {
 // meshMetrics describe the replicas that have an identity.
 type meshMetrics struct {
 	denied *prometheus.CounterVec
-	expiry *prometheus.GaugeVec
+	stale  prometheus.GaugeFunc
 }
 
-func newMeshMetrics() meshMetrics {
+func (m *Manager) newMeshMetrics() meshMetrics {
 	return meshMetrics{
 		denied: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "berth_mesh_denied_total", Help: "Calls that no rule of the service's policy allows."},
 			[]string{"namespace", "workload", "alloc", "service", "mode"}),
-		expiry: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "berth_mesh_certificate_expiry_timestamp_seconds", Help: "When the X.509 identity of a proxy expires."},
-			[]string{"namespace", "workload", "alloc"}),
+		stale: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "berth_mesh_stale_certificates", Help: "Proxies whose X.509 identity has less than a quarter of its lifetime left.",
+		}, m.staleCertificates),
 	}
 }
 
@@ -54,7 +55,7 @@ func (m *metrics) vectors() []*prometheus.MetricVec {
 }
 
 func (m *Manager) vectors() []*prometheus.MetricVec {
-	return append(append(m.metrics.vectors(), m.sidecarMetrics.vectors()...), m.mesh.denied.MetricVec, m.mesh.expiry.MetricVec)
+	return append(append(m.metrics.vectors(), m.sidecarMetrics.vectors()...), m.mesh.denied.MetricVec)
 }
 
 // deleteMetrics deletes the series of a replica.
@@ -69,6 +70,7 @@ func (m *Manager) Describe(ch chan<- *prometheus.Desc) {
 	for _, v := range m.vectors() {
 		v.Describe(ch)
 	}
+	m.mesh.stale.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
@@ -76,4 +78,5 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 	for _, v := range m.vectors() {
 		v.Collect(ch)
 	}
+	m.mesh.stale.Collect(ch)
 }

@@ -58,6 +58,8 @@ type replica struct {
 	group atomic.Pointer[meshGroup] // nil for a load balancer
 	// serving is set once HAProxy has answered.
 	serving atomic.Bool
+	// staleAt is when the latest identity should long have been replaced. It is nil without one.
+	staleAt atomic.Pointer[time.Time]
 	outcome atomic.Pointer[outcome]
 	// reported is the last outcome that became an event. Only the task's goroutine uses it.
 	reported *outcome
