@@ -258,8 +258,8 @@ func (l *lab) restartAgent(offline bool) {
 }
 
 func (l *lab) outcome() outcome {
-	if o := l.m.replica("replica").outcome.Load(); o != nil {
-		return *o
+	if r := l.m.replica("replica"); r != nil && r.outcome.Load() != nil {
+		return *r.outcome.Load()
 	}
 	return outcome{}
 }

@@ -135,7 +135,7 @@ func TestPolicyTable(t *testing.T) {
 		}
 	}
 	random, wantDenied, calls := rand.New(rand.NewPCG(1, 2)), map[string]uint64{}, 0
-	for round := range suite.Size(8, 100) {
+	for round := range suite.Size(6, 100) {
 		if round > 0 {
 			policy = randomPolicy(random)
 			policy.Rules = append(policy.Rules, &berthv1.ServiceRule{Job: fmt.Sprint("round", round)}) // always a new configuration

@@ -187,6 +187,7 @@ func (r *replica) update(ctx context.Context, config *haproxy.Config) error {
 			r.log.Warn("cannot change HAProxy's servers or certificate; reloading instead", "error", err)
 		}
 	}
+	r.countDenied(ctx, r.newest) // a stopping worker empties its tables
 	pin, err := r.client.Reload(ctx)
 	if err != nil {
 		return err
