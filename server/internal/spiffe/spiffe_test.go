@@ -79,7 +79,10 @@ func (f *fixture) verified(svid *berthv1.SVID, bundle string) string {
 	f.must(err)
 	roots, err := x509bundle.Parse(spiffeid.RequireTrustDomainFromString("c1"), []byte(bundle))
 	f.must(err)
-	id, _, _ := x509svid.Verify(parsed.Certificates, roots)
+	id, _, err := x509svid.Verify(parsed.Certificates, roots)
+	if err != nil {
+		return ""
+	}
 	return id.Path()
 }
 
