@@ -251,8 +251,8 @@ func jobOfAlloc(view *state.View, alloc *berthv1.Alloc) *berthv1.Job {
 	return view.JobVersion(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
 }
 
-// chooseTask validates a task name or defaults to the only task. If the job version is no longer
-// stored, the agent decides.
+// chooseTask validates a task name or defaults to the only task other than the mesh's sidecar. If the
+// job version is no longer stored, the agent decides.
 func chooseTask(alloc *berthv1.Alloc, job *berthv1.Job, task string, tasks taskRule) (string, error) {
 	var names []string
 	for _, g := range job.GetGroups() {
@@ -263,7 +263,9 @@ func chooseTask(alloc *berthv1.Alloc, job *berthv1.Job, task string, tasks taskR
 			if t.GetName() == task {
 				return task, nil
 			}
-			names = append(names, t.GetName())
+			if !t.IsMeshSidecar() {
+				names = append(names, t.GetName())
+			}
 		}
 	}
 	switch {
