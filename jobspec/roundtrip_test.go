@@ -276,8 +276,8 @@ func validMesh(group *berthv1.Group) {
 		}
 	}
 	for _, p := range group.GetNetwork().GetPorts() {
-		if m.OpenPorts = append(m.OpenPorts, p.Name); p.To > 10000 {
-			p.To = p.Static
+		if m.OpenPorts = append(m.OpenPorts, p.Name); p.To > 14000 && p.To < 16000 {
+			p.To += 2000
 		}
 	}
 }
