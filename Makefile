@@ -204,8 +204,18 @@ cosign:
 		{ command -v micromamba >/dev/null && micromamba create -q -y -p $(abspath $(TOOLS))/cosign-env --override-channels -c conda-forge cosign=3.0.4 && \
 		ln -sf cosign-env/bin/cosign $(TOOLS)/cosign; } || $(MAKE) $(call tool,cosign)
 
+# The tests of the Kubernetes pack skip without these programs, which Debian lacks.
+.PHONY: kubernetes
+kubernetes:
+	@go build -o $(TOOLS)/guest ./hack/guest
+	@[ -x $(TOOLS)/kubectl ] || ! command -v micromamba >/dev/null || { cd $(TOOLS) && \
+		create="micromamba create -q -y --override-channels -c conda-forge -p $$PWD" && \
+		$$create/kubernetes-old kubernetes-server=1.33.4 && ln -sf kubernetes-old/bin/kubelet kubelet-1.33.4 && \
+		$$create/kubernetes-new kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4 && ln -sf kubernetes-new/bin/kubelet kubelet-1.34.3 && \
+		ln -sf kubernetes-new/bin/coredns kubernetes-new/bin/kubectl .; } || echo 'the tests of the Kubernetes pack are skipped'
+
 .PHONY: test-full
-test-full: $(call tool,conformance mock-driver) cosign ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,conformance mock-driver) cosign kubernetes ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need skopeo skopeo

@@ -1,0 +1,131 @@
+locals {
+  components = {
+    apiserver = {
+      cpu      = var.cpu
+      memory   = var.memory
+      programs = ["kube-apiserver", "kubectl"]
+      secrets  = ["ca-key", "etcd-key", "token-key", "encryption-key", "join-token"]
+      files    = ["action.sh", "addons.yaml", "worker.sh"]
+    }
+    controller-manager = { cpu = "100m", memory = "256MiB", programs = ["kube-controller-manager"], secrets = ["ca-key"], files = [] }
+    scheduler          = { cpu = "50m", memory = "128MiB", programs = ["kube-scheduler"], secrets = ["ca-key"], files = [] }
+  }
+}
+
+job {
+  name = pack.name
+  arch = [var.arch]
+
+  update {
+    max_parallel      = 1
+    min_healthy_time  = "5s"
+    healthy_deadline  = "10m"
+    progress_deadline = "15m"
+  }
+
+  group "control" {
+    count = var.replicas
+    disk  = "1GiB"
+
+    dynamic "constraint" {
+      when = local.one_node
+      content {
+        attribute = "node.id"
+        operator  = "same_property"
+        among     = pack.name
+      }
+    }
+    disruption { max_unavailable = "1" }
+    restart {
+      attempts  = 10
+      interval  = "1m"
+      max_delay = "10s"
+      mode      = "delay"
+    }
+
+    network {
+      mode = "host"
+      port "api" { static = local.port }
+    }
+
+    service {
+      name = pack.name
+      port = "api"
+      check "http" {
+        path            = "/readyz"
+        tls             = true
+        tls_skip_verify = true
+        interval        = "2s"
+      }
+      check "addons" {
+        type     = "script"
+        task     = "apiserver"
+        command  = ["test", "-e", "/tmp/addons-applied"]
+        interval = "15s"
+      }
+    }
+
+    dynamic "task" {
+      for_each = local.components
+      content {
+        name         = task.key
+        driver       = "container"
+        user         = "999:999"
+        kill_timeout = "30s"
+
+        config {
+          image      = pack.image
+          entrypoint = ["tini", "--", "/bin/sh", "/local/control.sh", task.key]
+        }
+        env = {
+          CLUSTER        = pack.name
+          SERVICE        = "${pack.name}.${local.domain}"
+          ENDPOINT       = var.endpoint
+          VERSION        = var.kubernetes_version
+          ETCD           = join(",", [for member in local.etcd_members : "https://${member}:${pack.ports.etcd}"])
+          POD_CIDR       = var.pod_cidr
+          SERVICE_CIDR   = var.service_cidr
+          SERVICE_PREFIX = local.service_prefix
+          DNS_IMAGE      = var.dns_image
+        }
+        resources {
+          cpu        = task.value.cpu
+          memory     = task.value.memory
+          memory_max = task.key == "apiserver" ? null : "2GiB"
+        }
+
+        dynamic "artifact" {
+          for_each = task.value.programs
+          content {
+            source      = "${local.release}/${artifact.value}"
+            destination = artifact.value
+            mode        = "file"
+            checksum    = try("sha256:${var.checksums[artifact.value]}", null)
+          }
+        }
+        dynamic "template" {
+          for_each = concat(["pki.sh", "control.sh"], task.value.files)
+          content {
+            destination = template.value
+            data        = file("files/${template.value}")
+          }
+        }
+        dynamic "template" {
+          when = task.key == "apiserver"
+          content {
+            destination = "worker-settings"
+            data        = local.worker_settings
+          }
+        }
+        dynamic "template" {
+          for_each = task.value.secrets
+          content {
+            destination = "$${BERTH_SECRETS_DIR}/${template.value}"
+            data        = "{{ (var \"${pack.name}/${template.value}\").value }}"
+            perms       = "0400"
+          }
+        }
+      }
+    }
+  }
+}

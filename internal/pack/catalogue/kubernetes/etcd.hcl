@@ -1,0 +1,91 @@
+job {
+  name = "${pack.name}-etcd"
+
+  update {
+    max_parallel     = 1
+    min_healthy_time = "5s"
+  }
+
+  group "member" {
+    count = var.etcd_members
+
+    stateful { order = "parallel" }
+    disruption { max_unavailable = "1" }
+    restart {
+      attempts  = 10
+      interval  = "1m"
+      max_delay = "10s"
+      mode      = "delay"
+    }
+
+    network {
+      mode = "host"
+      port "client" { static = pack.ports.etcd }
+      port "peer" { static = pack.ports.peer }
+      port "metrics" { static = pack.ports.metrics }
+    }
+
+    volume "data" {
+      source = "${pack.name}-etcd"
+      per_instance {
+        size   = var.size
+        pool   = var.pool
+        owner  = "999:999"
+        follow = true
+      }
+    }
+
+    service {
+      name = "${pack.name}-etcd-members"
+      port = "peer"
+      tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = "${pack.name}-etcd"
+      port = "metrics"
+      check "http" {
+        path     = "/health"
+        interval = "2s"
+      }
+    }
+
+    task "etcd" {
+      driver       = "container"
+      user         = "999:999"
+      kill_timeout = "30s"
+
+      config {
+        image      = pack.image
+        entrypoint = ["tini", "--", "/bin/sh", "/local/etcd.sh"]
+      }
+      env = {
+        NAME        = "m$${BERTH_ALLOC_INDEX}.${pack.name}-etcd-members.${local.domain}"
+        CLUSTER     = join(",", [for member in local.etcd_members : "${member}=https://${member}:${pack.ports.peer}"])
+        LOCALDOMAIN = "berth" # a stopped member's name must fail quickly, without the node's search domains
+      }
+      resources {
+        cpu        = "100m"
+        memory     = "256MiB"
+        memory_max = "4GiB"
+      }
+      volume_mount {
+        volume      = "data"
+        destination = "/data"
+      }
+
+      dynamic "template" {
+        for_each = ["pki.sh", "etcd.sh"]
+        content {
+          destination = template.value
+          data        = file("files/${template.value}")
+        }
+      }
+      template {
+        destination = "$${BERTH_SECRETS_DIR}/etcd-key"
+        data        = "{{ (var \"${pack.name}/etcd-key\").value }}"
+        perms       = "0400"
+        change_mode = "none"
+      }
+    }
+  }
+}

@@ -1,0 +1,100 @@
+pack "kubernetes" {
+  version     = "1.0.0"
+  description = "A Kubernetes cluster with a hosted control plane, and VMs as workers"
+  category    = "Platforms"
+  immutable   = ["etcd_members", "pool", "port", "pod_cidr", "service_cidr"]
+
+  image { packages = ["etcd-server", "curl"] }
+
+  port "api" { prefer = 6443 }
+  port "etcd" { prefer = 12390 }
+  port "peer" { prefer = 12391 }
+  port "metrics" { prefer = 12392 }
+
+  secret "ca-key" { description = "Secret from which the cluster's CA key is derived" }
+  secret "etcd-key" { description = "Secret from which etcd's CA key is derived" }
+  secret "token-key" { description = "Secret from which the signing key of service account tokens is derived" }
+  secret "encryption-key" { description = "Secret from which the key that encrypts Secrets in etcd is derived" }
+  secret "join-token" {
+    description = "Secret of the bootstrap token with which the VMs join"
+    generate    = "hex"
+    length      = 16
+    pattern     = "[a-z0-9]{16}"
+  }
+
+  action "kubeconfig" {
+    description = "Print a kubeconfig with a new administrator's certificate"
+    job         = pack.name
+    task        = "apiserver"
+    command     = ["/bin/sh", "/local/action.sh", "kubeconfig"]
+    parameter "user" {
+      description = "Name of the user"
+      default     = "admin"
+      pattern     = "[A-Za-z0-9@._-]{1,64}"
+    }
+    parameter "days" {
+      description = "Lifetime of the certificate"
+      default     = "90"
+      pattern     = "[1-9][0-9]{0,3}"
+    }
+    parameter "server" {
+      description = "Host name or address of the API server. Default: the endpoint, or else a replica's address"
+      default     = ""
+      pattern     = "[A-Za-z0-9.-]*"
+    }
+  }
+  action "join-script" {
+    description = "Print a script that makes a Debian machine a worker"
+    job         = pack.name
+    task        = "apiserver"
+    command     = ["/bin/sh", "/local/action.sh", "join-script"]
+    parameter "hours" {
+      description = "Lifetime of the script's token"
+      default     = "2"
+      pattern     = "[1-9][0-9]{0,2}"
+    }
+  }
+  action "prepare" {
+    description = "Check the new version, and drain surplus workers (runs before each upgrade)"
+    job         = pack.name
+    task        = "apiserver"
+    command     = ["/bin/sh", "/local/action.sh", "prepare", "${var.workers}", var.kubernetes_version, local.release]
+    on          = ["before-upgrade"]
+  }
+  action "prune" {
+    description = "Delete the nodes of removed workers (runs after each upgrade)"
+    job         = pack.name
+    task        = "apiserver"
+    command     = ["/bin/sh", "/local/action.sh", "prune", "${var.workers}"]
+    on          = ["after-upgrade"]
+  }
+
+  notes = <<-END
+    Get access with: berth pack run -n ${pack.namespace} ${pack.name} kubeconfig > ${pack.name}.kubeconfig
+    Set the number of workers with: berth pack upgrade -n ${pack.namespace} ${pack.name} -set workers=2
+  END
+}
+
+locals {
+  port         = var.port != 0 ? var.port : pack.ports.api
+  domain       = "${pack.namespace}.berth"
+  release      = "${var.release_url}/v${var.kubernetes_version}/bin/linux/${var.arch}"
+  etcd_members = [for i in range(var.etcd_members) : "m${i}.${pack.name}-etcd-members.${local.domain}"]
+  # The service network's address, without its last byte.
+  service_prefix = regex("^(.*)\\.0/", var.service_cidr)[0]
+  # The agent's bridge is private to a node, so the API server must share that node with the VMs.
+  one_node = var.worker_bridge == "" && var.replicas == 1
+
+  # The start of a worker's script. Validation restricts the characters of these values.
+  worker_settings = <<-END
+    #!/bin/sh
+    SERVER='https://${var.endpoint != "" ? var.endpoint : "${pack.name}.${local.domain}"}:${local.port}'
+    VERSION='${var.kubernetes_version}'
+    RELEASE='${local.release}'
+    KUBELET_SHA256='${lookup(var.checksums, "kubelet", "")}'
+    PROXY_SHA256='${lookup(var.checksums, "kube-proxy", "")}'
+    POD_CIDR='${var.pod_cidr}'
+    DNS='${local.service_prefix}.10'
+    PAUSE_IMAGE='${var.pause_image}'
+  END
+}

@@ -1,0 +1,186 @@
+variable "kubernetes_version" {
+  type        = string
+  description = "Version of Kubernetes"
+  default     = "1.34.3"
+  validation {
+    condition     = can(regex("^1\\.3[34]\\.[0-9]{1,2}$", var.kubernetes_version))
+    error_message = "use a version of 1.33 or 1.34, such as 1.34.3"
+  }
+}
+
+variable "release_url" {
+  type        = string
+  description = "Server of the programs, which are at URL/vVERSION/bin/linux/ARCH/NAME"
+  default     = "https://dl.k8s.io/release"
+  validation {
+    condition     = can(regex("^https?://[A-Za-z0-9._~:/-]*[A-Za-z0-9]$", var.release_url))
+    error_message = "use an HTTP or HTTPS URL without a query or a final slash"
+  }
+}
+
+variable "checksums" {
+  type        = map(string)
+  description = "SHA-256 checksums of the programs by name, such as kubelet"
+  default     = {}
+  validation {
+    condition     = length([for name, sum in var.checksums : name if !can(regex("^kube(ctl|let|-proxy|-apiserver|-scheduler|-controller-manager) [0-9a-f]{64}$", "${name} ${sum}"))]) == 0
+    error_message = "map the names of programs to 64 hexadecimal digits"
+  }
+}
+
+variable "arch" {
+  type        = string
+  description = "Architecture of the control plane and the workers"
+  default     = "amd64"
+  options     = ["amd64", "arm64"]
+}
+
+variable "replicas" {
+  type        = number
+  description = "Number of API servers, each on its own node"
+  default     = 1
+  options     = [1, 2, 3]
+}
+
+variable "etcd_members" {
+  type        = number
+  description = "Number of etcd members, each on its own node"
+  default     = 1
+  options     = [1, 3, 5]
+}
+
+variable "endpoint" {
+  type        = string
+  description = "Host name or IPv4 address at which workers and clients reach the API servers. Default: the service's name"
+  default     = ""
+  validation {
+    condition     = can(regex("^([a-z0-9]([a-z0-9.-]{0,250}[a-z0-9])?)?$", var.endpoint))
+    error_message = "use a host name or an IPv4 address, without a port"
+  }
+}
+
+variable "port" {
+  type        = number
+  description = "Port of the API servers. 0 selects the first free port from 6443"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each API server"
+  default     = "250m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each API server"
+  default     = "1GiB"
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each etcd member's volume"
+  default     = "4GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "pod_cidr" {
+  type        = string
+  description = "Addresses of pods. Each worker gets a /24"
+  default     = "10.244.0.0/16"
+  validation {
+    condition     = can(regex("^([0-9]{1,3}\\.){3}0/(1[0-9]|2[0-3])$", var.pod_cidr))
+    error_message = "use an IPv4 network from /10 to /23"
+  }
+}
+
+variable "service_cidr" {
+  type        = string
+  description = "Addresses of services"
+  default     = "10.96.0.0/16"
+  validation {
+    condition     = can(regex("^([0-9]{1,3}\\.){3}0/(1[2-9]|2[0-4])$", var.service_cidr))
+    error_message = "use an IPv4 network from /12 to /24"
+  }
+}
+
+variable "workers" {
+  type        = number
+  description = "Number of VMs that run pods"
+  default     = 0
+  validation {
+    condition     = var.workers >= 0 && var.workers <= 250 && floor(var.workers) == var.workers
+    error_message = "use a whole number from 0 to 250"
+  }
+  validation {
+    condition     = var.workers == 0 || var.replicas == 1 || var.worker_bridge != ""
+    error_message = "set worker_bridge: several API servers cannot reach VMs on one agent's bridge"
+  }
+  validation {
+    condition     = var.workers == 0 || var.worker_bridge == "" || var.endpoint != ""
+    error_message = "set endpoint: VMs on worker_bridge cannot resolve Berth's names"
+  }
+}
+
+variable "worker_bridge" {
+  type        = string
+  description = "Bridge of the nodes, with a DHCP server, for the VMs. Default: the agent's bridge, which keeps the cluster on one node"
+  default     = ""
+  validation {
+    condition     = can(regex("^[A-Za-z0-9._-]{0,15}$", var.worker_bridge))
+    error_message = "use the name of a network interface"
+  }
+}
+
+variable "worker_image" {
+  type        = string
+  description = "Disk image of the VMs: Debian 12 with cloud-init. Default: Debian's cloud image"
+  default     = ""
+}
+
+variable "worker_cpu" {
+  type        = string
+  description = "CPU of each VM"
+  default     = "2"
+}
+
+variable "worker_memory" {
+  type        = string
+  description = "Memory of each VM"
+  default     = "4GiB"
+}
+
+variable "worker_disk" {
+  type        = string
+  description = "Disk size of each VM"
+  default     = "20GiB"
+}
+
+variable "pause_image" {
+  type        = string
+  description = "Image that holds a pod's namespaces"
+  default     = "registry.k8s.io/pause:3.10"
+  validation {
+    condition     = can(regex("^[a-z0-9][A-Za-z0-9._/:@-]*$", var.pause_image))
+    error_message = "use an image reference"
+  }
+}
+
+variable "dns_image" {
+  type        = string
+  description = "Image of CoreDNS"
+  default     = "registry.k8s.io/coredns/coredns:v1.12.1"
+  validation {
+    condition     = can(regex("^[a-z0-9][A-Za-z0-9._/:@-]*$", var.dns_image))
+    error_message = "use an image reference"
+  }
+}
