@@ -244,12 +244,12 @@ func (g generator) job() *berthv1.Job {
 			}
 		}
 		validAttachments(group)
+		validMesh(group)
 		if group.NetworkMode() == berthv1.NetworkHost {
 			for _, s := range group.Services {
 				s.AddressMode = ""
 			}
 		}
-		validMesh(group)
 		validVolumes(group)
 	}
 	for _, group := range job.Groups { // after the repairs that may remove a gang
