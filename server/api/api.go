@@ -25,6 +25,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/berthd/berth/internal/debimage"
@@ -229,7 +230,9 @@ func New(c Config) (*API, error) {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	a.prefetches = newPrefetchCounter(c.Metrics)
-	a.inner = grpc.NewServer(a.ServerOptions()...)
+	// Packs connect with package client, which pings during a silent call. gRPC's default policy would disconnect it.
+	pings := grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})
+	a.inner = grpc.NewServer(append(a.ServerOptions(), pings)...)
 	a.Register(a.inner)
 	a.gatewayConn, err = grpc.NewClient("passthrough:///self",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
