@@ -43,10 +43,7 @@ func anyCovers(patterns []string, path string) bool {
 
 // applies reports whether the rule restricts the imports of path.
 func (r rule) applies(path string) bool {
-	if r.but != nil {
-		return !anyCovers(r.but, path)
-	}
-	return anyCovers(r.from, path)
+	return (r.from == nil || anyCovers(r.from, path)) && !anyCovers(r.but, path)
 }
 
 // forbids reports whether the rule forbids from to import path. The rule must apply to from.

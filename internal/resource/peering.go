@@ -2,12 +2,11 @@ package resource
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -86,9 +85,9 @@ func CheckRegion(region string) error {
 
 // CheckHostPort returns an error unless text is a host name or an IP address with a port.
 func CheckHostPort(text string) error {
-	host, port, err := net.SplitHostPort(text)
-	_, notIP := netip.ParseAddr(host)
-	if n, badPort := strconv.ParseUint(port, 10, 16); errors.Join(err, badPort) != nil || n == 0 || notIP != nil && !berthv1.IsDomainName(host) {
+	host, port, _ := strings.Cut(text, ":")
+	n, badPort := strconv.ParseUint(port, 10, 16)
+	if ip, _ := netip.ParseAddrPort(text); ip.Port() == 0 && (badPort != nil || n == 0 || !berthv1.IsDomainName(host)) {
 		return fmt.Errorf("invalid address %.80q", text)
 	}
 	return nil
