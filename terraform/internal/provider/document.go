@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -36,7 +37,9 @@ func (o *object) parse(cluster *apply.Cluster, state values) (*apply.Change, err
 		file.Data, _ = json.Marshal(values{id.Kind: values{id.Name: spec}}) // it has only JSON's types
 	}
 	docs, err := jobspec.ParseDocuments([]jobspec.File{file}, opts, apply.DocumentKinds())
-	if err != nil {
+	if invalid := (*jobspec.Errors)(nil); errors.As(err, &invalid) && !o.isJob() {
+		return nil, withoutSource(invalid)
+	} else if err != nil {
 		return nil, err
 	}
 	if len(docs) != 1 || docs[0].Kind != id.Kind || docs[0].Name != id.Name {
@@ -52,6 +55,15 @@ func (o *object) parse(cluster *apply.Cluster, state values) (*apply.Change, err
 			WithRemedy("set the resource's namespace to the same")
 	}
 	return changes[0], nil
+}
+
+// withoutSource omits the generated file, which users do not know and which may hold secrets.
+func withoutSource(invalid *jobspec.Errors) error {
+	var all []error
+	for _, d := range invalid.Diagnostics {
+		all = append(all, problem.New(problem.Invalid, d.Path, "%s", d.Summary).WithRemedy("%s", d.Hint))
+	}
+	return errors.Join(all...)
 }
 
 // adopt changes state to describe a live object. expected is what state declares, and may be nil.
