@@ -1,0 +1,81 @@
+pack "rabbitmq" {
+  version     = "1.0.0"
+  description = "RabbitMQ 3.10 with quorum queues and the management UI"
+  category    = "Messaging"
+  immutable   = ["pool"]
+
+  image { packages = ["rabbitmq-server"] }
+
+  port "amqp" { prefer = 5672 }
+  port "management" { prefer = 15672 }
+  port "cluster" { prefer = 25672 }
+  port "epmd" { prefer = 4369 }
+
+  secret "password" { description = "Initial password of the administrator app" }
+  secret "cookie" { description = "Erlang cookie, with which members and command-line tools authenticate" }
+
+  action "status" {
+    description = "Show the members, partitions and alarms"
+    job         = pack.name
+    command     = ["rabbitmqctl", "cluster_status"]
+  }
+  action "rebalance" {
+    description = "Spread the queues' leaders over the members"
+    job         = pack.name
+    command     = ["rabbitmq-queues", "rebalance", "all"]
+  }
+  action "resize" {
+    description = "Match the cluster to the variable replicas. Upgrades do this automatically"
+    job         = pack.name
+    command     = ["python3", "/local/member.py", "resize", tostring(var.replicas)]
+    on          = ["before-upgrade"]
+    timeout     = "15m"
+  }
+
+  notes = <<-END
+    Connect to amqp://app@${pack.name}.${pack.namespace}.berth:${local.port}. The management UI is on port ${pack.ports.management}.
+    Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
+    Only quorum queues are replicated. Declare queues with x-queue-type=quorum.
+  END
+}
+
+variable "replicas" {
+  type        = number
+  description = "Number of members. Each needs its own node"
+  default     = 1
+  options     = [1, 3, 5, 7]
+}
+
+variable "size" {
+  type        = string
+  description = "Size of each member's volume"
+  default     = "10GiB"
+}
+
+variable "pool" {
+  type        = string
+  description = "Storage pool of the volumes"
+  default     = "local"
+}
+
+variable "port" {
+  type        = number
+  description = "Port for AMQP clients. 0 chooses a free one"
+  default     = 0
+  validation {
+    condition     = var.port == 0 || (var.port >= 1024 && var.port <= 65535)
+    error_message = "use 0, or a port from 1024 to 65535"
+  }
+}
+
+variable "cpu" {
+  type        = string
+  description = "CPU of each member"
+  default     = "500m"
+}
+
+variable "memory" {
+  type        = string
+  description = "Memory of each member"
+  default     = "1GiB"
+}

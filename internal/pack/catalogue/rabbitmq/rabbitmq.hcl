@@ -1,0 +1,150 @@
+locals {
+  port   = var.port != 0 ? var.port : pack.ports.amqp
+  domain = "${pack.name}-members.${pack.namespace}.berth"
+  # No scheduler waits busily. Tools must use the same tick time as the members.
+  erlang = "+sbwt none +sbwtdcpu none +sbwtdio none -kernel net_ticktime 15"
+}
+
+# The count is in a variable, so that scaling restarts no member.
+var {
+  name  = "${pack.name}/members"
+  items = { count = tostring(var.replicas) }
+}
+
+job {
+  name = pack.name
+
+  update {
+    min_healthy_time  = "5s"
+    healthy_deadline  = "10m"
+    progress_deadline = "15m"
+  }
+
+  group "member" {
+    count = var.replicas
+
+    # After a restart of all members, each waits for the one that stopped last.
+    stateful { order = "parallel" }
+    disruption { max_unavailable = "1" }
+    restart {
+      attempts  = 20
+      interval  = "5m"
+      max_delay = "15s"
+      mode      = "delay"
+    }
+
+    network {
+      mode = "host"
+      port "amqp" { static = local.port }
+      port "management" { static = pack.ports.management }
+      port "cluster" { static = pack.ports.cluster }
+      port "epmd" { static = pack.ports.epmd }
+    }
+
+    volume "data" {
+      source = "${pack.name}-data"
+      per_instance {
+        size   = var.size
+        pool   = var.pool
+        owner  = "999:999"
+        follow = true
+      }
+    }
+
+    service {
+      name = "${pack.name}-members"
+      port = "cluster"
+      tags = ["m$${BERTH_ALLOC_INDEX}"]
+    }
+    service {
+      name = pack.name
+      port = "amqp"
+      check "serving" {
+        type     = "script"
+        command  = ["bash", "/local/check.sh", "ready"]
+        interval = "3s"
+      }
+      check "partition" {
+        type     = "script"
+        on       = "liveness"
+        command  = ["bash", "/local/check.sh", "connected"]
+        interval = "15s"
+        timeout  = "10s"
+      }
+    }
+    service {
+      name = "${pack.name}-management"
+      port = "management"
+      check "tcp" { on = "routing" }
+    }
+
+    task "rabbitmq" {
+      driver       = "container"
+      user         = "999:999"
+      kill_timeout = "60s"
+      config {
+        image      = pack.image
+        entrypoint = ["tini", "--", "python3", "/local/member.py", "start"]
+      }
+      env {
+        DOMAIN                              = local.domain
+        HOME                                = "/secrets"
+        LOCALDOMAIN                         = "berth"
+        PATH                                = "/usr/lib/rabbitmq/bin:/usr/local/bin:/usr/bin:/bin"
+        ERL_CRASH_DUMP_SECONDS              = "0"
+        ERL_EPMD_PORT                       = tostring(pack.ports.epmd)
+        ERL_INETRC                          = "/local/inetrc"
+        RABBITMQ_CONFIG_FILE                = "/secrets/rabbitmq.conf"
+        RABBITMQ_CTL_ERL_ARGS               = "+S 1 ${local.erlang}"
+        RABBITMQ_DIST_PORT                  = tostring(pack.ports.cluster)
+        RABBITMQ_ENABLED_PLUGINS_FILE       = "/local/enabled_plugins"
+        RABBITMQ_LOGS                       = "-"
+        RABBITMQ_LOG_BASE                   = "/tmp"
+        RABBITMQ_MNESIA_BASE                = "/data/rabbitmq"
+        RABBITMQ_NODENAME                   = "rabbit@m$${BERTH_ALLOC_INDEX}.${local.domain}"
+        RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS = local.erlang
+        RABBITMQ_USE_LONGNAME               = "true"
+      }
+      resources {
+        cpu    = var.cpu
+        memory = var.memory
+      }
+      volume_mount {
+        volume      = "data"
+        destination = "/data"
+      }
+
+      dynamic "template" {
+        for_each = ["member.py", "check.sh"]
+        content {
+          destination = template.value
+          data        = file("files/${template.value}")
+        }
+      }
+      template {
+        destination = "count"
+        data        = "{{ (var \"${pack.name}/members\").count }}"
+        change_mode = "none"
+      }
+      template {
+        destination = "enabled_plugins"
+        data        = "[rabbitmq_management].\n"
+      }
+      # A member's own name must resolve before it is registered, and while it stops.
+      template {
+        destination = "inetrc"
+        data        = "{host, {127,0,0,1}, [\"m{{ .alloc.index }}.${local.domain}\"]}.\n{lookup, [file, native]}.\n"
+      }
+      template {
+        destination = "$${BERTH_SECRETS_DIR}/.erlang.cookie"
+        perms       = "0400"
+        data        = "{{ (var \"${pack.name}/cookie\").value }}"
+      }
+      template {
+        destination = "$${BERTH_SECRETS_DIR}/base.conf"
+        perms       = "0400"
+        data        = "${file("files/rabbitmq.conf")}default_pass = {{ (var \"${pack.name}/password\").value }}\ncluster_name = ${pack.name}\n"
+      }
+    }
+  }
+}
