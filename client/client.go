@@ -125,6 +125,10 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	return withServices(conn, cfg), nil
+}
+
+func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 	return &Client{
 		Auth:         berthv1.NewAuthServiceClient(conn),
 		Jobs:         berthv1.NewJobServiceClient(conn),
@@ -160,7 +164,7 @@ func New(cfg Config) (*Client, error) {
 		conn:         conn,
 		namespace:    cfg.Namespace,
 		retryFor:     cfg.RetryFor,
-	}, nil
+	}
 }
 
 // Namespace returns the client's default namespace, which is "default" unless configured.

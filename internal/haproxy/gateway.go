@@ -13,7 +13,11 @@ import (
 // part is a digest. CALLER selects the one bundle that verifies the client, so no peer can pose as another.
 
 // The names of a gateway's ports in the nodes' network.
-const GatewayPeerPort, GatewayHTTPPort, GatewayTCPPort = "peers", "http", "tcp"
+const (
+	GatewayPeerPort = "peers"
+	GatewayHTTPPort = "http"
+	GatewayTCPPort  = "tcp"
+)
 
 // GatewayStateFile holds the results of the checks during a reload.
 const GatewayStateFile = "servers.state"

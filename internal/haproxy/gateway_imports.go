@@ -23,18 +23,23 @@ type importRenderer struct {
 	rendered map[string]bool
 }
 
-func (g *gatewayRenderer) toPeers() {
-	routes := g.gateway.Routes
-	r := &importRenderer{g, map[string]*berthv1.PeerInfo{}, map[string]*berthv1.PeerService{}, map[string]*berthv1.GatewayExport{}, map[string]bool{}}
+func (r *gatewayRenderer) toPeers() {
+	routes := r.gateway.Routes
+	imports := &importRenderer{r, map[string]*berthv1.PeerInfo{}, map[string]*berthv1.PeerService{}, map[string]*berthv1.GatewayExport{}, map[string]bool{}}
 	for _, p := range routes.GetPeers() {
-		r.peers[p.GetRegion()] = p.GetInfo()
+		imports.peers[p.GetRegion()] = p.GetInfo()
 	}
 	for _, i := range routes.GetImports() {
-		r.imports[i.GetRegion()+"/"+i.GetService().Key()] = i.GetService()
+		imports.imports[i.GetRegion()+"/"+i.GetService().Key()] = i.GetService()
 	}
 	for _, e := range routes.GetExports() {
-		r.exports[e.GetNamespace()+"/"+e.GetName()] = e
+		imports.exports[e.GetNamespace()+"/"+e.GetName()] = e
 	}
+	imports.frontends()
+}
+
+func (r *importRenderer) frontends() {
+	routes := r.gateway.Routes
 	var httpRules []string
 	for _, i := range routes.GetImports() {
 		s, backends := i.GetService(), r.backends(i)

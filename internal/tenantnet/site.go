@@ -2,8 +2,8 @@ package tenantnet
 
 import "net/netip"
 
-// AttrSite, followed by the kind "bgp", "vpn" or "nat64", is "true" on a node that runs OVN and has
-// the kind's daemon.
+// AttrSite is the prefix of the attributes for the kinds "bgp", "vpn" and "nat64". Each is "true" on a
+// node that runs OVN and has the kind's daemon.
 const AttrSite = "sites."
 
 // SitePackages returns the Debian packages that a node needs for a kind.

@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// MeshTask is the name of the mesh's sidecar, and MeshSource its Injection.source.
-	MeshTask   = "berth-mesh"
+	// MeshTask is the name of the mesh's sidecar.
+	MeshTask = "berth-mesh"
+	// MeshSource is the sidecar's Injection.source.
 	MeshSource = "mesh/sidecar"
 	// MaxMeshPorts limits a meshed group's ports, and its upstreams.
 	MaxMeshPorts = 64

@@ -64,6 +64,9 @@ func (c *Controller) Run(ctx context.Context, loop Loop) {
 		Apply: func(ctx context.Context, r *berthv1.Resource, spec *berthv1.RebalancePolicy, out *berthv1.ResourceStatus) (time.Duration, error) {
 			p := &policy{Controller: c, loop: loop, resource: r, spec: spec, status: resource.RebalanceStatus(r), view: c.ops.Store.View(), now: time.Now()}
 			p.journal = scheduler.MoveJournal(p.status.GetJournal()).Since(p.now.Add(-spec.GetPeriod().AsDuration()))
+			for _, goal := range spec.GetGoals() { // an alert on the increase needs the counter before the first failure
+				c.finished.WithLabelValues(r.GetName(), goal, berthv1.RebalanceMove_failed.String())
+			}
 			again, err := p.reconcile(ctx)
 			p.store(out)
 			return again, err
