@@ -184,7 +184,7 @@ func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 			failed = m.state
 		case m.state.GetPhase() == berthv1.TaskState_waiting && m.state.GetRestarts() > 0:
 			waiting = m.state
-		case m.role == rolePrestart && !m.dead():
+		case m.role == rolePrestart && !m.dead() && (prestart == "" || !m.ordered):
 			prestart = m.state.GetTask()
 		case condition == "":
 			condition = formatCondition(m.state)
