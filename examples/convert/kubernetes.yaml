@@ -1,6 +1,6 @@
 # Kubernetes manifests for berth job convert. The cluster needs OVN and haproxy.
 #
-#   berth image build app:1 nginx redis-server curl
+#   berth image build -tag app:1 nginx redis-server curl
 #   berth job convert examples/convert/kubernetes.yaml > visits.hcl
 #   berth apply -f visits.hcl
 apiVersion: v1

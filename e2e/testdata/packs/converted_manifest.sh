@@ -5,7 +5,7 @@
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 
 say 'Convert and apply'
-berth image build app:1 nginx redis-server curl
+berth image build -tag app:1 nginx redis-server curl
 berth job convert "$(dirname "$0")/../../../examples/convert/kubernetes.yaml" >"$LAB/app.hcl"
 show berth apply -f "$LAB/app.hcl"
 in_web() { berth job exec -task nginx web -- "$@"; }

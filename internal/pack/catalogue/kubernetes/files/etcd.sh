@@ -15,4 +15,5 @@ exec etcd --name "$NAME" --data-dir /data/db --logger zap --log-level warn --sna
 	--client-cert-auth --trusted-ca-file etcd-ca.crt --cert-file member.crt --key-file member.key \
 	--listen-peer-urls "https://0.0.0.0:$BERTH_PORT_PEER" --initial-advertise-peer-urls "https://$NAME:$BERTH_PORT_PEER" \
 	--peer-client-cert-auth --peer-trusted-ca-file etcd-ca.crt --peer-cert-file member.crt --peer-key-file member.key \
-	--experimental-peer-skip-client-san-verification --listen-metrics-urls "http://0.0.0.0:$BERTH_PORT_METRICS"
+	--experimental-peer-skip-client-san-verification --experimental-watch-progress-notify-interval 2s \
+	--listen-metrics-urls "http://0.0.0.0:$BERTH_PORT_METRICS"

@@ -55,6 +55,7 @@ print_kubeconfig() {
 }
 
 # bootstrap_token ID SECRET [EXPIRATION] prints the Secret of a bootstrap token.
+# shellcheck disable=SC2016 # single quotes are text in a here-document
 bootstrap_token() {
 	cat <<-END
 		apiVersion: v1
