@@ -37,6 +37,12 @@ berth alloc restart -task etcd "$alloc"
 until_true berth alloc exec -task postgres "$alloc" sh -c 'test -d /data/etcd/member/wal && psql -d app -c "select from ledger limit 1"'
 output_of replicating 2
 
+say 'Shrinking to one member fails, and is rolled back'
+! berth pack upgrade orders -set replicas=1 -wait 20s || fail 'the upgrade succeeded'
+refused() { grep -r 'cannot shrink to one member' "$LAB"/h?/agent/allocs/*/logs; }
+until_true refused
+show berth pack rollback orders
+output_of replicating 2
 acknowledged_more 10
 stop_writer
 check_records stored_records

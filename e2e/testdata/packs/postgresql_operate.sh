@@ -5,6 +5,7 @@
 . "$(dirname "$0")/../../cloudlab/postgresql.sh"
 values=(-set size=1GiB -set memory=256MiB -set backup_keep=2)
 backups() { berth pack run orders backups | awk 'NR > 1 { print $1 }'; }
+logged() { grep -r "$1" "$LAB"/h1/agent/allocs/*/logs; }
 has_ledger() { prints '^1000$' sql "${1:-orders}" 'select count(*) from ledger'; }
 
 say 'Wrong values are refused'
@@ -22,7 +23,7 @@ until_true pruned
 
 say 'An upgrade with an invalid parameter fails, and is rolled back'
 ! berth pack upgrade orders -set parameters='{ work_mem = "much" }' -wait 30s || fail 'the upgrade succeeded'
-until_true prints 'invalid value for parameter "work_mem"' cat "$LAB"/h1/agent/allocs/*/logs/postgres.stderr.*
+until_true logged 'invalid value for parameter "work_mem"'
 show berth pack rollback orders
 until_true has_ledger
 
@@ -42,7 +43,7 @@ until_true has_ledger
 
 say 'A restore to a time without a backup fails, and can be retried'
 ! berth pack install postgresql copy "${values[@]}" -set restore_from=orders -set restore_time=2020-01-01T00:00:00Z -wait 30s || fail 'the restore succeeded'
-until_true prints 'before the oldest base backup' cat "$LAB"/h1/agent/allocs/*/logs/postgres.stderr.*
+until_true logged 'before the oldest base backup'
 show berth pack upgrade copy -unset restore_time
 until_true has_ledger copy
 say 'Done'
