@@ -6,6 +6,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -53,7 +54,9 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	// The refused tasks of one sidecar do not block the update of another.
 	sidecar("logs", "signed")
 	sidecar("metrics", "signed")
-	noError(t, injectWriter{api}.UpdateInjected(t.Context(), stored("web"), inject.Sources(api.store.View())[0]))
+	sources := inject.Sources(api.store.View())
+	logs := sources[slices.IndexFunc(sources, func(s inject.Source) bool { return s.Name == "sidecar/logs" })]
+	noError(t, injectWriter{api}.UpdateInjected(t.Context(), stored("web"), logs))
 	wantSigned("web", 1)
 
 	// A submission does not keep refused tasks.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/berthd/berth/internal/debimage"
 	"github.com/berthd/berth/server/images"
 )
 
@@ -17,6 +18,7 @@ import (
 func withImages(t *testing.T) func(*Config) {
 	return func(config *Config) {
 		var err error
+		config.ImageBuilder = debimage.NewBuilder(t.TempDir(), "")
 		config.Images, err = images.Open(t.TempDir())
 		noError(t, err)
 	}
