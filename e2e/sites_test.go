@@ -11,6 +11,7 @@ func TestSites(t *testing.T) {
 	suite.Full(t)
 	for name, programs := range map[string][]string{
 		"bgp": {"gobgpd", "bird", "haproxy"}, "vpn": {"charon-systemd", "swanctl"}, "nat64": {"tayga"},
+		"failover": {"tayga"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			needCloud(t, append(programs, labPrograms...)...)

@@ -75,6 +75,7 @@ func (s *Service) Run(ctx context.Context) {
 		} else if time.Since(orphaned) > orphanGrace {
 			return 0, s.remove()
 		}
+		s.releaseLock(ctx)
 		return superviseInterval, s.supervise(context.WithoutCancel(ctx))
 	}
 	c.Run(ctx)

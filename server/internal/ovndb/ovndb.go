@@ -72,6 +72,7 @@ type Service struct {
 	supervisor    ovn.Supervisor
 	closed        bool
 	schemaChecked map[string]time.Time // by database
+	alive         []string             // the IDs of the members that releaseLock last saw alive
 }
 
 // New returns a Service, and starts nothing.
