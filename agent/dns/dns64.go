@@ -23,7 +23,13 @@ func (f *Forwarder) resolveTenant(ctx context.Context, client net.Addr, q *dns.M
 	m := f.resolvePrivate(ctx, client, q, maxAliases)
 	isAAAA := func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeAAAA }
 	validates := q.CheckingDisabled && q.IsEdns0() != nil && q.IsEdns0().Do() // it would reject the records
-	if !f.Tenant.NAT64.IsValid() || q.Question[0].Qtype != dns.TypeAAAA || validates || m.Truncated || m.Rcode == dns.RcodeNameError || slices.ContainsFunc(m.Answer, isAAAA) {
+	if !f.Tenant.NAT64.IsValid() || q.Question[0].Qtype != dns.TypeAAAA || validates || m.Truncated || m.Rcode == dns.RcodeNameError {
+		return m
+	}
+	if slices.ContainsFunc(m.Answer, isMapped) {
+		m.Answer, m.AuthenticatedData = slices.DeleteFunc(slices.Clone(m.Answer), isMapped), false
+	}
+	if slices.ContainsFunc(m.Answer, isAAAA) {
 		return m
 	}
 	ttl := uint32(maxSynthesizedTTL)
@@ -35,6 +41,10 @@ func (f *Forwarder) resolveTenant(ctx context.Context, client net.Addr, q *dns.M
 	v4 := q.Copy()
 	v4.Question[0].Qtype = dns.TypeA
 	a := f.resolvePrivate(ctx, client, v4, maxAliases)
+	if a.Rcode == dns.RcodeServerFailure { // the client would cache the empty answer (RFC 6147, 5.1.6)
+		a.Question = q.Question
+		return a
+	}
 	var answer []dns.RR
 	for _, rr := range a.Answer {
 		switch rr := rr.(type) {
@@ -51,6 +61,13 @@ func (f *Forwarder) resolveTenant(ctx context.Context, client net.Addr, q *dns.M
 	}
 	a.Question, a.Answer, a.Ns, a.AuthenticatedData = q.Question, answer, nil, false
 	return a
+}
+
+// isMapped reports whether a record has an address in ::ffff:0:0/96, which a client without IPv4 cannot
+// reach (RFC 6147, 5.1.4).
+func isMapped(rr dns.RR) bool {
+	aaaa, ok := rr.(*dns.AAAA)
+	return ok && aaaa.AAAA.To4() != nil
 }
 
 // embed returns an IPv4 address within a /96, unless the gateway does not translate it.
