@@ -106,6 +106,8 @@ func validateVPN(v *berthv1.VPN) error {
 	case v.GetAddress() == "":
 	case err != nil:
 		return invalid("address", "%w", err)
+	case address == remote:
+		return invalid("remote_address", "%s is the tunnel's own address", remote).WithRemedy("use the remote gateway's IP address")
 	case address.Is4() != remote.Is4():
 		return invalid("address", "%s and %s are of different address families", address, remote)
 	}

@@ -31,6 +31,7 @@ func TestSiteAdmission(t *testing.T) {
 		{"shop", "vpn/v", `"public"`, `"closed"`, 403, "may not use"},
 		{"shop", "vpn/v", "", `"address": "203.0.113.20"`, 409, "is used by"},
 		{"shop", "vpn/v", "", `"address": "203.0.113.1"`, 409, "outside the ranges"},
+		{"shop", "vpn/v", "", `"address": "198.51.100.7"`, 400, "own address"},
 		{"shop", "vpn/v", "", `"networks": ["b"]`, 409, "not on router"},
 		{"shop", "vpn/v", "192.168.0.0/16", "10.0.0.0/8", 409, "overlaps 10.1.0.0/24"},
 		{"shop", "vpn/v", "192.168.0.0/16", "203.0.113.0/25", 409, "external_network"},

@@ -36,6 +36,8 @@ type speaker struct {
 	// table is the daemon's, as of tableRead and the changes since. Its values are next hops.
 	table     map[netip.Prefix]netip.Addr
 	tableRead time.Time
+	// reloaded is when the daemon was last asked to read its configuration.
+	reloaded time.Time
 	// badSignatures is the last count of segments that the kernel dropped because of TCP MD5.
 	badSignatures uint64
 }
@@ -75,12 +77,17 @@ func (sp *speaker) configure(ctx context.Context, a *appliance, spec *berthv1.BG
 		}
 	}
 	id := routerID(a.layout)
-	config := gobgpConfig(spec, id, neighbors)
+	updates := 1
+	if time.Since(sp.reloaded) < checkInterval { // the daemon could merge two reloads
+		updates = 0
+	}
+	config := limitUpdates(old, gobgpConfig(spec, id, neighbors), updates)
 	if unknown && len(old) > 0 {
 		config = old
 	}
 	changed := !slices.Equal(config, old)
 	if changed {
+		sp.reloaded = time.Now()
 		if err := atomicfile.Write(path, config, 0o600, atomicfile.NoSync); err != nil {
 			return err
 		}

@@ -102,6 +102,35 @@ func gobgpConfig(spec *berthv1.BGP, id netip.Addr, neighbors []*neighbor) []byte
 	return data
 }
 
+// limitUpdates returns the wanted configuration, but with the old settings of the changed neighbors after
+// the first limit. A reload of gobgpd 3.10 updates only one neighbor, and silently loses the other updates.
+func limitUpdates(old, wanted []byte, limit int) []byte {
+	type file struct {
+		Global    json.RawMessage   `json:"global"`
+		Neighbors []json.RawMessage `json:"neighbors"`
+		Policies  json.RawMessage   `json:"policy-definitions"`
+	}
+	addressOf := func(data json.RawMessage) any {
+		var n struct{ Config map[string]any }
+		_ = json.Unmarshal(data, &n) // gobgpConfig encoded it
+		return n.Config["neighbor-address"]
+	}
+	var before, next file
+	if json.Unmarshal(old, &before) != nil || json.Unmarshal(wanted, &next) != nil {
+		return wanted
+	}
+	for i, n := range next.Neighbors {
+		j := slices.IndexFunc(before.Neighbors, func(b json.RawMessage) bool { return addressOf(b) == addressOf(n) })
+		if j >= 0 && !slices.Equal(before.Neighbors[j], n) {
+			if limit--; limit < 0 {
+				next.Neighbors[i] = before.Neighbors[j]
+			}
+		}
+	}
+	data, _ := json.MarshalIndent(next, "", " ") // it was decoded above
+	return data
+}
+
 // received is a route that a neighbor announces.
 type received struct {
 	to   netip.Prefix

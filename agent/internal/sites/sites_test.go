@@ -39,6 +39,32 @@ func TestFilter(t *testing.T) {
 	}
 }
 
+func TestLimitUpdates(t *testing.T) {
+	// config has a neighbor for each letter, which is its password.
+	config := func(passwords string) []byte {
+		var all []*neighbor
+		for i, password := range passwords {
+			all = append(all, &neighbor{address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), password: string(password)})
+		}
+		return gobgpConfig(&berthv1.BGP{Asn: 65010}, netip.MustParseAddr("192.0.2.9"), all)
+	}
+	for _, c := range []struct {
+		old, wanted string
+		limit       int
+		want        string
+	}{
+		{"aaa", "bbb", 1, "baa"}, {"baa", "bbb", 1, "bba"}, {"bba", "bbb", 1, "bbb"}, {"bbb", "bbb", 1, "bbb"},
+		{"a", "bbb", 0, "abb"}, {"aaa", "b", 1, "b"},
+	} {
+		if got := limitUpdates(config(c.old), config(c.wanted), c.limit); string(got) != string(config(c.want)) {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+	if got := limitUpdates(nil, config("ab"), 0); string(got) != string(config("ab")) {
+		t.Errorf("the first configuration is %s", got)
+	}
+}
+
 var charonLines = map[string]error{
 	"2026-12-26 10:00:00 05[ENC] parsed IKE_AUTH response 1 [ N(AUTH_FAILED) ]":                          errWrongKey,
 	"2026-12-26 10:00:00 05[ENC] generating INFORMATIONAL request 2 [ N(AUTH_FAILED) ]":                  errWrongKey,

@@ -33,8 +33,9 @@ type tunnel struct {
 	datapath string
 	// failure is the last known cause. It stays until the tunnel is up, so that the status does not
 	// change with every retry.
-	failure   error
-	initiated time.Time
+	failure error
+	// initiated and paired are the times of the last attempts for the tunnel, and for its missing pairs.
+	initiated, paired time.Time
 }
 
 func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
@@ -48,7 +49,8 @@ func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s
 	if err == nil && (len(key) < minKeyLength || len(key) > maxKeyLength) {
 		err = fmt.Errorf("it must have %d to %d bytes", minKeyLength, maxKeyLength)
 	}
-	conn := connection(spec, status)
+	pairs := pairsOf(status.GetLocalSubnets(), spec.GetRemoteSubnets())
+	conn := connection(spec, status, pairs)
 	if pid, _ := a.running(); err != nil && (pid == 0 || !errors.Is(err, errNoServer)) {
 		return errors.Join(fmt.Errorf("cannot use the key: %w", err), a.stop())
 	} else if err == nil {
@@ -57,11 +59,11 @@ func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s
 		}
 	}
 	var associations []ikeSA
-	if err := a.query(ctx, charon, func() (err error) { associations, err = t.sync(ctx, a, conn, key); return err }); err != nil {
+	if err := a.query(ctx, charon, func() (err error) { associations, err = t.sync(ctx, a, conn, key, pairs); return err }); err != nil {
 		return err
 	}
 	t.failure = cmp.Or(diagnose(a.newLogLines()), t.failure)
-	if err := summarize(associations, slices.Concat(status.GetLocalSubnets(), spec.GetRemoteSubnets()), s.report); s.report.GetUp() {
+	if err := summarize(associations, pairs, s.report); s.report.GetUp() {
 		t.failure = nil
 		return err
 	}
@@ -116,9 +118,12 @@ type ikeSA struct {
 	PRF       string             `vici:"prf-alg"`
 	Group     string             `vici:"dh-group"`
 	Children  map[string]childSA `vici:"child-sas"`
+	Active    []string           `vici:"tasks-active"`
+	Queued    []string           `vici:"tasks-queued"`
 }
 
 type childSA struct {
+	Name      string   `vici:"name"`
 	State     string   `vici:"state"`
 	Cipher    string   `vici:"encr-alg"`
 	KeySize   string   `vici:"encr-keysize"`
@@ -129,7 +134,7 @@ type childSA struct {
 
 // sync loads the connection into a new daemon, initiates it if the daemon has given up, and returns the
 // security associations. key is empty if it is unknown.
-func (t *tunnel) sync(ctx context.Context, a *appliance, conn map[string]any, key string) (all []ikeSA, err error) {
+func (t *tunnel) sync(ctx context.Context, a *appliance, conn map[string]any, key string, pairs []pair) (all []ikeSA, err error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	session, err := vici.NewSession(vici.WithSocketPath(a.file("vici")))
@@ -165,36 +170,49 @@ func (t *tunnel) sync(ctx context.Context, a *appliance, conn map[string]any, ke
 			all = append(all, sa)
 		}
 	}
-	if busy := slices.ContainsFunc(all, func(sa ikeSA) bool { return sa.State != "ESTABLISHED" || len(sa.Children) > 0 }); !busy && time.Since(t.initiated) > initiateInterval {
-		t.initiated = time.Now()
-		_, err = call("initiate", map[string]any{"child": connectionName, "timeout": -1})
+	for _, child := range t.due(all, pairs) {
+		if _, err := call("initiate", map[string]any{"child": child, "timeout": -1}); err != nil {
+			return nil, err
+		}
 	}
-	return all, err
+	return all, nil
+}
+
+// due returns the children to initiate now, and records the attempt.
+func (t *tunnel) due(associations []ikeSA, pairs []pair) []string {
+	busy := slices.ContainsFunc(associations, func(sa ikeSA) bool { return sa.State != "ESTABLISHED" || len(sa.Children) > 0 })
+	if !busy && time.Since(t.initiated) > initiateInterval {
+		t.initiated, t.paired = time.Now(), time.Time{}
+		return []string{connectionName}
+	}
+	if missing := missingChildren(associations, pairs); len(missing) > 0 && time.Since(t.paired) > pairInterval {
+		t.paired = time.Now()
+		return missing
+	}
+	return nil
 }
 
 // summarize reports the algorithms of an established tunnel. It returns an error if the remote gateway has
 // narrowed the tunnel to fewer subnets.
-func summarize(associations []ikeSA, subnets []string, report *berthv1.SiteReport) error {
+func summarize(associations []ikeSA, pairs []pair, report *berthv1.SiteReport) error {
 	algorithms := func(cipher, keySize string, others ...string) string {
 		return strings.Join(strings.Fields(strings.TrimSuffix(cipher+"-"+keySize, "-")+" "+strings.Join(others, " ")), "/")
 	}
-	carried := map[netip.Prefix]bool{}
 	for _, sa := range associations {
 		for _, child := range sa.Children {
-			if child.State != "INSTALLED" && child.State != "REKEYING" {
+			if !child.installed() {
 				continue
 			}
 			if ike := algorithms(sa.Cipher, sa.KeySize, sa.Integrity, sa.PRF, sa.Group); ike > report.GetIke() { // the same one every time
 				report.Up, report.Ike, report.Esp = true, ike, algorithms(child.Cipher, child.KeySize, child.Integrity)
 			}
-			for _, text := range slices.Concat(child.Local, child.Remote) {
-				p, _ := tenantnet.ParsePrefix(text)
-				carried[p] = true
-			}
 		}
 	}
-	if slices.ContainsFunc(subnets, func(text string) bool { p, _ := tenantnet.ParsePrefix(text); return !carried[p] }) {
-		return errNarrowed
+	children := childrenOf(associations)
+	for _, p := range pairs {
+		if !slices.ContainsFunc(children, func(c childSA) bool { return c.carries(p) }) {
+			return errNarrowed
+		}
 	}
 	return nil
 }

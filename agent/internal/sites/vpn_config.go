@@ -18,7 +18,7 @@ import (
 // charon is the variant of strongSwan's daemon that has no fixed PID file, so several can run on a host.
 const charon = "charon-systemd"
 
-// connectionName names the only connection of a daemon, and its only child.
+// connectionName names the only connection of a daemon, and the child that has all subnets.
 const connectionName = "site"
 
 const userspacePlugin = "kernel-libipsec"
@@ -104,7 +104,7 @@ func charonDaemon(a *appliance, kernel bool) (d daemon, config string) {
 }
 
 // connection returns the argument of the command load-conn. The daemon restores a lost tunnel without the agent.
-func connection(spec *berthv1.VPN, status *berthv1.VPNStatus) map[string]any {
+func connection(spec *berthv1.VPN, status *berthv1.VPNStatus, pairs []pair) map[string]any {
 	type section = map[string]any
 	or := func(given, fallback []string) []string {
 		if len(given) == 0 {
@@ -112,14 +112,20 @@ func connection(spec *berthv1.VPN, status *berthv1.VPNStatus) map[string]any {
 		}
 		return given
 	}
+	child := func(local, remote []string) section {
+		return section{"local_ts": local, "remote_ts": remote, "esp_proposals": or(spec.GetEspProposals(), defaultESP), "dpd_action": "restart"}
+	}
+	children := section{connectionName: child(status.GetLocalSubnets(), spec.GetRemoteSubnets())}
+	for _, p := range pairs {
+		if p.child != "" {
+			children[p.child] = child([]string{p.local.String()}, []string{p.remote.String()})
+		}
+	}
 	return section{connectionName: section{
 		"version": 2, "local_addrs": []string{status.GetAddress()}, "remote_addrs": []string{spec.GetRemoteAddress()},
 		"proposals": or(spec.GetIkeProposals(), defaultIKE), "dpd_delay": "10s", "keyingtries": 0, "unique": "replace", "mobike": false,
-		"local":  section{"auth": "psk", "id": cmp.Or(spec.GetLocalId(), status.GetAddress())},
-		"remote": section{"auth": "psk", "id": cmp.Or(spec.GetRemoteId(), spec.GetRemoteAddress())},
-		"children": section{connectionName: section{
-			"local_ts": status.GetLocalSubnets(), "remote_ts": spec.GetRemoteSubnets(), "esp_proposals": or(spec.GetEspProposals(), defaultESP),
-			"dpd_action": "restart",
-		}},
+		"local":    section{"auth": "psk", "id": cmp.Or(spec.GetLocalId(), status.GetAddress())},
+		"remote":   section{"auth": "psk", "id": cmp.Or(spec.GetRemoteId(), spec.GetRemoteAddress())},
+		"children": children,
 	}}
 }

@@ -157,6 +157,15 @@ shows bgp edge "h2 to border: the gateway refuses the session; check that the ne
 border
 works
 
+say 'One change reaches several neighbors, here for internal BGP'
+border 's/local as 65000/local as 65010; direct/'
+sed 's/65000/65010/' "$examples/sites/bgp.hcl" | berth apply -f - -wait 5m
+works
+until_true paths 2001:db8:18::80/128 2
+border
+berth apply -f "$examples/sites/bgp.hcl" -wait 5m
+works
+
 say 'A gateway loses its link'
 start=$SECONDS
 cloudlab cut h2 eth1

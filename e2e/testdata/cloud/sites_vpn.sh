@@ -71,6 +71,21 @@ shows vpn office 'accepts only some of the subnets'
 office ''
 works
 
+say 'A remote gateway that needs a child SA for each pair of subnets'
+children=$(printf 'local_ts = %s\\nremote_ts = %s\\nesp_proposals = aes256gcm16-ecp384\\n}\\n%s {\\n' \
+	fd77::/64 fd20::/64 second 192.168.7.0/24 10.21.0.0/24 third)
+office "s|local_ts = .*|${children}local_ts = 192.168.7.0/24|; s|remote_ts = 10.20.0.0/24, .*|remote_ts = 10.20.0.0/24|"
+{
+	echo 'network "second" { subnets = ["10.21.0.0/24"] }'
+	sed 's/\["shop"\]/["shop", "second"]/' "$examples/sites/vpn.hcl"
+	web second second 10.21.0.10 office
+} | berth apply -f - -wait 5m
+works
+until_true from_outside 192.168.7.1 10.21.0.10
+until_true prints 'from .fd20::' from_job web '[fd77::1]'
+berth job stop -yes second
+berth apply -f "$examples/sites/vpn.hcl" -detach
+
 say 'The remote site cannot widen the tunnel'
 office 's/local_ts = /local_ts = 192.168.8.0\/24, /'
 works

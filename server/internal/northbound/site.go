@@ -62,8 +62,11 @@ func siteState(node *berthv1.Node) string {
 	if kinds == nil {
 		return ""
 	}
-	return fmt.Sprint(kinds, node.GetName(), node.GetStatus(), node.GetDrain() != nil)
+	return fmt.Sprint(kinds, node.GetName(), node.GetStatus(), node.GetDrain() != nil, lowOnDisk(node))
 }
+
+// lowOnDisk reports whether a node may be unable to create an appliance. A running one needs no space.
+func lowOnDisk(node *berthv1.Node) bool { return node.Condition(berthv1.ConditionDiskPressure) != nil }
 
 func runs(node *berthv1.Node, kind string) bool {
 	return node.GetAttributes()[tenantnet.AttrSite+kind] == "true"
@@ -79,7 +82,7 @@ func (p *projection) host(current string, physical ...string) *berthv1.Node {
 			return broken
 		case silent(node), node.GetId() != current && node.GetStatus() != berthv1.Node_ready:
 			return unreachable
-		case node.GetDrain() != nil:
+		case node.GetDrain() != nil, node.GetId() != current && lowOnDisk(node):
 			return draining
 		}
 		return usable

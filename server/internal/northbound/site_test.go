@@ -141,3 +141,21 @@ func TestVPNPlacement(t *testing.T) {
 	f.delete(kindVPN, "a", "v")
 	f.wantStatus(kindRouter, "a", "r", "ready")
 }
+
+func TestApplianceAvoidsFullDisk(t *testing.T) {
+	f := newFixture(t)
+	fill := func(n *berthv1.Node) { n.Conditions = []*berthv1.NodeCondition{{Type: berthv1.ConditionDiskPressure}} }
+	f.siteNodes("n1")
+	f.set("a", "net", overlay("", "fd60::/64"))
+	f.set("a", "r", &berthv1.Router{Networks: []string{"net"}})
+	f.set("a", "t", &berthv1.NAT64{Router: "r", Prefix: "fd64:ff9b::/96", Pool: "100.127.0.0/16"})
+	f.wantStatus(kindNAT64, "a", "t", "starting on node n1")
+	f.siteNodes("n2", "n3", "n4", "n5")
+	for _, id := range []string{"n1", "n2", "n3", "n5"} {
+		f.changeNode(id, fill)
+	}
+	f.settle()
+	f.wantStatus(kindNAT64, "a", "t", "starting on node n1")
+	f.changeNode("n1", func(n *berthv1.Node) { n.Status = berthv1.Node_down })
+	f.wantStatus(kindNAT64, "a", "t", "starting on node n4")
+}
