@@ -52,6 +52,8 @@ type member struct {
 	leader bool
 	// ordered makes a prestart task wait for the prestart tasks before it.
 	ordered bool
+	// mesh is set for the mesh's sidecar, through which all other tasks call their upstreams.
+	mesh bool
 	// incoming is set while the task is being migrated to this node.
 	incoming bool
 	state    *berthv1.TaskState
@@ -91,6 +93,7 @@ type directive struct {
 //   - Sidecars are stopped afterwards, one at a time in reverse start order.
 //   - Poststop tasks run after all others have exited, if any task ever ran. They are never
 //     stopped.
+//   - The mesh's sidecar is the exception: it is stopped last, after the poststop tasks.
 //   - While a task is being migrated to this node, the others wait for it.
 func directives(group []member, stop string) []directive {
 	if stop == "" {
@@ -98,7 +101,7 @@ func directives(group []member, stop string) []directive {
 	}
 	prepared := all(group, member.prepared)
 	mainsUp := all(group, func(m member) bool { return m.role != roleMain || m.up() })
-	othersDead := all(group, func(m member) bool { return m.role == rolePoststop || m.dead() })
+	othersDead := all(group, func(m member) bool { return m.role == rolePoststop || m.mesh || m.dead() })
 	migrating := slices.ContainsFunc(group, func(m member) bool { return m.incoming })
 	out := make([]directive, len(group))
 	for i, m := range group {
@@ -126,7 +129,7 @@ func directives(group []member, stop string) []directive {
 			}
 		case rolePoststop:
 			d.hold = !othersDead
-			if othersDead && all(group, func(m member) bool { return !m.ran() }) {
+			if othersDead && all(group, func(m member) bool { return m.mesh || !m.ran() }) {
 				d.stop = "no task of its group ever ran"
 			}
 		}
@@ -151,10 +154,13 @@ func earlyStopReason(group []member) string {
 }
 
 // sidecarMayStop reports whether every task that must stop before sidecar i has exited: all non-sidecars,
-// and the sidecars that start after it.
+// and the sidecars that start after it. The mesh's sidecar waits for all other tasks.
 func sidecarMayStop(group []member, i int) bool {
 	for j, m := range group {
 		before := m.role != rolePoststop && (!m.role.sidecar() || m.role > group[i].role || m.role == group[i].role && j > i)
+		if group[i].mesh || m.mesh {
+			before = !m.mesh
+		}
 		if before && !m.dead() {
 			return false
 		}

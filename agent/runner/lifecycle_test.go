@@ -13,12 +13,12 @@ import (
 )
 
 // groupOf parses a group with one word per task: its role (pre, pre+, main, leader, post, post+,
-// last; + marks a sidecar, ^ an ordered task), then its state: - not started, > running, . succeeded, ! failed, x
+// last, mesh; + marks a sidecar, ^ an ordered task), then its state: - not started, > running, . succeeded, ! failed, x
 // dead without having started.
 func groupOf(text string) []member {
 	parts := map[string]role{
 		"pre": rolePrestart, "pre+": rolePrestartSidecar, "main": roleMain, "leader": roleMain,
-		"post": rolePoststart, "post+": rolePoststartSidecar, "last": rolePoststop,
+		"post": rolePoststart, "post+": rolePoststartSidecar, "last": rolePoststop, "mesh": rolePrestartSidecar,
 	}
 	var group []member
 	for i, field := range strings.Fields(text) {
@@ -35,7 +35,7 @@ func groupOf(text string) []member {
 		if !ok {
 			panic(field)
 		}
-		group = append(group, member{role: p, leader: name == "leader", ordered: ordered, state: st})
+		group = append(group, member{role: p, leader: name == "leader", ordered: ordered, mesh: name == "mesh", state: st})
 	}
 	return group
 }
@@ -84,6 +84,10 @@ func TestDirectives(t *testing.T) {
 		{"a main task fails", "main! main> pre+>", "s s g", ""},
 		{"a sidecar fails", "main> pre+!", "s g", ""},
 		{"a poststop task fails", "main. last!", "g g", ""},
+		{"the mesh outlasts other sidecars", "pre+> main. mesh>", "s g g", ""},
+		{"the mesh serves a poststop task", "main. last- mesh>", "s g g", "x"},
+		{"the mesh stops last", "main. last. mesh>", "g g s", ""},
+		{"no poststop where only the mesh ran", "mainx last- mesh>", "s s g", "x"},
 	} {
 		var got []string
 		for _, d := range directives(groupOf(tc.group), tc.stop) {
@@ -118,6 +122,7 @@ func TestDirectivesNeverDeadlock(t *testing.T) {
 		for _, stopAt := range []int{-1, 0, 1, 2, 3} {
 			for _, fails := range []int{-1, 0, 1, 2} {
 				play(t, shape, stopAt, fails)
+				play(t, append([]string{"mesh"}, shape...), stopAt, fails)
 			}
 		}
 	}
@@ -173,7 +178,7 @@ func checkStart(t *testing.T, shape, log []string, group []member, i int) {
 		case rolePoststart, rolePoststartSidecar:
 			bad = m.role == roleMain && !m.up()
 		case rolePoststop:
-			bad = m.role != rolePoststop && !m.dead()
+			bad = m.role != rolePoststop && !m.mesh && !m.dead()
 		}
 		if bad {
 			t.Errorf("%v: %s%d starts before %s%d: %v", shape, shape[i], i, shape[j], j, log)
