@@ -45,6 +45,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, metal.Warnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, trafficWarnings(view, job)...)
+		resp.Warnings = append(resp.Warnings, upstreamWarnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, shareWarnings(ctx, view, job.GetNamespace())...)
 		outdated, err := s.a.checkDiskSupport(ctx, view, job)
 		if err != nil {
