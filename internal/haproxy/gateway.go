@@ -93,7 +93,7 @@ func RenderGateway(in *GatewayInput) (*GatewayConfig, error) {
 
 func (r *gatewayRenderer) gatewayGlobal() {
 	r.section("global")
-	r.line("maxconn %d", 2*gatewayConnections+64) // a peer's connection passes two frontends
+	r.line("maxconn %d", 3*gatewayConnections+64) // a peer's HTTP connection passes three frontends
 	r.line("no strict-limits")
 	r.line("nbthread %d", min(max(1, (r.spec.GetCpuMilli()+999)/1000), 64))
 	r.line("mworker-max-reloads %d", maxReloads)
@@ -141,6 +141,7 @@ func (r *gatewayRenderer) fromPeers() {
 	for _, p := range r.gateway.Routes.GetPeers() {
 		r.fromPeer(p)
 	}
+	r.exportedHTTP()
 	for _, e := range r.gateway.Routes.GetExports() {
 		r.exportBackend(e, "")
 		for _, region := range e.GetPeers() {
@@ -154,9 +155,11 @@ func (r *gatewayRenderer) fromPeers() {
 func (r *gatewayRenderer) fromPeer(p *berthv1.GatewayPeer) {
 	label := digest(p.GetRegion())
 	r.section("backend hop_%s", label)
-	r.line("server local unix@from_%s.sock", label)
+	r.line("server local unix@from_%s.sock send-proxy-v2", label) // without a source address, sendExport has no effect
 	r.section("frontend from_%s", label)
-	r.line("bind unix@from_%s.sock mode 666 ssl crt %s ca-file %s verify required", label, r.certificate, r.file(".pem", []byte(p.GetInfo().GetBundle())))
+	r.line("bind unix@from_%s.sock mode 666 accept-proxy ssl crt %s ca-file %s verify required alpn %s",
+		label, r.certificate, r.file(".pem", []byte(p.GetInfo().GetBundle())), gatewayALPN)
+	r.line("unique-id-format %%b")
 	// Only the peer's gateways may call, and one on a tenant network only its own namespace.
 	callers := map[string]bool{}
 	for _, e := range r.gateway.Routes.GetExports() {
@@ -209,7 +212,14 @@ func (r *gatewayRenderer) meshed(e *berthv1.GatewayExport) bool {
 }
 
 func (r *gatewayRenderer) exportBackend(e *berthv1.GatewayExport, region string) {
-	r.section("backend %s", exportName(e, region))
+	name := exportName(e, region)
+	r.section("backend %s", name)
+	r.instanceServers(e, r.gateway.ForPeers[region])
+	r.line("server http unix@exports.sock %s weight 0", sendExport)
+	r.line("use-server http if { ssl_fc_alpn -m str %s }", gatewayALPN)
+	r.section("backend http_%s", name)
+	r.line("mode http")
+	r.retryIdempotent()
 	r.instanceServers(e, r.gateway.ForPeers[region])
 }
 

@@ -9,8 +9,26 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// privateRanges are the default clients of a gateway in the nodes' network.
+// privateRanges are default clients of a gateway in the nodes' network.
 var privateRanges = []string{"10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "127.0.0.0/8", "fc00::/7", "::1/128"}
+
+// DefaultClients returns the clients of a gateway in the nodes' network that sets none: the private ranges,
+// and the nodes' addresses outside them. Those are the source of their workloads' calls.
+func DefaultClients(nodeAddresses []string) []string {
+	var private []netip.Prefix
+	for _, text := range privateRanges {
+		private = append(private, netip.MustParsePrefix(text))
+	}
+	var public []string
+	for _, text := range nodeAddresses {
+		a, err := netip.ParseAddr(text)
+		if a = a.Unmap(); err == nil && a.Zone() == "" && !slices.ContainsFunc(private, func(p netip.Prefix) bool { return p.Contains(a) }) {
+			public = append(public, netip.PrefixFrom(a, a.BitLen()).String())
+		}
+	}
+	slices.Sort(public)
+	return slices.Concat(privateRanges, slices.Compact(public))
+}
 
 // importRenderer renders the path from local workloads to the peers' services.
 type importRenderer struct {
@@ -58,12 +76,13 @@ func (r *importRenderer) frontends() {
 		httpRules = append(httpRules, "use_backend unavailable if "+match)
 	}
 	r.listenLocally("http", r.spec.GetHttpPort())
-	r.line("mode http")
 	r.line("http-request set-var(txn.host) req.hdr(host),field(1,:),lower,hex")
+	r.reloadableHTTP("http")
 	for _, rule := range httpRules {
 		r.line("%s", rule)
 	}
 	r.line("default_backend unknown")
+	r.newestWorker("http", "send-proxy-v2")
 	r.answer("unavailable", 503, "no region with a ready instance of this service is reachable")
 	r.answer("unknown", 404, "no peer exports an HTTP service with this host name")
 }
@@ -87,7 +106,7 @@ func (r *importRenderer) listenLocally(name string, port uint32) {
 		r.fail(err)
 		r.line("acl client src %s", prefix)
 	}
-	r.line("tcp-request connection reject unless client")
+	r.line("tcp-request session reject unless client") // after the PROXY header of an old worker
 }
 
 // backends renders the backends of a service and of its failover regions, and returns them in order.
@@ -140,6 +159,10 @@ func (r *importRenderer) remoteBackend(name, mode, region string, s *berthv1.Pee
 	}
 	r.section("backend %s", name)
 	r.line("mode %s", mode)
+	if mode == "http" {
+		tls += " alpn " + gatewayALPN
+		r.retryIdempotent()
+	}
 	r.line("balance roundrobin")
 	r.line("load-server-state-from-file global")
 	for _, a := range endpoints {

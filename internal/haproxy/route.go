@@ -11,6 +11,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// idempotentMethods may be retried after an instance has received the request.
+const idempotentMethods = "GET HEAD OPTIONS PUT DELETE TRACE"
+
 func scheme(l *berthv1.Listener) string {
 	if l.GetTls() != nil {
 		return "https"
@@ -139,7 +142,7 @@ func (r *renderer) forwardHTTP(l *berthv1.Listener, route *berthv1.Route) {
 	r.line("timeout server %d", millis(route.GetTimeout()))
 	if route.GetRetries() > 0 {
 		r.line("retry-on conn-failure empty-response")
-		r.line("http-request disable-l7-retry unless { method GET HEAD OPTIONS PUT DELETE TRACE }")
+		r.line("http-request disable-l7-retry unless { method %s }", idempotentMethods)
 	}
 	if r.in.Sidecar {
 		r.line("http-reuse always") // a task without keep-alive must not cost a handshake per request

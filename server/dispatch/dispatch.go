@@ -150,7 +150,7 @@ type Dispatcher struct {
 	synced atomic.Int64 // sessions that have received their complete assignments
 	// admitting maps a node id to a channel that is closed when its admission has finished.
 	admitting sync.Map
-	// balancing is set while the cluster has a load balancer or a virtual IP.
+	// balancing is set while the cluster has a load balancer, a virtual IP or an exported service.
 	balancing atomic.Bool
 	// drainSlots maps the ID of a replica's node to a semaphore of size maxDrainOrders.
 	drainSlots sync.Map

@@ -20,7 +20,7 @@ const (
 	// maxDrainOrders limits the unanswered orders to one node, so that a mass stop cannot fill its outbox.
 	maxDrainOrders = 64
 	drainRetry     = 500 * time.Millisecond
-	// settleDelay is the time that OVN, an announcement or sidecars get to stop sending to an unready instance.
+	// settleDelay is the time that OVN, an announcement, sidecars or gateways get to stop sending to an unready instance.
 	// None confirms: a dead node would never do so. settleTimeout includes the agent's report.
 	settleDelay, settleTimeout = 2 * time.Second, 5 * time.Second
 	// meshCallers stands for the sidecars in a drainPlan's resources.
@@ -28,7 +28,7 @@ const (
 )
 
 // balancerKinds are the kinds of resources that lead to service instances.
-var balancerKinds = []string{resource.LoadBalancer.Name, resource.VirtualIP.Name}
+var balancerKinds = []string{resource.LoadBalancer.Name, resource.VirtualIP.Name, resource.ExportedService.Name}
 
 func changesBalancers(c *state.Change) bool {
 	if c.Table != state.TableResources || c.Kind != state.Created && c.Kind != state.Deleted {
@@ -66,6 +66,9 @@ func planDrain(view *state.View, row *state.AllocRow) (p drainPlan) {
 		services[i.GetService()] = true
 		if !slices.Contains(p.resources, meshCallers) && isMeshed(view, i) {
 			p.resources, p.timeout, p.settle = append(p.resources, meshCallers), settleTimeout, true
+		}
+		if view.Resource(resource.ExportedService.Ref(namespace, i.GetService())) != nil {
+			p.resources, p.timeout, p.settle = append(p.resources, resource.ExportedService.Name+"/"+i.GetService()), settleTimeout, true
 		}
 		if !isReplica && i.GetNetwork() != "" && view.Resource(resource.VirtualIP.Ref(namespace, i.GetService())) != nil {
 			p.resources, p.timeout, p.settle = append(p.resources, resource.VirtualIP.Name+"/"+i.GetService()), settleTimeout, true

@@ -148,6 +148,7 @@ func stateTopics(topics []*berthv1.Topic) []state.Topic {
 		case *berthv1.Topic_GatewayOf:
 			add(state.Topic{Table: state.TableResources})
 			add(state.Topic{Table: state.TableAllocs, Key: t.GatewayOf})
+			add(state.Topic{Table: state.TableNodes}) // the default clients
 		case *berthv1.Topic_Service:
 			if service, region, ok := t.Service.Import(); ok {
 				add(state.ResourceTopic(peerroutes.ImportRef(region, t.Service.GetNamespace(), service)))

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/haproxy"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -84,6 +87,14 @@ func Routes(view *state.View, region, nodeID, allocID string) *berthv1.GatewayRo
 		return nil
 	}
 	routes := &berthv1.GatewayRoutes{Spec: resource.PeerGateway.Spec(gateway), Region: region, Id: GatewayID(gateway)}
+	if spec := routes.GetSpec(); spec.GetNetwork() == "" && len(spec.GetClients()) == 0 {
+		var addresses []string
+		for n := range view.Nodes("") {
+			addresses = append(addresses, n.GetAddress())
+		}
+		routes.Spec = proto.CloneOf(spec)
+		routes.Spec.Clients = haproxy.DefaultClients(addresses)
+	}
 	var peers []Peer
 	for r := range view.Resources(resource.Peering.Name, "") {
 		p, ok := PeerOf(r)
