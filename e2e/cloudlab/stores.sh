@@ -36,6 +36,7 @@ lose_volume() {
 	local alloc
 	say 'Member 0 loses its data'
 	alloc=$(member_alloc "$1" 0)
+	until_true berth alloc exec "$alloc" true
 	berth alloc exec "$alloc" sh -c 'mkdir /data/.lost && mv /data/[!l]* /data/.lost'
 	berth alloc signal -s KILL "$alloc"
 	until_true berth alloc exec "$alloc" sh -c 'test -d /data/db && sh /local/action.sh is-ready'
