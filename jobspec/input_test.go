@@ -52,6 +52,26 @@ func TestVariableKeepsTypedText(t *testing.T) {
 	}
 }
 
+func TestPackValuesInYAML(t *testing.T) {
+	for _, tc := range []struct{ declaration, yaml, want string }{
+		{`type = string`, "v: 1.10", `"1.10"`},
+		{`type = number`, "v: 1.10", `1.1`},
+		{`type = list(string)`, "v: [1.0, 12e3]", `["1.0","12e3"]`},
+		{`type = map(object({ tag = string, n = number }))`, "v: {a: {tag: 2.0, n: 2.0}}", `{"a":{"n":2,"tag":"2.0"}}`},
+		{`default = "x"`, "", `"x"`},
+		{`default = "x"`, "---\n# v: y\n", `"x"`},
+		{`default = "x"`, "---\n# v: y\nv: z", `"z"`},
+	} {
+		files := map[string][]byte{"pack.hcl": fmt.Appendf(nil, "pack \"p\" {\nversion = \"1\"\ndescription = \"d\"\n}\nvariable \"v\" { %s }", tc.declaration)}
+		p, err := ParsePack(files, PackOptions{VarFiles: []File{{Name: "v.yaml", Data: []byte(tc.yaml)}}}, nil)
+		if err != nil {
+			t.Errorf("%q: %v", tc.yaml, err)
+		} else if got := p.Variables[0].Value; got != tc.want {
+			t.Errorf("{ %s } with %q: got %s, want %s", tc.declaration, tc.yaml, got, tc.want)
+		}
+	}
+}
+
 func TestFilesSavedOnWindows(t *testing.T) {
 	spec := strings.ReplaceAll(fmt.Sprintf(envSpec, "", "<<-EOT\n  cd /\n  ${var.v}\n  EOT"), "\n", "\r\n")
 	for name, data := range map[string]string{

@@ -67,6 +67,26 @@ func (r *HCLReader) assignStored(declared map[string]*variable) {
 	}
 }
 
+// keepSpelling turns the numbers in n into strings where t requires strings, so that the version
+// 1.10 does not become "1.1".
+func keepSpelling(n *tree.Node, t cty.Type) {
+	if n.Kind == tree.Number && t == cty.String {
+		n.Kind = tree.String
+	}
+	if t.IsCollectionType() {
+		for _, item := range n.Items {
+			keepSpelling(item, t.ElementType())
+		}
+	}
+	for _, m := range n.Members {
+		if t.IsMapType() {
+			keepSpelling(m.Value, t.ElementType())
+		} else if t.IsObjectType() && t.HasAttribute(m.Name) {
+			keepSpelling(m.Value, t.AttributeType(m.Name))
+		}
+	}
+}
+
 // checkOptions checks a variable's value against its attribute options.
 func (r *HCLReader) checkOptions(v *variable) {
 	if len(v.options) == 0 || slices.ContainsFunc(v.options, v.value.RawEquals) {

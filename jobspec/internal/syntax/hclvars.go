@@ -239,6 +239,9 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 			found.Add(root.Pos, "", "", "a variable file must contain an object, not %s", root.Kind)
 		} else if root != nil {
 			for _, m := range root.Members {
+				if v := declared[m.Name]; v != nil && r.opts.Pack != nil {
+					keepSpelling(m.Value, v.typ)
+				}
 				set(m.Name, m.Pos, ctyOf(m.Value))
 			}
 		}
@@ -268,9 +271,20 @@ func dataReader(name string) func([]byte, *Findings) *tree.Node {
 	case ".json":
 		return ReadJSON
 	case ".yaml", ".yml":
-		return ReadYAML
+		return readYAMLValues
 	}
 	return nil
+}
+
+// emptyYAML matches a file that has only comments and document markers.
+var emptyYAML = regexp.MustCompile(`^(?:\s|#.*(?:\n|$)|---(?:\s|$))*$`)
+
+// readYAMLValues is ReadYAML, except that an empty file sets no variables.
+func readYAMLValues(src []byte, found *Findings) *tree.Node {
+	if emptyYAML.Match(src) {
+		return &tree.Node{Kind: tree.Object}
+	}
+	return ReadYAML(src, found)
 }
 
 // envVariables returns the values of a .env file. It returns nil for other files, and for a .env
