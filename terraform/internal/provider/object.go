@@ -82,10 +82,11 @@ func (o *object) Update(ctx context.Context, q resource.UpdateRequest, r *resour
 	report(&r.Diagnostics, "Cannot update the "+o.kind.Name, o.write(ctx, q.Plan, &r.State, &r.Diagnostics, false))
 }
 
-// plan compares a resource's attributes with the cluster.
-func (o *object) plan(ctx context.Context, state values) (*apply.Change, error) {
+// plan compares a resource's attributes with the cluster. With retry, a failed rollout is a change.
+func (o *object) plan(ctx context.Context, state values, retry bool) (*apply.Change, error) {
 	change, err := o.parse(o.conn.Cluster, state)
 	if err == nil {
+		change.Retry = retry
 		_, err = o.conn.Plan(ctx, []*apply.Change{change})
 	}
 	return change, err
@@ -95,7 +96,7 @@ func (o *object) plan(ctx context.Context, state values) (*apply.Change, error) 
 // does not become ready.
 func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.State, d *diag.Diagnostics, create bool) error {
 	state := asValues(plain(planned.Raw))
-	change, err := o.plan(ctx, state)
+	change, err := o.plan(ctx, state, true)
 	if err != nil {
 		return err
 	}
@@ -113,10 +114,13 @@ func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.Sta
 	}
 	timeout, _ := waitTimeout(state) // see ValidateConfig
 	live, err := o.await(ctx, change.ID, timeout, func(live *apply.Object) bool { return live == nil || live.Ready || live.Failed })
-	o.save(saved, state, live)
 	if err == nil && timeout > 0 && live != nil && !live.Ready {
-		return problem.New(problem.Unavailable, "", "%s is not ready: %s", change.ID, cmp.Or(live.Reason, live.Status))
+		err = problem.New(problem.Unavailable, "", "%s is not ready: %s", change.ID, cmp.Or(live.Reason, live.Status))
 	}
+	if err != nil && o.isJob() { // the difference makes the next apply retry, instead of reporting success
+		state["spec"] = "# not ready\n" + text(state, "spec")
+	}
+	o.save(saved, state, live)
 	return err
 }
 
@@ -163,7 +167,7 @@ func (o *object) read(ctx context.Context, state values, saved *tfsdk.State) err
 		return err
 	}
 	// The servers' dry run knows the values that they fill in, which are no drift.
-	if change, err := o.plan(ctx, state); problem.Is(err, problem.Unavailable) {
+	if change, err := o.plan(ctx, state, false); problem.Is(err, problem.Unavailable) {
 		return err
 	} else if imported := state["details"] == nil; imported || err != nil || change.Writes() {
 		expected, _ := o.parse(o.conn.Cluster, state) // an imported state need not be valid
