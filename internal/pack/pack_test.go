@@ -222,3 +222,22 @@ func FuzzExtract(f *testing.F) {
 		}
 	})
 }
+
+// A resize in place changes no heap or cache, so the memory must also be in the environment.
+func TestMemoryChangesRestartMembers(t *testing.T) {
+	for _, name := range []string{"activemq", "postgresql", "zookeeper"} {
+		p, err := Builtin(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, err := p.Render(Input{Name: "a", Namespace: "default", Values: map[string]string{"memory": "3GiB"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, task := range r.Job("a").GetGroups()[0].GetTasks() {
+			if task.GetResources().GetMemoryMib() == 3<<10 && task.GetMeta()["memory"] != "3GiB" {
+				t.Errorf("%s: the meta of task %s is %v", name, task.GetName(), task.GetMeta())
+			}
+		}
+	}
+}

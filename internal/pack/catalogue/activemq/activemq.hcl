@@ -71,6 +71,8 @@ job {
         DOMAIN      = "${pack.name}-members.${pack.namespace}.berth"
         LOCALDOMAIN = "berth"
       }
+      # A resize in place would not change the heap, so a new size must replace the instance.
+      meta = { memory = var.memory }
       resources {
         cpu    = var.cpu
         memory = var.memory

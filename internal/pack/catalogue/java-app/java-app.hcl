@@ -82,6 +82,8 @@ job {
         entrypoint = concat(["tini", "--", "bash", "/local/start.sh", tostring(length(var.java_options))], var.java_options, var.args)
       }
       env = merge(var.env, { PORT = tostring(var.app_port), SERVER_PORT = tostring(var.app_port), SERVER_ADDRESS = local.address })
+      # A resize in place would not change the heap, so a new size must replace the instance.
+      meta = { memory = var.memory }
       resources {
         cpu    = var.cpu
         memory = var.memory

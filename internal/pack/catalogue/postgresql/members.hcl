@@ -102,6 +102,8 @@ job {
           PGUSER              = "postgres"
           PYTHONPYCACHEPREFIX = "/tmp/pycache"
         }
+        # A resize in place would not change shared_buffers, so a new size must replace the instance.
+        meta = { memory = task.value.memory }
         resources {
           cpu    = task.value.cpu
           memory = task.value.memory

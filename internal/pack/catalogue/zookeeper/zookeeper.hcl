@@ -89,6 +89,8 @@ job {
         LOCALDOMAIN         = "berth"
         PYTHONPYCACHEPREFIX = "/tmp/pyc"
       }
+      # A resize in place would not change the heap, so a new size must replace the instance.
+      meta = { memory = var.memory }
       resources {
         cpu    = var.cpu
         memory = var.memory
