@@ -80,10 +80,19 @@ func (d *deployment) runHooks(ctx context.Context, when string) error {
 		}
 		if err := d.runAction(ctx, d.result.Job(a.GetJob()), a, &berthv1.RunPackActionRequest{}); err != nil {
 			p := problem.From(err)
-			return problem.New(p.Kind, "", "%s: %s", when, p.Reason).WithRemedy("-skip-hooks omits the action")
+			if when != hookBeforeUpgrade || !d.recovers || !d.isDown(ctx, d.result.Job(a.GetJob())) {
+				return problem.New(p.Kind, "", "%s: %s", when, p.Reason).WithRemedy("-skip-hooks omits the action")
+			}
+			d.report("warning", "", fmt.Sprintf("the rollback continues without the action %s, because the job %s has no ready member", a.GetName(), a.GetJob()))
 		}
 	}
 	return nil
+}
+
+// isDown reports whether a job with long-running members is known to have none that is ready.
+func (s *session) isDown(ctx context.Context, job *berthv1.Job) bool {
+	status, err := s.api.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: cmp.Or(job.GetNamespace(), s.namespace), Job: job.GetName()})
+	return err == nil && !job.IsParent() && status.GetHealth().GetReady() == 0
 }
 
 func (s *session) runAction(ctx context.Context, job *berthv1.Job, a *berthv1.PackAction, q *berthv1.RunPackActionRequest) error {

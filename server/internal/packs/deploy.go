@@ -40,6 +40,8 @@ type deployment struct {
 	secrets []*secret
 	// wasRunning is set if the installation has members from a revision that has succeeded.
 	wasRunning bool
+	// recovers is set for a rollback from a revision that has not succeeded.
+	recovers bool
 }
 
 func (d *deployment) run(ctx context.Context) error {
@@ -86,6 +88,7 @@ func (d *deployment) run(ctx context.Context) error {
 func (d *deployment) prepare(ctx context.Context) error {
 	d.wasRunning = d.record.GetState() == stateDeployed ||
 		lastDeployed(d.record.GetHistory()) != nil && (d.record.GetOperation() == opUpgrade || d.record.GetOperation() == opRollback)
+	d.recovers = d.q.GetOperation() == opRollback && latest(d.record).GetResult() != stateDeployed
 	if err := d.chooseTarget(ctx); err != nil {
 		return err
 	}

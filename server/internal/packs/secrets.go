@@ -107,7 +107,7 @@ func (d *deployment) planSecret(ctx context.Context, spec *berthv1.PackSecret) (
 	case s.value == "" && alphabet == "":
 		return nil, problem.New(problem.Invalid, field, "the secret has no value").WithRemedy("set it with -secret %s=@FILE", spec.GetName())
 	case s.value == "":
-		if d.wasRunning && slices.Contains(d.record.GetMembers(), s.id.Key()) {
+		if lastDeployed(d.record.GetHistory()) != nil && slices.Contains(d.record.GetMembers(), s.id.Key()) {
 			d.report("warning", s.id.String(), "the variable was deleted, so it gets a new value that the data may not accept")
 		}
 		s.value = generate(alphabet, spec.GetLength())

@@ -61,6 +61,10 @@ func (d *deployment) base(ctx context.Context) (*session, *berthv1.PackRevision,
 	case operation != opRollback:
 		return d.session, latest(d.record), nil
 	}
+	if last := latest(d.record); d.q.GetRevision() == 0 && last.GetOperation() == opRollback && cmp.Or(last.GetResult(), stateInterrupted) == stateInterrupted {
+		d.note = last.GetNote() // repeating the command continues the rollback, instead of undoing it
+		return d.session, last, nil
+	}
 	to := lastDeployed(history[:len(history)-1])
 	if d.q.GetRevision() != 0 {
 		i := slices.IndexFunc(history, func(r *berthv1.PackRevision) bool { return r.GetNumber() == d.q.GetRevision() })
