@@ -18,7 +18,7 @@ var PeerGateway = &Kind[*berthv1.PeerGateway]{
 		Name: "peer_gateway", Description: "HAProxy replicas that carry calls to and from peers over mutual TLS.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"peer_gateway"},
 	},
-	Example:  &berthv1.PeerGateway{Replicas: 2},
+	Example:  &berthv1.PeerGateway{Replicas: 2, Port: 7466, HttpPort: 7467, TcpPort: 17000},
 	Validate: validatePeerGateway,
 	Admit:    admitPeerGateway,
 	Needs:    func(*berthv1.PeerGateway) []Need { return []Need{{Capability: "submit"}} },
@@ -32,7 +32,7 @@ var PeerGateway = &Kind[*berthv1.PeerGateway]{
 
 // GatewayStatus returns the details of a gateway's status. It is empty if r is nil.
 func GatewayStatus(r *berthv1.Resource) *berthv1.PeerGatewayStatus {
-	return peeringDetails(r, &berthv1.PeerGatewayStatus{})
+	return Details(r, &berthv1.PeerGatewayStatus{})
 }
 
 // ParseEndpoint parses an address at which a gateway accepts its peers.

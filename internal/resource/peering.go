@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -128,22 +126,14 @@ func (a Admission) checkClusterLimit(limit int) error {
 	return nil
 }
 
-// peeringDetails decodes the details of a resource, which may be nil, into status.
-func peeringDetails[T proto.Message](r *berthv1.Resource, status T) T {
-	if details := r.GetStatus().GetDetails(); details != nil {
-		_ = decode(details, status, true) // a controller encoded it
-	}
-	return status
-}
-
 // PeeringStatus returns the details of a peering's status. It is empty if r is nil.
 func PeeringStatus(r *berthv1.Resource) *berthv1.PeeringStatus {
-	return peeringDetails(r, &berthv1.PeeringStatus{})
+	return Details(r, &berthv1.PeeringStatus{})
 }
 
 // ExportStatus returns the details of an exported service's status. It is empty if r is nil.
 func ExportStatus(r *berthv1.Resource) *berthv1.ExportedServiceStatus {
-	return peeringDetails(r, &berthv1.ExportedServiceStatus{})
+	return Details(r, &berthv1.ExportedServiceStatus{})
 }
 
 // ImportOf decodes a resource of the kind KindImport. It returns nil if r is nil.

@@ -247,8 +247,8 @@ var permissions = map[string]rule{
 	"ClusterService/ApproveConductor":  inCluster(acl.Admin).strict(),
 	"ClusterService/RevokeConductor":   inCluster(acl.Admin).strict(),
 
-	"PeeringService/CreatePeeringToken": inCluster(acl.Admin).strict(),
-	"PeeringService/JoinPeering":        inCluster(acl.Admin).strict(),
+	"PeeringService/CreatePeeringToken": inCluster(acl.Admin),
+	"PeeringService/JoinPeering":        inCluster(acl.Admin),
 	"PeeringService/ListPeers":          inCluster(acl.ClusterRead),
 	"PeeringService/ListImports":        listing(acl.Read),
 
