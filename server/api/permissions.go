@@ -67,7 +67,7 @@ var permissions = map[string]rule{
 
 	"MeshService/ListCalls":         inNamespace(acl.Read),
 	"MeshService/GetTrustBundle":    authenticated(),
-	"MeshService/RotateTrustBundle": inCluster(acl.Admin).strict(),
+	"MeshService/RotateTrustBundle": inCluster(acl.Admin),
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),

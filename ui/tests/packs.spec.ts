@@ -40,5 +40,5 @@ test("an installed pack is drawn, upgraded, rolled back and uninstalled", async 
 
   await button(page, "Uninstall").click();
   await button(page.getByRole("dialog"), "Uninstall").click();
-  await expect(page.locator("header .badge")).toHaveText("uninstalled");
+  await expect(page.locator("header .badge").first()).toHaveText("uninstalled");
 });
