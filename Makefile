@@ -343,7 +343,7 @@ bench: build qemu components ## Run the benchmarks and print their goals (BENCH=
 
 SCRIPTS = hack/dist examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-standby hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
-	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh) \
+	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh) \
 	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 
 .PHONY: lint
@@ -351,11 +351,13 @@ lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the consol
 	@hack/need gcc gcc libc6-dev
 	@hack/need shellcheck shellcheck
 	@hack/need pyflakes3 pyflakes3
+	@hack/need mypy mypy
 	$(TOOLS)/golangci-lint run ./...
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
 	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
-	pyflakes3 drivers/cloudinit/testdata internal/pack/catalogue/postgresql/files
+	pyflakes3 drivers/cloudinit/testdata internal/pack/catalogue
+	for dir in $(sort $(dir $(wildcard internal/pack/catalogue/*/files/*.py))); do mypy --strict --ignore-missing-imports --cache-dir $(BUILD)/mypy $$dir; done
 	cd terraform && $(abspath $(TOOLS))/golangci-lint run ./...
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 

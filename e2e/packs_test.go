@@ -19,8 +19,8 @@ import (
 const quickPackTest = "testdata/packs/postgresql.sh"
 
 // TestPackPostgreSQL installs PostgreSQL on a development agent, and restores it to a point in time.
+// It does not run in parallel, because building the image would slow the guests of other tests.
 func TestPackPostgreSQL(t *testing.T) {
-	t.Parallel()
 	runPackTest(t, quickPackTest)
 }
 

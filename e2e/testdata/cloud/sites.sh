@@ -1,6 +1,7 @@
 # Shared by the tests of BGP, VPNs and NAT64.
 # shellcheck shell=bash source=e2e/cloudlab/lib.sh
 . cloudlab/lib.sh
+# shellcheck disable=SC2034 # the scripts that source this file use it
 examples=$PWD/../examples
 outside() { cloudlab on outside "$@"; }
 

@@ -101,7 +101,7 @@ first=$(forwarded h1) second=$(forwarded h2)
 for _ in $(seq 40); do until_true from_outside 172.20.0.1 198.18.0.80; done
 first=$(($(forwarded h1) - first)) second=$(($(forwarded h2) - second))
 note "packets from the border router: $first through h1, $second through h2"
-[ "$first" -gt 30 ] && [ "$second" -gt 30 ] || fail 'a gateway carried no connections'
+((first > 30 && second > 30)) || fail 'a gateway carried no connections'
 
 say 'Only delegated subnets and addresses with a target are announced'
 until_true prints 'from .*172\.20\.0\.1\W' from_outside 172.20.0.1 10.64.1.10

@@ -1,2 +1,5 @@
-def handler(request, response):
+from types import SimpleNamespace
+
+
+def handler(request: SimpleNamespace, response: SimpleNamespace) -> object:
     return {"hello": request.query.get("name", "world")}

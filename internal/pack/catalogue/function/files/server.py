@@ -4,6 +4,7 @@ import base64
 import contextlib
 import hmac
 import importlib
+import io
 import json
 import os
 import sys
@@ -18,7 +19,8 @@ from urllib.parse import parse_qsl
 MAX_BODY = 16 << 20
 CREDENTIALS = Path("/secrets/credentials").read_bytes()
 
-sys.stdout.reconfigure(line_buffering=True)
+if isinstance(sys.stdout, io.TextIOWrapper):
+    sys.stdout.reconfigure(line_buffering=True)
 sys.path[0] = os.getcwd()
 handler = importlib.import_module("handler").handler
 
@@ -66,7 +68,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def reply(self, status: int, headers: dict[str, str], body: bytes) -> None:
         self.send_response(status)
-        for name, value in {**headers, "content-length": len(body)}.items():
+        for name, value in {**headers, "content-length": str(len(body))}.items():
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD" and status not in (204, 304):

@@ -32,7 +32,7 @@ def choose_backup(target: datetime | None) -> str:
         sys.exit("cannot restore: the installation in restore_from has no base backup")
     if not names:
         sys.exit(f"cannot restore: restore_time is before the oldest base backup, {backups[0]['name']}")
-    return names[-1]
+    return str(names[-1])
 
 
 def fetch_backup() -> dict[str, str]:

@@ -85,7 +85,7 @@ def call(url: str, body: Any = None, timeout: float = 5) -> bytes:
     """Send a GET, or a POST of body as JSON. Failures raise OSError or HTTPException."""
     data = None if body is None else json.dumps(body).encode()
     with urllib.request.urlopen(url, data, timeout, context=tls(ssl.Purpose.SERVER_AUTH)) as response:
-        return response.read()
+        return bytes(response.read())
 
 
 class Server(http.server.ThreadingHTTPServer):

@@ -38,7 +38,7 @@ def parameters() -> dict[str, Any]:
     if SETTINGS["backups"]:
         # Replicas archive too, because a lost primary may not have sent its last segments.
         defaults |= {"archive_mode": "always", "archive_command": "sh /local/wal.sh put %f %p", "archive_timeout": "60s"}
-    return defaults | SETTINGS["parameters"]
+    return {**defaults, **SETTINGS["parameters"]}
 
 
 def check_parameters() -> None:

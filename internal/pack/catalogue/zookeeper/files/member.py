@@ -137,7 +137,7 @@ def membership_file() -> Path:
 
 
 def start() -> None:
-    for directory in ("/data/db", CONFIG.parent):
+    for directory in (Path("/data/db"), CONFIG.parent):
         os.makedirs(directory, exist_ok=True)
     write(Path("/data/db/myid"), f"{INDEX + 1}\n")
     write(CONFIG, f"{Path('/local/zoo.cfg').read_text()}dynamicConfigFile={membership_file()}\n")
