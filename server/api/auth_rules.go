@@ -27,6 +27,8 @@ type rule struct {
 	audit   bool
 	// needsCredentials refuses anonymous calls in every mode.
 	needsCredentials bool
+	// notPermissive refuses anonymous calls unless access control is off.
+	notPermissive bool
 	// scrapers accepts workload identities as well as tokens.
 	scrapers bool
 }
@@ -41,6 +43,9 @@ func (r rule) or(instead acl.Capability) rule { r.instead = instead; return r }
 // strict refuses anonymous calls even in permissive mode. It is for methods that issue
 // credentials, which would remain valid after the switch to enforce mode.
 func (r rule) strict() rule { r.needsCredentials = true; return r }
+
+// strictIfOn is like strict, for a method that clusters without access control also need.
+func (r rule) strictIfOn() rule { r.notPermissive = true; return r }
 
 func public() rule                        { return rule{public: true} }
 func authenticated() rule                 { return rule{} }

@@ -184,6 +184,7 @@ func TestPermissiveMode(t *testing.T) {
 		t.Errorf("audit log: %+v", r)
 	}
 	c.rest("", "POST", "/v1/tokens", `{"name":"x","policies":["admin"]}`).want(t, 401)
+	c.rest("", "POST", "/v1/peers/tokens", "{}").want(t, 401)
 	c.leader.api.auth.Mode = AuthOff // as during a rolling restart
 	c.rest(c.token("developer:shop"), "POST", "/v1/jobs", jobJSON("web", 2)).want(t, 403)
 	c.follower.api.auth.Mode = AuthOff

@@ -21,7 +21,7 @@ type namespaced interface{ GetNamespace() string }
 func (c *call) authorizeMethod() error {
 	switch kind := c.principal.Kind; {
 	case c.rule.public:
-	case kind == identity.Anonymous && c.mode == AuthPermissive && !c.rule.needsCredentials:
+	case kind == identity.Anonymous && c.mode == AuthPermissive && !c.rule.needsCredentials && !c.rule.notPermissive:
 		c.permissions, c.wouldDeny = acl.All(), true
 	case kind == identity.Anonymous && c.rule.peer != identity.Anonymous:
 		return problem.New(problem.Unauthenticated, "", "%s requires a %s certificate of this cluster", c.method, c.rule.peer).

@@ -67,7 +67,7 @@ var permissions = map[string]rule{
 
 	"MeshService/ListCalls":         inNamespace(acl.Read),
 	"MeshService/GetTrustBundle":    authenticated(),
-	"MeshService/RotateTrustBundle": inCluster(acl.Admin),
+	"MeshService/RotateTrustBundle": inCluster(acl.Admin).strictIfOn(),
 
 	"VolumeService/ListVolumes":          listing(acl.Read),
 	"VolumeService/ListPools":            inCluster(acl.ClusterRead),
@@ -247,8 +247,8 @@ var permissions = map[string]rule{
 	"ClusterService/ApproveConductor":  inCluster(acl.Admin).strict(),
 	"ClusterService/RevokeConductor":   inCluster(acl.Admin).strict(),
 
-	"PeeringService/CreatePeeringToken": inCluster(acl.Admin),
-	"PeeringService/JoinPeering":        inCluster(acl.Admin),
+	"PeeringService/CreatePeeringToken": inCluster(acl.Admin).strictIfOn(),
+	"PeeringService/JoinPeering":        inCluster(acl.Admin).strictIfOn(),
 	"PeeringService/ListPeers":          inCluster(acl.ClusterRead),
 	"PeeringService/ListImports":        listing(acl.Read),
 
