@@ -21,3 +21,8 @@ func (s *Server) httpEndpoints() *berthv1.HttpEndpoints {
 	slices.SortFunc(e.Servers, func(a, b *berthv1.HttpEndpoints_Server) int { return strings.Compare(a.GetName(), b.GetName()) })
 	return e
 }
+
+// endpointsFunc adapts a function to dispatch.Config, which must stay comparable.
+type endpointsFunc func() *berthv1.HttpEndpoints
+
+func (f endpointsFunc) HTTPEndpoints() *berthv1.HttpEndpoints { return f() }

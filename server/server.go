@@ -127,7 +127,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Region: s.cfg.Consensus.Cluster, Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
 		Keyring: s.keyring, SPIFFE: s.spiffe, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger, ChassisSigner: s.ovn, Telemetry: s.telemetry,
-		Endpoints: s.httpEndpoints,
+		Endpoints: endpointsFunc(s.httpEndpoints),
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages, c.ImageCopier = s.images, s.images.Files(), s.images

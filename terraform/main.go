@@ -3,7 +3,8 @@ package main
 
 import (
 	"context"
-	"log"
+	"fmt"
+	"os"
 
 	"github.com/hashicorp/terraform-plugin-framework/providerserver"
 
@@ -12,6 +13,7 @@ import (
 
 func main() {
 	if err := providerserver.Serve(context.Background(), provider.New, providerserver.ServeOpts{Address: "berth.local/berthd/berth"}); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }

@@ -9,6 +9,9 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/peering"
 )
 
 // document is the part of the OpenAPI document that the tests read.
@@ -65,7 +68,9 @@ func TestOpenAPI(t *testing.T) {
 
 // TestEveryRouteAnswers checks that every route is served without a server error.
 func TestEveryRouteAnswers(t *testing.T) {
-	c := newCluster(t, 1, withImages(t))
+	c := newCluster(t, 1, withImages(t), func(config *Config) {
+		config.Peering = peering.New(peering.Config{Leader: controllers.Leader{Store: config.Store}, Health: func() *berthv1.ClusterHealth { return nil }})
+	})
 	m := c.members[0]
 	for _, route := range m.api.gateway.Routes() {
 		if route == "GET /v1/events" || route == "GET /v1/scheduler/changes" { // never ends

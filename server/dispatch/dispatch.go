@@ -113,7 +113,7 @@ type Config struct {
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
 	Keyring *keyring.Keyring
 	// Endpoints describes the HTTP API for tasks that scrape it. May be nil.
-	Endpoints func() *berthv1.HttpEndpoints
+	Endpoints interface{ HTTPEndpoints() *berthv1.HttpEndpoints }
 	// SPIFFE issues X.509 identities. Without it, agents receive none.
 	SPIFFE *spiffe.Authority
 	// Telemetry receives the agents' measurements on the leader. Without it, agents send none.

@@ -26,7 +26,7 @@ func (f *follower) addSecrets(view *state.View, data *berthv1.Known) bool {
 		f.tokens[topic.Key()], err = keys.Identity(view, f.s.nodeID, name, f.tokens[topic.Key()])
 		data.IdentityToken = f.tokens[topic.Key()].JWT
 		if endpoints := f.s.server.cfg.Endpoints; endpoints != nil && data.GetIdentityToken() != "" && keyring.ScrapeScope(view, name) != "" {
-			data.Api = endpoints()
+			data.Api = endpoints.HTTPEndpoints()
 		}
 	} else if topic.GetSvid() != nil {
 		err = f.addSVID(view, data)

@@ -14,9 +14,9 @@ const (
 	MeshSource = "mesh/sidecar"
 	// MaxMeshPorts limits a meshed group's ports, and its upstreams.
 	MaxMeshPorts = 64
-	// MeshInboundPort is the sidecar's port for the group's first port, and MeshOutboundPort for the
-	// first upstream. Those of the others follow.
-	MeshInboundPort  = 15000
+	// MeshInboundPort is the sidecar's port for the group's first port. Those of the others follow.
+	MeshInboundPort = 15000
+	// MeshOutboundPort is the same for the upstreams.
 	MeshOutboundPort = MeshInboundPort + MaxMeshPorts
 )
 

@@ -25,7 +25,9 @@ func TestDescribe(t *testing.T) {
 		{group(&berthv1.Mesh{OpenPorts: []string{"p"}}, ""), "strict", "not enforced", "outside the mesh"},
 	} {
 		store := state.New()
-		store.Update(1, time.Now(), func(tx *state.Tx) { tx.PutJob(&berthv1.Job{Namespace: "a", Name: "j", Groups: []*berthv1.Group{c.group}}) })
+		store.Update(1, time.Now(), func(tx *state.Tx) {
+			tx.PutJob(&berthv1.Job{Namespace: "a", Name: "j", Groups: []*berthv1.Group{c.group}})
+		})
 		policy := &berthv1.ServicePolicy{Mode: c.mode, Rules: []*berthv1.ServiceRule{{Job: "web", Methods: []string{"GET"}}}}
 		details, reason := describe(store.View(), &berthv1.Resource{Namespace: "a", Name: "api"}, policy)
 		if details.GetState() != c.state || (reason == "") != (c.reason == "") || !strings.Contains(reason, c.reason) {

@@ -57,6 +57,9 @@ func decodeToken(text string) (*berthv1.PeeringToken, error) {
 
 // begin returns the current term, and holds the lock for tokens until done is called.
 func (m *Manager) begin(ctx context.Context, region string) (t *term, done func(), err error) {
+	if err := cmp.Or(resource.CheckRegion(region), resource.CheckRegion(m.cfg.Region)); err != nil {
+		return nil, nil, err
+	}
 	m.mu.Lock()
 	t = m.term
 	m.mu.Unlock()
@@ -66,9 +69,6 @@ func (m *Manager) begin(ctx context.Context, region string) (t *term, done func(
 	case region == m.cfg.Region:
 		return nil, nil, problem.New(problem.Invalid, "region", "%q is the region of this cluster", region).
 			WithRemedy("peers need different regions: set region in the configuration of one cluster's servers and agents")
-	}
-	if err := cmp.Or(resource.CheckRegion(region), resource.CheckRegion(m.cfg.Region)); err != nil {
-		return nil, nil, err
 	}
 	if err := m.tokens.Acquire(ctx, 1); err != nil {
 		return nil, nil, err

@@ -72,7 +72,7 @@ func startAgent(t *testing.T, secrets string) (*Hook, *hook.Task, func()) {
 func TestFilesAndWorkloadAPI(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	secrets, err := os.MkdirTemp("", "svid") // short enough for a socket address
+	secrets, err := os.MkdirTemp("", "svid") //nolint:usetesting // t.TempDir is too long for a socket address
 	check(t, err)
 	defer os.RemoveAll(secrets)
 	h, task, stop := startAgent(t, secrets)
