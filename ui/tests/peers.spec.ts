@@ -4,7 +4,7 @@ import { berth, card, open, row, shot, test } from "./fixtures";
 test("a peer shows its health, capacity and services, and the end of the peering", async ({ page }) => {
   await page.goto("");
   await open(page, "Peers");
-  const peer = card(page, "us");
+  const peer = card(page, /^us$/);
   await expect(peer).toContainText("connected");
   await expect(peer).toContainText("1 of 1 ready");
   await expect(peer.getByRole("meter", { name: /^CPU: 0 of/ })).toBeVisible();
