@@ -113,7 +113,7 @@ func (l *meshLab) route(service, routes string, instances ...*berthv1.ServiceIns
 	l.know(&berthv1.Known{Topic: berthv1.ServiceTopic("default", service), Instances: instances, Route: route})
 }
 
-// identify gives an allocation a new identity, as the job of the same name.
+// identify issues a new identity to an allocation, as the job of the same name.
 func (l *meshLab) identify(alloc, task string, services ...string) *berthv1.SVID {
 	svid := l.ca.issue("/ns/default/job/"+alloc+"/group/g/task/"+task, time.Hour, services...)
 	l.know(&berthv1.Known{Topic: berthv1.SVIDTopic(alloc, task, ""), Svid: svid})
