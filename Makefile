@@ -214,8 +214,16 @@ kubernetes:
 		$$create/kubernetes-new kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4 && ln -sf kubernetes-new/bin/kubelet kubelet-1.34.3 && \
 		ln -sf kubernetes-new/bin/coredns kubernetes-new/bin/kubectl .; } || echo 'the tests of the Kubernetes pack are skipped'
 
+# Debian has no MongoDB. Without micromamba, the test of its pack is skipped.
+.PHONY: mongodb
+mongodb:
+	@[ -x $(TOOLS)/mongosh ] || ! command -v micromamba >/dev/null || { env=$(abspath $(TOOLS))/mongodb-env && \
+		micromamba create -q -y -p $$env --override-channels -c conda-forge mongodb=8.0.23 nodejs=24 && \
+		PATH=$$env/bin:$$PATH npm install --silent --global --prefix $$env --ignore-scripts --omit=optional mongosh@2.12.0 && \
+		ln -sf mongodb-env/bin/mongod mongodb-env/bin/mongosh $(TOOLS); } || echo 'the test of the MongoDB pack is skipped'
+
 .PHONY: test-full
-test-full: $(call tool,conformance mock-driver) cosign kubernetes ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,conformance mock-driver) cosign kubernetes mongodb ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need skopeo skopeo
