@@ -31,7 +31,9 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 		Columns: []string{job.GetType().String(), fmt.Sprintf("%d/%d", health.GetReady(), health.GetDesired())},
 	}
 	deployment, eval := s.GetDeployment(), s.GetEvaluation()
-	switch current := deployment.GetJobVersion() == job.GetVersion(); {
+	current := deployment.GetJobVersion() == job.GetVersion()
+	updating := eval != nil && eval.GetStatus() == berthv1.Evaluation_pending || current && deployment.GetStatus() <= berthv1.Deployment_paused
+	switch {
 	case job.GetStopped():
 		o.Status = stopped
 	case job.IsParent():
@@ -39,8 +41,8 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 	case current && deployment.GetStatus() == berthv1.Deployment_failed:
 		o.Status, o.Reason, o.Failed = berthv1.JobFailed, deployment.GetStatusReason(), true
 	case o.Status == berthv1.JobFailed || o.Status == berthv1.JobCrashLooping:
-		o.Failed = true
-	case eval != nil && eval.GetStatus() == berthv1.Evaluation_pending, current && deployment.GetStatus() <= berthv1.Deployment_paused:
+		o.Failed = !updating || !h.outdated(ctx, health.GetAllocId(), job)
+	case updating:
 		if o.Status == berthv1.JobHealthy { // the health may still describe the previous version
 			if o.Status, o.Reason = berthv1.JobStarting, ""; current {
 				o.Reason = deployment.GetStatusReason()
@@ -50,6 +52,16 @@ func (h jobs) get(ctx context.Context, id ID) (*Object, error) {
 		o.Ready = o.Status == berthv1.JobHealthy || o.Status == berthv1.JobComplete || health == nil && job.GetStatus() != berthv1.Job_pending
 	}
 	return o, nil
+}
+
+// outdated reports whether an allocation runs an earlier version of the job. Its crashes are no
+// evidence against the update that replaces it.
+func (h jobs) outdated(ctx context.Context, allocID string, job *berthv1.Job) bool {
+	if allocID == "" {
+		return false
+	}
+	alloc, err := h.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: allocID})
+	return err == nil && (alloc.GetJobVersion() < job.GetVersion() || alloc.Updating())
 }
 
 // declared returns a job without the counts that the autoscaler owns, so that scaling does not change
