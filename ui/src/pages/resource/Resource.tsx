@@ -33,6 +33,8 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   const [path, query] = [{ kind: kind.name, name }, kind.scope === "namespace" ? { namespace } : {}];
   const resource = useQuery("get", "/v1/resources/{kind}/{name}", { params: { path, query } });
   const View = views[kind.name];
+  const editable = !kind.managed_by;
+  const tabs = ["Status", ...(View ? ["Details"] : []), ...(editable ? ["Edit"] : [])];
   const remove = async () => {
     await api.DELETE("/v1/resources/{kind}/{name}", { params: { path, query } });
     navigate(kindUrl(kind.name));
@@ -54,19 +56,20 @@ export function Resource({ kind, namespace, name, tab }: Props) {
   return (
     <Load query={resource}>
       {(r) => (
-        <Page title={r.name} status={<ResourceStatus resource={r} />} actions={!r.delete_time && actions}>
+        <Page title={r.name} status={<ResourceStatus resource={r} />} actions={editable && !r.delete_time && actions}>
           <Facts
             facts={{
               Kind: <Link href={kindUrl(r.kind)}>{r.kind}</Link>,
               Namespace: r.namespace,
+              "Managed by": kind.managed_by,
               Generation: r.generation,
               Created: time(r.create_time),
               "Deletion requested": time(r.delete_time),
               "Deletion waits for": r.delete_time && r.finalizers.join(", "),
             }}
           />
-          <Tabs base={resourceUrl(r)} names={["Status", ...(View ? ["Details"] : []), "Edit"]} current={tab} />
-          {tab === "edit" ? (
+          <Tabs base={resourceUrl(r)} names={tabs} current={tab} />
+          {tab === "edit" && editable ? (
             <ResourceEditor kind={kind} stored={r} />
           ) : View && !tab ? (
             <View resource={r} />

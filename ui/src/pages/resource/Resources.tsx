@@ -41,8 +41,8 @@ export function Resources({ kind }: { kind: Kind }) {
   const namespace = useNamespace();
   const params = { path: { kind: kind.name }, query: { ...useList(["name"]), namespace } };
   const list = useQuery("get", "/v1/resources/{kind}", { params }, listOptions);
-  const exists = Boolean(kind.fixed_name && list.data?.resources.length);
-  const create = useCan()(...needOf(kind.write_capability, namespace)) && !exists && (
+  const creatable = !kind.managed_by && !(kind.fixed_name && list.data?.resources.length);
+  const create = useCan()(...needOf(kind.write_capability, namespace)) && creatable && (
     <Link className="button primary" href={`${kindUrl(kind.name)}/new${location.search}`}>
       Create
     </Link>
