@@ -197,33 +197,35 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@rm -rf $(BUILD)/results
 	@hack/stages $(STAGES)
 
-# Compiling cosign takes many minutes, so conda-forge's build is preferred.
+# Programs that Debian lacks come from conda-forge. Without micromamba, the tests that need them are skipped.
+# $(call conda,DIRECTORY,PACKAGES,PROGRAMS) links the programs into $(TOOLS).
+conda = command -v micromamba >/dev/null && micromamba create -q -y --override-channels -c conda-forge -p $(abspath $(TOOLS))/$(1) $(2) && \
+	ln -sf $(3:%=$(1)/bin/%) $(TOOLS)
+
+# Compiling cosign takes many minutes.
 .PHONY: cosign
 cosign:
-	@command -v cosign >/dev/null || [ -x $(TOOLS)/cosign ] || \
-		{ command -v micromamba >/dev/null && micromamba create -q -y -p $(abspath $(TOOLS))/cosign-env --override-channels -c conda-forge cosign=3.0.4 && \
-		ln -sf cosign-env/bin/cosign $(TOOLS)/cosign; } || $(MAKE) $(call tool,cosign)
+	@command -v cosign >/dev/null || [ -x $(TOOLS)/cosign ] || { $(call conda,cosign-env,cosign=3.0.4,cosign); } || $(MAKE) $(call tool,cosign)
 
-# The tests of the Kubernetes pack skip without these programs, which Debian lacks.
 .PHONY: kubernetes
 kubernetes:
-	@go build -o $(TOOLS)/guest ./hack/guest
-	@[ -x $(TOOLS)/kubectl ] || ! command -v micromamba >/dev/null || { cd $(TOOLS) && \
-		create="micromamba create -q -y --override-channels -c conda-forge -p $$PWD" && \
-		$$create/kubernetes-old kubernetes-server=1.33.4 && ln -sf kubernetes-old/bin/kubelet kubelet-1.33.4 && \
-		$$create/kubernetes-new kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4 && ln -sf kubernetes-new/bin/kubelet kubelet-1.34.3 && \
-		ln -sf kubernetes-new/bin/coredns kubernetes-new/bin/kubectl .; } || echo 'the tests of the Kubernetes pack are skipped'
+	@$(GO) build -o $(TOOLS)/guest ./hack/guest
+	@[ -x $(TOOLS)/kubelet-1.34.3 ] || { $(call conda,kubernetes-old,kubernetes-server=1.33.4,kubelet) && mv $(TOOLS)/kubelet{,-1.33.4} && \
+		$(call conda,kubernetes-new,kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4,kubelet kubectl coredns) && \
+		mv $(TOOLS)/kubelet{,-1.34.3}; } || echo 'the tests of the Kubernetes pack are skipped'
 
-# Debian has no MongoDB. Without micromamba, the test of its pack is skipped.
 .PHONY: mongodb
 mongodb:
-	@[ -x $(TOOLS)/mongosh ] || ! command -v micromamba >/dev/null || { env=$(abspath $(TOOLS))/mongodb-env && \
-		micromamba create -q -y -p $$env --override-channels -c conda-forge mongodb=8.0.23 nodejs=24 && \
+	@[ -x $(TOOLS)/mongosh ] || { $(call conda,mongodb-env,mongodb=8.0.23 nodejs=24,mongod) && env=$(abspath $(TOOLS))/mongodb-env && \
 		PATH=$$env/bin:$$PATH npm install --silent --global --prefix $$env --ignore-scripts --omit=optional mongosh@2.12.0 && \
-		ln -sf mongodb-env/bin/mongod mongodb-env/bin/mongosh $(TOOLS); } || echo 'the test of the MongoDB pack is skipped'
+		ln -sf mongodb-env/bin/mongosh $(TOOLS); } || echo 'the test of the MongoDB pack is skipped'
+
+.PHONY: opentofu
+opentofu:
+	@command -v tofu >/dev/null || [ -x $(TOOLS)/tofu ] || { $(call conda,opentofu-env,opentofu=1.11.5,tofu); } || echo 'the test of the provider is skipped'
 
 .PHONY: test-full
-test-full: $(call tool,conformance mock-driver) cosign kubernetes mongodb ## Run make test with guest matrices and long simulations (STAGES as for test)
+test-full: $(call tool,conformance mock-driver) cosign kubernetes mongodb opentofu ## Run make test with guest matrices and long simulations (STAGES as for test)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	@hack/need skopeo skopeo
