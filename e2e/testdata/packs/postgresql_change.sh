@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Members keep every acknowledged record while they are added, upgraded and replaced.
+# Members keep every acknowledged record while they are added, upgraded, replaced and removed.
 # hosts: 3
 # pack: postgresql
 # shellcheck source=e2e/cloudlab/postgresql.sh
@@ -37,10 +37,14 @@ berth alloc restart -task etcd "$alloc"
 until_true berth alloc exec -task postgres "$alloc" sh -c 'test -d /data/etcd/member/wal && psql -d app -c "select from ledger limit 1"'
 output_of replicating 2
 
-say 'Shrinking to one member fails, and is rolled back'
-! berth pack upgrade orders -set replicas=1 -wait 20s || fail 'the upgrade succeeded'
-refused() { grep -r 'cannot shrink to one member' "$LAB"/h?/agent/allocs/*/logs; }
-until_true refused
+say 'Shrink to one member, which was not the primary'
+[ "$(role_of primary)" != 0 ] || show berth pack run orders switchover
+until_true moved_from "$(member_host orders 0)"
+output_of replicating 2
+show berth pack upgrade orders -set replicas=1
+acknowledged_more 10
+
+say 'A rollback brings the removed members back'
 show berth pack rollback orders
 output_of replicating 2
 acknowledged_more 10

@@ -52,6 +52,17 @@ pack "postgresql" {
     command     = ["cat", "/run/postgresql/ca.pem"]
   }
   dynamic "action" {
+    when = var.replicas == 1
+    content {
+      name        = "shrink"
+      description = "Hand everything to m0 if there are other members (runs before each upgrade)"
+      job         = pack.name
+      task        = "etcd"
+      command     = ["python3", "/local/shrink.py"]
+      on          = ["before-upgrade"]
+    }
+  }
+  dynamic "action" {
     when     = var.backups
     for_each = { backup = "Create a base backup", backups = "List the base backups" }
     content {

@@ -1,8 +1,10 @@
 """Settings, credentials and HTTPS calls that all tasks of an installation share."""
 
+import base64
 import datetime
 import functools
 import hmac
+import http.client
 import http.server
 import ipaddress
 import json
@@ -22,6 +24,9 @@ INDEX = int(os.environ["BERTH_ALLOC_INDEX"])
 ARCHIVE = f"https://{NAME}-archive.{DOMAIN}:{PORTS['archive']}"
 # The first three members run etcd, and only they can become the primary.
 VOTERS: int = min(SETTINGS.get("replicas", 1), 3)
+# Members do not join etcd while this key exists.
+SHRINKING = {"key": base64.b64encode(b"/shrinking").decode()}
+FAILURES = (OSError, http.client.HTTPException)
 
 RUN = Path("/run/postgresql")  # a tmpfs
 CA, CERT = str(RUN / "ca.pem"), str(RUN / "cert.pem")  # cert.pem includes its key
@@ -81,10 +86,10 @@ def tls(purpose: ssl.Purpose) -> ssl.SSLContext:
     return context
 
 
-def call(url: str, body: Any = None, timeout: float = 5) -> bytes:
-    """Send a GET, or a POST of body as JSON. Failures raise OSError or HTTPException."""
+def call(url: str, body: Any = None, timeout: float = 5, method: str | None = None) -> bytes:
+    """Send a GET, or a POST of body as JSON. A failure raises one of FAILURES."""
     data = None if body is None else json.dumps(body).encode()
-    with urllib.request.urlopen(url, data, timeout, context=tls(ssl.Purpose.SERVER_AUTH)) as response:
+    with urllib.request.urlopen(urllib.request.Request(url, data, method=method), timeout=timeout, context=tls(ssl.Purpose.SERVER_AUTH)) as response:
         return bytes(response.read())
 
 

@@ -1,20 +1,19 @@
 """Run this member's etcd, in which Patroni keeps the leader's lock."""
 
-import http.client
 import http.server
 import json
 import os
+import shutil
 import signal
 import sys
 import threading
 import time
 from pathlib import Path
 
-from common import CA, CERT, INDEX, NAME, PORTS, VOTERS, Server, call, issue_certificate, log, member_host
+from common import CA, CERT, FAILURES, INDEX, NAME, PORTS, SHRINKING, VOTERS, Server, call, issue_certificate, log, member_host
 
 DATA = Path("/data/etcd")
 PEER_URL = f"https://{member_host(INDEX)}:{PORTS['peer']}"
-FAILURES = (OSError, http.client.HTTPException)
 
 
 def client_url(index: int) -> str:
@@ -36,8 +35,19 @@ def is_empty(index: int) -> bool:
         return False
 
 
+def was_removed() -> bool:
+    """Report whether a shrink has removed this member from the cluster of m0."""
+    try:
+        members = json.loads(call(client_url(0) + "/v3/cluster/member/list", {}, timeout=2))["members"]
+    except (*FAILURES, ValueError):
+        return False
+    return not any(PEER_URL in m["peerURLs"] for m in members)
+
+
 def join(index: int) -> list[str]:
     """Add this member to the cluster of another, and return the cluster's peers."""
+    if "kvs" in json.loads(call(client_url(index) + "/v3/kv/range", {**SHRINKING, "serializable": True})):
+        raise OSError("the installation is shrinking")
     api = client_url(index) + "/v3/cluster/member/"
     members = json.loads(call(api + "list", {}))["members"]
     own = next((m for m in members if PEER_URL in m["peerURLs"]), None)
@@ -73,6 +83,8 @@ def main() -> None:
         signal.pause()
     issue_certificate()
     state, peers = "existing", [PEER_URL]  # etcd ignores both if it has data
+    if INDEX > 0 and DATA.exists() and was_removed():
+        shutil.rmtree(DATA)
     if not (DATA / "member/wal").exists():
         with Server("etcd", Empty) as server:
             threading.Thread(target=server.serve_forever, daemon=True).start()

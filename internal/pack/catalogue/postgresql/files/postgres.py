@@ -1,7 +1,6 @@
 """Configure Patroni, which runs this member's PostgreSQL."""
 
 import base64
-import http.client
 import json
 import os
 import shutil
@@ -11,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from common import ARCHIVE, CA, CERT, INDEX, NAME, PORTS, RUN, SETTINGS, VOTERS, call, derive, issue_certificate, log, member_host, secret
+from common import ARCHIVE, CA, CERT, FAILURES, INDEX, NAME, PORTS, RUN, SETTINGS, VOTERS, call, derive, issue_certificate, log, member_host, secret
 
 DATA = Path("/data/db")
 ADDRESS = os.environ["BERTH_IP_SQL"]
@@ -70,11 +69,11 @@ def publish_config() -> None:
             try:
                 members = json.loads(call(f"https://{host}/v3/cluster/member/list", {}))["members"]
                 if VOTERS == 1 and len(members) > 1:
-                    sys.exit("cannot shrink to one member, which may lack data: roll back, and restore a backup into a new installation")
+                    sys.exit("this member may lack data, because the action shrink was skipped: roll back, and repeat the upgrade")
                 if (DATA / "PG_VERSION").exists():  # a new replica must not make commits wait for its copy
                     call(f"https://{host}/v3/kv/put", {k: base64.b64encode(v.encode()).decode() for k, v in pair.items()})
                 return
-            except (OSError, http.client.HTTPException) as error:
+            except FAILURES as error:
                 if not waiting:
                     log(f"waiting for etcd: {error}")
                 waiting = True
