@@ -59,9 +59,17 @@ function Check({ check }: { check: Api<"CheckState"> }) {
 const useServices = (alloc_id: string) =>
   useQuery("get", "/v1/allocs/{alloc_id}/services", { params: { path: { alloc_id } } });
 
-/** NotReady marks an allocation that has a service which receives no traffic. */
+/** lacksOnlyRole reports whether only routing checks withhold traffic, as from a database's replica. */
+function lacksOnlyRole({ checks }: Api<"ServiceInstance">): boolean {
+  const unmet = checks.filter((c) => c.on !== "liveness" && c.status !== "passing" && c.last_status !== "passing");
+  return unmet.length > 0 && unmet.every((c) => c.on === "routing");
+}
+
+const isFaulty = (i: Api<"ServiceInstance">) => !i.ready && !i.standby && !lacksOnlyRole(i);
+
+/** NotReady marks an allocation that has a service which receives no traffic because of a fault. */
 export const NotReady = ({ id }: { id: string }) =>
-  useServices(id).data?.instances.some((i) => !i.ready && !i.standby) && <Badge status="not ready" />;
+  useServices(id).data?.instances.some(isFaulty) && <Badge status="not ready" />;
 
 export function AllocServices({ id }: { id: string }) {
   const { data, error } = useServices(id);
