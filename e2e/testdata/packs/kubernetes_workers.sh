@@ -22,6 +22,7 @@ container_image() (
 write_guest_files() {
 	cat >"$root/boot.sh" <<-'END'
 		#!/bin/sh
+		echo 0 >/proc/sys/kernel/randomize_va_space # QEMU would translate each process's libraries again
 		ip link set lo up && ip link set eth0 up
 		busybox udhcpc -q -i eth0 -s /dhcp.sh
 		for device in /dev/sr* /dev/vd*; do mount -t iso9660 -o ro "$device" /mnt 2>/dev/null && break; done
@@ -78,7 +79,7 @@ ip route add default via 192.0.2.254
 serve_releases 192.0.2.1
 make_guest
 show berth pack install kubernetes k8s -set size=1GiB -set release_url="$release" -set workers=1 -wait 30m \
-	-set worker_image="$LAB/worker.qcow2" -set worker_cpu=1 -set worker_memory=2GiB -set worker_disk=3GiB \
+	-set worker_image="$LAB/worker.qcow2" -set worker_accel=tcg -set worker_cpu=1 -set worker_memory=2GiB -set worker_disk=3GiB \
 	-set pause_image=berth.test/busybox:1 -set dns_image=berth.test/coredns:1
 berth pack run k8s kubeconfig >"$KUBECONFIG"
 until_true prints "^k8s-worker-0 +Ready .* v$new" kubectl get nodes

@@ -159,6 +159,13 @@ variable "worker_memory" {
   default     = "4GiB"
 }
 
+variable "worker_accel" {
+  type        = string
+  description = "Accelerator of the VMs. Without KVM, a kubelet starts only with tcg, which has a larger code cache than auto"
+  default     = "auto"
+  options     = ["auto", "kvm", "tcg"]
+}
+
 variable "worker_disk" {
   type        = string
   description = "Disk size of each VM"

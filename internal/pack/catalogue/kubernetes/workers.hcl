@@ -32,6 +32,7 @@ dynamic "job" {
 
         config {
           image = var.worker_image != "" ? var.worker_image : "https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-${var.arch}.qcow2"
+          accel = var.worker_accel
           ready = "phone-home"
           disk "root" { size = var.worker_disk }
           nic "eth0" {
