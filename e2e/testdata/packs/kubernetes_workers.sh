@@ -1,4 +1,4 @@
-# A VM with a real kubelet joins the Kubernetes pack, runs a pod behind a service, and is removed.
+# VMs with real kubelets join the Kubernetes pack, run pods behind a service, are upgraded and are removed.
 # The lab has no cloud image, so the guest is a tiny Linux that starts systemd from an image of Debian
 # packages. A unit stands in for cloud-init: it runs the user data, and then reports that the VM is ready.
 # pack: kubernetes
@@ -60,6 +60,7 @@ make_guest() {
 	chroot "$root" /usr/sbin/depmod "$(ls "$root/usr/lib/modules")"
 	for name in iptables ip6tables; do for suffix in '' -save -restore; do ln -sf xtables-nft-multi "$root/usr/sbin/$name$suffix"; done; done
 	echo 'messagebus:x:100:65534::/:/bin/false' >>"$root/etc/passwd"
+	echo '127.0.0.1 localhost' >"$root/etc/hosts"
 	ln -s /dev/null "$root/etc/systemd/system/systemd-firstboot.service"
 	container_image busybox "$root/usr/bin/busybox" '["/busybox","sleep","1000000"]'
 	container_image coredns "$(command -v coredns)" '["/coredns"]'
@@ -78,17 +79,19 @@ ip address add 192.0.2.1/24 dev uplink
 ip route add default via 192.0.2.254
 serve_releases 192.0.2.1
 make_guest
-show berth pack install kubernetes k8s -set size=1GiB -set release_url="$release" -set workers=1 -wait 30m \
-	-set worker_image="$LAB/worker.qcow2" -set worker_accel=tcg -set worker_cpu=1 -set worker_memory=2GiB -set worker_disk=3GiB \
+show berth pack install kubernetes k8s -set size=1GiB -set release_url="$release" -set kubernetes_version=$old -set workers=1 -wait 30m \
+	-set worker_image="$LAB/worker.qcow2" -set worker_accel=tcg -set worker_cpu=500m -set worker_memory=2GiB -set worker_disk=3GiB \
 	-set pause_image=berth.test/busybox:1 -set dns_image=berth.test/coredns:1
 berth pack run k8s kubeconfig >"$KUBECONFIG"
-until_true prints "^k8s-worker-0 +Ready .* v$new" kubectl get nodes
+until_true prints "^k8s-worker-0 +Ready .* v$old" kubectl get nodes
 
 say 'A pod serves a request to its service, by name'
-kubectl run web --image berth.test/busybox:1 --port 8080 --expose --command -- \
+kubectl create deployment web --image berth.test/busybox:1 --port 8080 -- \
 	/busybox sh -c 'echo started && echo hello >/index.html && exec /busybox httpd -f -p 8080 -h /'
-until_true prints '^started$' kubectl logs web
-until_true prints '^hello$' kubectl exec web -- /busybox wget -qO - http://web.default.svc.cluster.local:8080
+kubectl expose deployment web
+fetch_from() { kubectl exec "$1" -- /busybox wget -qO - http://web.default.svc.cluster.local:8080; }
+until_true prints '^started$' kubectl logs deployment/web
+until_true prints '^hello$' fetch_from deployment/web
 
 say 'The token of a join script can request a certificate, and cannot read secrets'
 eval "$(berth pack run k8s join-script | grep -E '^(TOKEN|CA)=')"
@@ -97,6 +100,18 @@ api() { curl -sS --cacert "$LAB/ca.crt" -H @- "https://192.0.2.1:6443/$1" <<<"Au
 until_true prints CertificateSigningRequestList api apis/certificates.k8s.io/v1/certificatesigningrequests
 prints Forbidden api api/v1/secrets
 
-say 'Scale to no workers'
-show berth pack upgrade k8s -set workers=0
-until_true prints '^No resources found' kubectl get nodes
+say 'Upgrade, and add a worker, whose pod reaches the first one'
+show berth pack upgrade k8s -set kubernetes_version=$new -set workers=2 -wait 40m
+for index in 0 1; do until_true prints "^k8s-worker-$index +Ready .* v$new" kubectl get nodes; done
+on_node() { echo '{"spec":{"template":{"spec":{"nodeSelector":{"kubernetes.io/hostname":"'"$1"'"}}}}}'; }
+kubectl patch deployment web -p "$(on_node k8s-worker-0)"
+kubectl create deployment client --image berth.test/busybox:1 --replicas 0
+kubectl patch deployment client -p "$(on_node k8s-worker-1)"
+kubectl scale deployment client --replicas 1
+kubectl rollout status deployment/web --timeout 15m
+until_true prints '^hello$' fetch_from deployment/client
+
+say 'Scaling down drains the second worker, and deletes its node'
+show berth pack upgrade k8s -set workers=1
+prints '^node/k8s-worker-0$' eval 'kubectl get nodes -o name | paste -sd " "'
+prints '^Pending$' kubectl get pods -l app=client -o 'jsonpath={.items[*].status.phase}'

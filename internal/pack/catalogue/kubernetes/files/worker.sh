@@ -92,8 +92,9 @@ write_pod_network() {
 					elif ! grep -qsF "\"$subnet\"" /etc/cni/net.d/99-berth.conflist; then
 						jq -n --arg subnet "$subnet" '{cniVersion: "1.0.0", name: "pods", plugins: [
 							{type: "bridge", bridge: "cni0", isDefaultGateway: true, hairpinMode: true, ipam: {type: "host-local", subnet: $subnet}},
-							{type: "portmap", capabilities: {portMappings: true}}]}' >/etc/cni/berth.new
-						mv /etc/cni/berth.new /etc/cni/net.d/99-berth.conflist
+							{type: "portmap", capabilities: {portMappings: true}}]}' >/etc/cni/net.d/berth.new
+						# containerd 1.6 ignores a file that is moved in from another directory.
+						mv /etc/cni/net.d/berth.new /etc/cni/net.d/99-berth.conflist
 					fi
 				done
 			sleep 10
