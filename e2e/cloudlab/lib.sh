@@ -24,7 +24,7 @@ report() {
 	timeout 10 berth describe ovn default || true
 	timeout 10 berth ps -A -a || true
 }
-trap report EXIT
+trap 'report >&2' EXIT
 
 # output_of COMMAND... waits until the command succeeds, and prints the output of that run.
 output_of() {

@@ -148,4 +148,4 @@ report_tasks() {
 	[ $code -eq 0 ] || tail -n 12 "$LAB"/writer.log "$LAB"/h*/agent/allocs/*/logs/*.std* 2>/dev/null | cut -c 1-300 || true
 	return $code
 }
-trap 'report_tasks || report' EXIT
+trap '{ report_tasks || report; } >&2' EXIT
