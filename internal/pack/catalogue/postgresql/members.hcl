@@ -50,7 +50,7 @@ job {
     }
     dynamic "service" {
       for_each = {
-        ""    = { on = "readiness", path = "/read-only" }
+        ""    = { on = "readiness", path = "/read-only?lag=1GB" }
         "-rw" = { on = "routing", path = "/primary" }
         "-ro" = { on = "routing", path = var.replicas > 1 ? "/replica" : "/primary" }
       }

@@ -44,6 +44,14 @@ pack "postgresql" {
     all         = true
     command     = ["python3", "/local/admin.py", "restart-pending"]
   }
+  action "reinit" {
+    description = "Replace the data of the replica -member INDEX with a copy of the primary's"
+    job         = pack.name
+    task        = "postgres"
+    service     = "${pack.name}-rw" # without -member, it runs on the primary, which refuses it
+    command     = ["python3", "/local/admin.py", "reinit"]
+    confirm     = "This deletes the replica's data."
+  }
   action "ca" {
     description = "Print the CA certificate for sslmode=verify-full"
     job         = pack.name

@@ -7,7 +7,7 @@ import urllib.error
 from datetime import datetime
 from pathlib import Path
 
-from common import ARCHIVE, CERT, INDEX, RUN, call, issue_certificate
+from common import ARCHIVE, CERT, INDEX, NAME, RUN, call, issue_certificate, log
 
 
 def patroni(path: str, body: dict[str, object] | None = None) -> str:
@@ -22,6 +22,8 @@ def status() -> None:
         lag = f"{m['lag']} B" if isinstance(m.get("lag"), int) else m.get("lag", "-")
         pending = "  (restart pending)" if m.get("pending_restart") else ""
         print(f"{m['name']:8}{role:14}{m['state'] + ' ':10}{m.get('timeline', '-'):<10}{lag:12}{m['host']}:{m['port']}{pending}")
+    if (waiting := len(list(Path("/data/db/pg_wal/archive_status").glob("*.ready")))) > 2:
+        log(f"m{INDEX} has {waiting} WAL segments that are not archived yet; see berth job logs {NAME}-archive")
 
 
 def switchover() -> None:
@@ -31,6 +33,10 @@ def switchover() -> None:
 def restart_pending() -> None:
     pending = json.loads(patroni("/patroni")).get("pending_restart")
     print(f"m{INDEX}:", patroni("/restart", {}) if pending else "up to date")
+
+
+def reinit() -> None:
+    print(f"m{INDEX}:", patroni("/reinitialize", {"force": True}))  # Patroni refuses it on the primary, and without one
 
 
 def backup() -> None:
@@ -46,8 +52,9 @@ def backups() -> None:
 def main() -> None:
     if not Path(CERT).exists():  # in the scheduled job
         issue_certificate()
+    actions = {"status": status, "switchover": switchover, "restart-pending": restart_pending, "reinit": reinit, "backup": backup, "backups": backups}
     try:
-        {"status": status, "switchover": switchover, "restart-pending": restart_pending, "backup": backup, "backups": backups}[sys.argv[1]]()
+        actions[sys.argv[1]]()
     except urllib.error.HTTPError as error:
         sys.exit(error.read().decode().strip())
     except OSError as error:

@@ -73,15 +73,17 @@ def create_backup() -> str:
         time.sleep(1 - time.time() % 1)  # the name must not be earlier than the end
         name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         commit(new, ROOT / "base" / name)
-        prune(Path(temporary))
+        prune()
         return name
 
 
-def prune(trash: Path) -> None:
+def prune() -> None:
     """Delete the oldest base backups, and the WAL that no remaining one needs."""
     backups = base_backups(ROOT)
+    if not backups:
+        return
     for old in backups[: -SETTINGS["keep"]]:
-        old.rename(trash / old.name)
+        shutil.rmtree(old.rename(ROOT / "tmp" / old.name))
     manifest = json.loads((backups[-SETTINGS["keep"] :][0] / "backup_manifest").read_text())
     high, low = (int(part, 16) for part in manifest["WAL-Ranges"][-1]["Start-LSN"].split("/"))
     first = f"{high:08X}{low // SEGMENT_BYTES:08X}"
@@ -165,9 +167,14 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 def main() -> None:
     issue_certificate()
-    shutil.rmtree(ROOT / "tmp", ignore_errors=True)
     for name in ("wal", "base", "tmp"):
         (ROOT / name).mkdir(exist_ok=True)
+    for leftover in (ROOT / "tmp").iterdir():  # a full volume has no space to create that directory again
+        shutil.rmtree(leftover, ignore_errors=True)
+    try:
+        prune()  # a lower backup_keep must free a full volume, on which no backup succeeds
+    except OSError as error:
+        log(f"cannot delete old backups: {error}")
     threading.Thread(target=first_backup, daemon=True).start()
     Server("archive", Handler).serve_forever()
 
