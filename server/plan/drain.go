@@ -59,7 +59,7 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 			for _, key := range system {
 				l.schedule(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
 			}
-		case l.awaitsDisks(id) || l.awaitsVolumes(id):
+		case l.awaitsDisks(id) || l.awaitsVolumes(id, drain.GetDeadline() != nil && !now.Before(drain.GetDeadline().AsTime())):
 		default:
 			done := proto.Clone(drain).(*berthv1.Drain)
 			done.DoneTime = timestamppb.New(now)

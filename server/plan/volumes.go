@@ -224,9 +224,9 @@ func (l *Loop) wakeVolumeJobs(c *state.Change, now time.Time) {
 }
 
 // awaitsVolumes reports whether a volume is still being copied off a node, or has yet to follow its instance.
-func (l *Loop) awaitsVolumes(node string) bool {
+func (l *Loop) awaitsVolumes(node string, overdue bool) bool {
 	for v := range l.view.VolumesOn(node) {
-		if v.GetState().GetMove() != nil || v.GetSpec().GetFollow() && l.wantsVolume(v) {
+		if v.GetState().GetMove() != nil || v.GetSpec().GetFollow() && l.wantsVolume(v, overdue) {
 			return true
 		}
 	}
@@ -234,7 +234,8 @@ func (l *Loop) awaitsVolumes(node string) bool {
 }
 
 // wantsVolume reports whether an instance that used a volume on its node is about to be placed again.
-func (l *Loop) wantsVolume(v *berthv1.Volume) bool {
+// After the drain's deadline, an instance that fits on no other node does not count.
+func (l *Loop) wantsVolume(v *berthv1.Volume, overdue bool) bool {
 	for a := range l.view.AllocsByNode(v.GetNodeId()) {
 		spec := l.view.Job(a.GetNamespace(), a.GetJob())
 		g := spec.GroupNamed(a.GetGroup())
@@ -243,7 +244,12 @@ func (l *Loop) wantsVolume(v *berthv1.Volume) bool {
 		}
 		if a.GetNamespace() == v.GetNamespace() && spec.GetType() == berthv1.Job_service && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
 			slices.ContainsFunc(g.GetVolumes(), claims) && int(a.GetIndex()) < scheduler.GroupSize(spec, g) {
-			l.job(a.GetNamespace(), a.GetJob()).holdsDrain = true
+			j := l.job(a.GetNamespace(), a.GetJob())
+			if overdue && !j.busy() && l.blocked.Get(j.key.inQueue()) != nil {
+				return false
+			}
+			j.holdsDrain = true
+			l.drains[v.GetNodeId()] = true // neither the deadline nor a failed placement causes another check
 			return true
 		}
 	}
