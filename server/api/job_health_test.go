@@ -163,6 +163,11 @@ func TestJobHealth(t *testing.T) {
 			x := c.eval.Groups[0].GetExplanation()
 			x.Failed = append([]*berthv1.FailedCheck{{Check: "constraint", Detail: "constraint node.name = n1"}}, x.GetFailed()...)
 		}, "waiting 0/2 cannot place 2 of g: constraint node.name = n1; on other nodes: too little memory"},
+		"its volume is on a full node": {func(c *healthCase) {
+			c.block(0)
+			x := c.eval.Groups[0].GetExplanation()
+			x.Failed = append([]*berthv1.FailedCheck{{Check: "volume", Detail: "volume v is on node n1"}}, x.GetFailed()...)
+		}, "waiting 0/2 cannot place 2 of g: volume v is on node n1; on that node: too little memory"},
 		"waits for a group": {func(c *healthCase) {
 			c.allocs, c.eval.Groups = nil, []*berthv1.GroupOutcome{{Group: "g", Explanation: &berthv1.Explanation{Needs: "it waits for init"}}}
 		}, "starting 0/2 it waits for init"},

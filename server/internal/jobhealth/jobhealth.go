@@ -157,6 +157,9 @@ func (t *tally) unplaced() (_ string, mention *berthv1.Mention) {
 			if check := failed[0].GetCheck(); len(failed) > 1 && (check == "constraint" || check == "pool") {
 				text += ": " + failed[0].GetDetail() + "; on other nodes"
 				failed = failed[1:]
+			} else if len(failed) == 2 && check == "volume" && strings.Contains(failed[0].GetDetail(), " is on node ") {
+				text += ": " + failed[0].GetDetail() + "; on that node"
+				failed = failed[1:]
 			}
 			if m := failed[0].GetDetailMention(); m != nil {
 				mention = &berthv1.Mention{Namespaces: m.GetNamespaces(), Anonymous: text + ": " + m.GetAnonymous()}
