@@ -47,7 +47,7 @@ func (r *Registry) Build(ctx context.Context, b Build) (*berthv1.BuildProgress, 
 	arches := nodeArches(view)
 	image := view.ContainerImage(b.Ref)
 	lacksArch := slices.ContainsFunc(arches, func(arch string) bool { return !slices.Contains(image.GetPlatforms(), "linux/"+arch) })
-	reused := derived && !b.Refresh && !lacksArch
+	reused := derived && !b.Refresh && !lacksArch && r.hasContent(ctx, view, image)
 	if !reused {
 		var err error
 		if image, err = r.buildAll(ctx, b, arches); err != nil {
@@ -56,6 +56,20 @@ func (r *Registry) Build(ctx context.Context, b Build) (*berthv1.BuildProgress, 
 	}
 	b.Ref.Digest = image.GetDigest()
 	return &berthv1.BuildProgress{Step: "done", Image: image, Reference: b.Ref.String(), Reused: reused}, nil
+}
+
+// hasContent reports whether the servers have an image's files, which a snapshot does not restore.
+func (r *Registry) hasContent(ctx context.Context, view *state.View, image *berthv1.ContainerImage) bool {
+	for _, d := range slices.Concat([]string{image.GetDigest()}, image.GetBlobs()) {
+		f, err := r.open(ctx, d, 0)
+		if err != nil {
+			return false
+		}
+		f.Close()
+	}
+	return !slices.ContainsFunc(image.GetManifests(), func(d string) bool {
+		return !r.hasContent(ctx, view, view.ContainerImage(berthv1.StoreImage{Namespace: image.GetNamespace(), Repository: image.GetRepository(), Digest: d}))
+	})
 }
 
 // nodeArches returns the architectures of the nodes that run an agent, or else the server's own.
