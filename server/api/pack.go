@@ -29,6 +29,13 @@ type packService struct {
 func (a *API) initPacks() {
 	a.packs = packs.New(packs.Config{
 		Store: a.store, Write: a.writePackResource, CheckSource: a.checkPackSource,
+		CheckBackupTarget: func(namespace, name string) error {
+			_, _, err := a.volumes.Target(a.store.View(), namespace, name)
+			return err
+		},
+		Limits: func(ctx context.Context, namespace string) *berthv1.Limits {
+			return limitsOf(ctx, a.store.View(), namespace)
+		},
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) { return a.pipe.DialContext(ctx) },
 	})
 	a.registry.MustRegister(a.packs.Operations)

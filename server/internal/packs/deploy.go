@@ -38,6 +38,11 @@ type deployment struct {
 	result  *pack.Rendered
 	changes []*apply.Change
 	secrets []*secret
+	// growing are the per_instance volumes to grow, and oversized the warnings about those that cannot shrink.
+	growing   []*berthv1.UpdateVolumeRequest
+	oversized []string
+	// warned holds the warnings that were reported, because several objects can have the same.
+	warned []string
 	// wasRunning is set if the installation has members from a revision that has succeeded.
 	wasRunning bool
 	// recovers is set for a rollback from a revision that has not succeeded.
@@ -47,6 +52,9 @@ type deployment struct {
 func (d *deployment) run(ctx context.Context) error {
 	if err := d.prepare(ctx); err != nil {
 		return err
+	}
+	for _, warning := range append(d.oversized, d.sharedPorts()...) {
+		d.report("warning", "", warning)
 	}
 	content := &berthv1.PackContent{Files: d.pack.Files(), Values: d.result.Explicit, Image: d.input.Image}
 	parts, err := split(content)
@@ -99,7 +107,7 @@ func (d *deployment) prepare(ctx context.Context) error {
 	if err := d.checkOverlay(described.Manifest().GetImage(), described.Build() == nil); err != nil {
 		return err
 	}
-	if d.input.Ports, err = d.choosePorts(described.Manifest().GetPorts()); err != nil {
+	if d.input.Ports, err = d.choosePorts(ctx, described.Manifest().GetPorts()); err != nil {
 		return err
 	}
 	unbuilt := described.Build() != nil && d.input.Image == ""
@@ -123,6 +131,9 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 	if d.result, err = d.pack.Render(d.input); err != nil {
 		return err
 	}
+	if err := d.planSizes(ctx); err != nil {
+		return err
+	}
 	if d.changes, err = d.cluster.Changes(d.result.Documents); err != nil {
 		return err
 	}
@@ -130,10 +141,10 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 		c.Unbuilt, c.Retry = unbuilt, true
 	}
 	if _, err := d.cluster.Plan(ctx, d.changes); err != nil {
-		return err
+		return d.rephrase(err)
 	}
 	d.skipCompleted(ctx)
-	return d.checkOwnership()
+	return cmp.Or(d.checkOwnership(), d.checkBackupTargets())
 }
 
 // skipCompleted skips the unchanged batch jobs that have been garbage-collected since they completed.
@@ -167,7 +178,7 @@ func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (
 }
 
 func (d *deployment) writes() bool {
-	return slices.ContainsFunc(d.changes, (*apply.Change).Writes) || slices.ContainsFunc(d.secrets, func(s *secret) bool { return s.write })
+	return len(d.growing) > 0 || slices.ContainsFunc(d.changes, (*apply.Change).Writes) || slices.ContainsFunc(d.secrets, func(s *secret) bool { return s.write })
 }
 
 // repeats reports whether the operation applies the latest revision again, and so needs no new one.
@@ -205,6 +216,9 @@ func (d *deployment) preview(ctx context.Context) error {
 			d.report("plan", s.id.String(), s.action())
 		}
 	}
+	for _, q := range d.growing {
+		d.report("plan", "volume/"+q.GetName(), grown(q))
+	}
 	for _, c := range d.changes {
 		if d.warn(c); c.Writes() {
 			d.send(&berthv1.PackProgress{Step: "plan", Object: c.ID.String(), Message: c.Action(), Diff: c.Diff})
@@ -219,20 +233,15 @@ func (d *deployment) preview(ctx context.Context) error {
 	return err
 }
 
-func (d *deployment) warn(c *apply.Change) {
-	for _, warning := range c.Warnings {
-		if c.Writes() {
-			d.report("warning", c.ID.String(), warning)
-		}
-	}
-}
-
 // apply makes the cluster match the revision.
 func (d *deployment) apply(ctx context.Context) error {
 	if err := cmp.Or(d.deleteArchives(ctx, d.record.GetHistory()), d.writeSecrets(ctx)); err != nil {
 		return err
 	}
 	if err := d.copyVolumes(ctx); err != nil {
+		return err
+	}
+	if err := d.growVolumes(ctx); err != nil {
 		return err
 	}
 	before, after := d.hooks()

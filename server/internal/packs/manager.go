@@ -36,6 +36,10 @@ type Config struct {
 	Write func(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error)
 	// CheckSource applies the image policies to the OCI reference of a pack, and returns warnings.
 	CheckSource func(ctx context.Context, namespace, reference, authVariable string) ([]string, error)
+	// CheckBackupTarget returns an error unless a namespace can use a backup target.
+	CheckBackupTarget func(namespace, name string) error
+	// Limits returns the limits that apply to the caller in a namespace, or nil.
+	Limits func(ctx context.Context, namespace string) *berthv1.Limits
 }
 
 // Manager runs the operations on packs.

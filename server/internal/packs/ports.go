@@ -1,8 +1,14 @@
 package packs
 
 import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
 	"math"
+	"slices"
 
+	"github.com/berthd/berth/internal/apply"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -11,7 +17,7 @@ import (
 
 // choosePorts returns the installation's ports. A new port is free in the whole cluster, so that a
 // member can run on any node.
-func (d *deployment) choosePorts(wanted []*berthv1.PackPort) (map[string]uint32, error) {
+func (d *deployment) choosePorts(ctx context.Context, wanted []*berthv1.PackPort) (map[string]uint32, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var used map[uint32]bool
@@ -22,11 +28,10 @@ func (d *deployment) choosePorts(wanted []*berthv1.PackPort) (map[string]uint32,
 			if used == nil {
 				used = d.usedPorts(d.cfg.Store.View())
 			}
-			for n = p.GetPrefer(); used[n]; {
-				n++
-			}
-			if used[n] = true; n > math.MaxUint16 {
-				return nil, problem.New(problem.Exhausted, "", "no port from %d upwards is free for %q", p.GetPrefer(), p.GetName())
+			// Admission refuses a port outside the limits, if a job uses it as a static port.
+			n = cmp.Or(freePort(p.GetPrefer(), used, d.cfg.Limits(ctx, d.namespace)), freePort(p.GetPrefer(), used, nil))
+			if used[n] = true; n == 0 {
+				return nil, problem.New(problem.Exhausted, "", "no port is free for %q", p.GetName())
 			}
 		}
 		ports[p.GetName()] = n
@@ -35,6 +40,57 @@ func (d *deployment) choosePorts(wanted []*berthv1.PackPort) (map[string]uint32,
 		d.running[d.key].ports = ports
 	}
 	return ports, nil
+}
+
+// freePort returns the first unused port that the limits allow, from prefer upwards and then from
+// 1024 upwards. It returns 0 if there is none.
+func freePort(prefer uint32, used map[uint32]bool, limits *berthv1.Limits) uint32 {
+	for _, span := range [][2]uint32{{prefer, math.MaxUint16}, {1024, prefer}} {
+		for n := span[0]; n <= span[1]; n++ {
+			if !used[n] && resource.AllowsPort(limits, n) {
+				return n
+			}
+		}
+	}
+	return 0
+}
+
+// sharedPorts returns a warning for each static port that a changed job has from a value, and that
+// another job has too. Either job could otherwise occupy the node of the other's volume unnoticed.
+func (d *deployment) sharedPorts() (warnings []string) {
+	chosen := slices.Collect(maps.Values(d.input.Ports))
+	var fixed []uint32
+	for _, c := range d.changes {
+		if job, ok := c.Spec().(*berthv1.Job); ok && c.Writes() {
+			fixed = append(fixed, slices.DeleteFunc(staticPorts(job), func(n uint32) bool { return slices.Contains(chosen, n) })...)
+		}
+	}
+	if len(fixed) == 0 {
+		return nil
+	}
+	var others []uint32
+	for job := range d.cfg.Store.View().Jobs("", "") {
+		if !slices.Contains(d.record.GetMembers(), apply.ID{Kind: "job", Namespace: job.GetNamespace(), Name: job.GetName()}.Key()) {
+			others = append(others, staticPorts(job)...)
+		}
+	}
+	for _, n := range slices.Compact(slices.Sorted(slices.Values(fixed))) {
+		if slices.Contains(others, n) {
+			warnings = append(warnings, fmt.Sprintf("another job also has the static port %d, so their instances cannot share a node", n))
+		}
+	}
+	return warnings
+}
+
+func staticPorts(job *berthv1.Job) (ports []uint32) {
+	for _, g := range job.GetGroups() {
+		for _, p := range g.GetNetwork().GetPorts() {
+			for i := uint32(0); p.GetStatic() != 0 && i < max(p.GetCount(), 1); i++ {
+				ports = append(ports, p.GetStatic()+i)
+			}
+		}
+	}
+	return ports
 }
 
 // usedPorts returns the ports of jobs, installations and programs on the hosts. The caller holds mu.
@@ -59,12 +115,8 @@ func (m *Manager) usedPorts(view *state.View) map[uint32]bool {
 		}
 	}
 	for job := range view.Jobs("", "") {
-		for _, g := range job.GetGroups() {
-			for _, p := range g.GetNetwork().GetPorts() {
-				for i := range max(p.GetCount(), 1) {
-					used[p.GetStatic()+i] = used[p.GetStatic()+i] || p.GetStatic() != 0
-				}
-			}
+		for _, n := range staticPorts(job) {
+			used[n] = true
 		}
 	}
 	return used

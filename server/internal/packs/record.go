@@ -166,7 +166,11 @@ func (s *session) content(ctx context.Context, revision *berthv1.PackRevision) (
 
 // rendered evaluates the latest revision.
 func (s *session) rendered(ctx context.Context) (*pack.Rendered, error) {
-	p, content, err := s.content(ctx, latest(s.record))
+	return s.renderRevision(ctx, latest(s.record))
+}
+
+func (s *session) renderRevision(ctx context.Context, revision *berthv1.PackRevision) (*pack.Rendered, error) {
+	p, content, err := s.content(ctx, revision)
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,9 @@ import (
 
 // This file decides which files and values an operation deploys.
 
+// sourceCatalogue is the source of a built-in pack.
+const sourceCatalogue = "catalogue"
+
 // chooseTarget sets the deployment's pack, input, source and note.
 func (d *deployment) chooseTarget(ctx context.Context) (err error) {
 	d.input = pack.Input{Name: d.name, Namespace: d.namespace, Values: d.q.GetValues(), ValueFiles: d.q.GetValueFiles()}
@@ -89,7 +92,7 @@ func (s *session) errUninstalled() error {
 func (d *deployment) readSource(ctx context.Context) (err error) {
 	switch {
 	case d.q.GetCatalogue() != "":
-		d.source = "catalogue"
+		d.source = sourceCatalogue
 		d.pack, err = pack.Builtin(d.q.GetCatalogue())
 	case len(d.q.GetFiles()) > 0:
 		d.source = cmp.Or(d.q.GetSource(), "files")
@@ -128,6 +131,9 @@ func (d *deployment) describe(ctx context.Context) (*pack.Rendered, error) {
 	for _, name := range d.q.GetUnset() {
 		if _, declared := r.Effective[name]; !declared && earlier[name] == "" {
 			return nil, problem.New(problem.Invalid, "unset", "the pack has no variable %.80q", name)
+		}
+		if _, set := r.Explicit[name]; set {
+			return nil, problem.New(problem.Invalid, "unset", "variable %q is both set and unset", name).WithRemedy("omit either its value or -unset %s", name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.input.Stored)) {
