@@ -28,9 +28,15 @@ create_ledger
 output_of replicating 2
 start_writer write_record
 
+say 'A gap in the WAL causes a base backup'
+until_true prints Z berth pack run orders backups
+switch_wal "$(role_of primary)" 3
+archive_wal
+# shellcheck disable=SC2016 # expanded in the task
+in_archive 'rm $(ls /backups/wal/????????????????????????.zst | tail -n 2 | head -n 1)'
+until_true prints 'the WAL has a gap' berth job logs orders-archive
+
 say 'A lower backup_keep frees a full archive'
-show berth pack run orders backup
-show berth pack run orders backup
 in_archive 'cat /dev/zero >/backups/filler' || true
 refused 'No space left' berth pack run orders backup
 switch_wal "$(role_of primary)" 3

@@ -171,7 +171,10 @@ func (d *deployment) buildImage(ctx context.Context, image *berthv1.PackImage) (
 		built, err = debimage.Follow(stream, func(line string) { d.report("image", "image", line) })
 	}
 	if err != nil {
-		return "", fmt.Errorf("building the image: %w", err)
+		if !problem.Is(err, problem.Internal) { // the builder has added this prefix
+			err = fmt.Errorf("building the image: %w", err)
+		}
+		return "", err
 	}
 	d.report("image", "image", built.GetReference())
 	return d.addOverlay(ctx, built.GetReference(), image.GetOverlay())

@@ -20,6 +20,7 @@ from common import CA, DOMAIN, NAME, PORTS, SETTINGS, Server, derive, issue_cert
 ROOT = Path("/backups")
 SEGMENT_BYTES = 16 << 20
 WAL = re.compile(r"/(backups|source)/wal/([0-9A-F]{8}[0-9A-Za-z.]{0,40})")
+SEGMENT = re.compile(r"[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})")
 BASE = re.compile(r"/(backups|source)/base(/[0-9TZ]{16}/(base\.tar\.zst|pg_wal\.tar))?")
 backup_lock, system_lock = threading.Lock(), threading.Lock()
 
@@ -84,23 +85,48 @@ def prune() -> None:
         return
     for old in backups[: -SETTINGS["keep"]]:
         shutil.rmtree(old.rename(ROOT / "tmp" / old.name))
-    manifest = json.loads((backups[-SETTINGS["keep"] :][0] / "backup_manifest").read_text())
-    high, low = (int(part, 16) for part in manifest["WAL-Ranges"][-1]["Start-LSN"].split("/"))
-    first = f"{high:08X}{low // SEGMENT_BYTES:08X}"
-    for file in (ROOT / "wal").iterdir():
-        if ".history" not in file.name and file.name[8:24] < first:
+    first = start_of(backups[-SETTINGS["keep"] :][0])
+    for file, number in segments().items():
+        if number < first:
             file.unlink()
 
 
-def first_backup() -> None:
-    reported = ""
-    while not base_backups(ROOT):
+def start_of(backup: Path) -> int:
+    """Return the number of the first WAL segment that a base backup needs."""
+    manifest = json.loads((backup / "backup_manifest").read_text())
+    high, low = (int(part, 16) for part in manifest["WAL-Ranges"][-1]["Start-LSN"].split("/"))
+    return (high << 32 | low) // SEGMENT_BYTES
+
+
+def segments() -> dict[Path, int]:
+    """Return the WAL files of all timelines, with their segment numbers."""
+    names = {file: SEGMENT.match(file.name) for file in (ROOT / "wal").iterdir()}
+    return {file: (int(name[1], 16) << 32) // SEGMENT_BYTES + int(name[2], 16) for file, name in names.items() if name}
+
+
+def has_gap() -> bool:
+    """Report whether WAL is missing after the newest base backup. A restore would silently end there."""
+    with backup_lock:
+        first = start_of(base_backups(ROOT)[-1])
+        numbers = {n for n in segments().values() if n >= first}
+    return bool(numbers) and len(numbers) != max(numbers) - first + 1
+
+
+def ensure_backup() -> None:
+    """Create the first base backup, and another after a time without archiving."""
+    reported, gaps = "", 0
+    while True:
         try:
-            log("created the first base backup, " + create_backup())
+            gaps = gaps + 1 if base_backups(ROOT) and has_gap() else 0
+            if not base_backups(ROOT):
+                log("created the first base backup, " + create_backup())
+            elif gaps > 3:  # another member may be about to send the missing segments
+                gaps = 0
+                log("the WAL has a gap, so created the base backup " + create_backup())
         except (Refused, OSError) as error:
             if str(error) != reported:
                 log(reported := str(error))
-            time.sleep(2)
+        time.sleep(15 if base_backups(ROOT) else 2)
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -175,7 +201,7 @@ def main() -> None:
         prune()  # a lower backup_keep must free a full volume, on which no backup succeeds
     except OSError as error:
         log(f"cannot delete old backups: {error}")
-    threading.Thread(target=first_backup, daemon=True).start()
+    threading.Thread(target=ensure_backup, daemon=True).start()
     Server("archive", Handler).serve_forever()
 
 
