@@ -98,4 +98,16 @@ host=$(tenant host_of cart-rw)
 show berth node drain -yes "$host"
 tenant until_true prints "^h[^${host#h}]" host_of cart-rw
 tenant until_true prints '^7$' sql cart 'select * from items'
+
+say 'The hook of an upgrade waits for a single member that a full volume has crashed'
+alloc=$(tenant member_alloc cart 0)
+tenant berth alloc exec -task etcd "$alloc" sh -c 'rm /data/etcd/member/wal/*.tmp; cat /dev/zero >/data/filler' || true
+tenant berth alloc signal -s KILL -task etcd "$alloc"
+crashes() {
+	berth alloc exec -task postgres "$alloc" sh -c 'cat /dev/zero >>/data/filler' || true
+	prints 'job/cart +crash-looping' berth pack status cart
+}
+tenant until_true crashes
+show tenant berth pack upgrade cart -set size=1GiB
+tenant until_true prints '^7$' sql cart 'select * from items'
 say 'Done'

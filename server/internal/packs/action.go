@@ -78,6 +78,9 @@ func (d *deployment) runHooks(ctx context.Context, when string) error {
 			d.report("warning", "", fmt.Sprintf("the action %s was not run, because the operation does not wait", a.GetName()))
 			continue
 		}
+		if when == hookBeforeUpgrade && len(d.growing) > 0 {
+			d.awaitRecovery(ctx, d.result.Job(a.GetJob()))
+		}
 		if err := d.runAction(ctx, d.result.Job(a.GetJob()), a, &berthv1.RunPackActionRequest{}); err != nil {
 			p := problem.From(err)
 			if when != hookBeforeUpgrade || !d.recovers || !d.isDown(ctx, d.result.Job(a.GetJob())) {

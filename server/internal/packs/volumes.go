@@ -17,8 +17,12 @@ import (
 	"github.com/berthd/berth/server/internal/volumerules"
 )
 
-// growTimeout limits the wait for a node to grow a volume. The change continues after it.
-const growTimeout = time.Minute
+const (
+	// growTimeout limits the wait for a node to grow a volume. The change continues after it.
+	growTimeout = time.Minute
+	// recoveryTimeout limits the wait for a member to restart after its volume has grown.
+	recoveryTimeout = 2 * time.Minute
+)
 
 // declaredVolume is a volume block, or the per_instance volume of one instance.
 type declaredVolume struct {
@@ -109,6 +113,12 @@ func (d *deployment) growVolumes(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitRecovery waits for a ready member, because full volumes may have crashed all of them.
+func (d *deployment) awaitRecovery(ctx context.Context, job *berthv1.Job) {
+	deadline := time.Now().Add(min(recoveryTimeout, timeoutOf(d.q)))
+	_ = poll(ctx, func() (bool, error) { return !d.isDown(ctx, job) || time.Now().After(deadline), nil }) // the hook reports a failure
 }
 
 func grown(q *berthv1.UpdateVolumeRequest) string {
