@@ -35,24 +35,15 @@ primary() { address_of docs-rw | cut -d ' ' -f 1; }
 records() { shell "app('$(primary)').records.distinct('_id').join('\n')"; }
 voters() { berth pack run docs status | grep -c -e PRIMARY -e SECONDARY -e 'not reachable' | grep -x "$1"; }
 
-# mongosh starts slowly, so one process serves all writes through two pipes.
-serve_writes() {
-	shell "const members = {};
-		for (;;) {
-			const [address, n] = fs.readFileSync('$LAB/request', 'utf8').trim().split(' ');
-			if (!n) break;
-			let reply = 'acknowledged';
-			try {
-				if (!members[address]) members[address] = app(address);
-				members[address].records.insertOne({ _id: Number(n) });
-			} catch (error) {
-				reply = error.message;
-			}
-			fs.writeFileSync('$LAB/reply', reply);
-		}"
+# mongosh starts slowly, so writes use its driver directly.
+put() {
+	local address
+	address=$(primary) || return
+	NODE_PATH=$prefix/lib/node_modules/mongosh/node_modules PASSWORD=$password timeout 20 "$prefix/bin/node" -e "
+		const client = new (require('mongodb').MongoClient)('mongodb://app:' + process.env.PASSWORD + '@$address:$port/app' +
+			'?directConnection=true&serverSelectionTimeoutMS=3000');
+		client.db().collection('records').insertOne({ _id: $1 }).then(() => process.exit(0));"
 }
-write() { echo "$1 $2" >"$LAB/request" && tee /dev/stderr <"$LAB/reply" | grep -x acknowledged; }
-put() { address=$(primary) && write "$address" "$1"; }
 
 say 'Install three members'
 make_image
@@ -60,8 +51,6 @@ show berth pack install mongodb docs -set replicas=3 -set cpu=1 -set size=2GiB -
 read -r _ port < <(output_of address_of docs-rw)
 password=$(secret docs/password)
 password=wrong refuses records
-mkfifo "$LAB"/{request,reply}
-serve_writes &
 start_writer put
 
 say "The primary's host is cut off"
@@ -84,5 +73,4 @@ voters 1 || fail 'the replica set still has the stopped members'
 scale docs 3
 until_true voters 3
 stop_writer
-echo >"$LAB/request"
 check_records records
