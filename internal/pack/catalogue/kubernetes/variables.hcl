@@ -161,7 +161,7 @@ variable "worker_memory" {
 
 variable "worker_accel" {
   type        = string
-  description = "Accelerator of the VMs. Without KVM, a kubelet starts only with tcg, which has a larger code cache than auto"
+  description = "Accelerator of the VMs. Without KVM, use tcg: it has a larger code cache than auto"
   default     = "auto"
   options     = ["auto", "kvm", "tcg"]
 }
