@@ -5,6 +5,7 @@ set -eu
 # The saved cache is used once: after a crash it would bring back values that have changed since.
 if [ -e /data/cache.meta ]; then
 	cp --sparse=always /data/cache /data/cache.meta /dev/shm || rm -f /dev/shm/cache*
+	sleep 1 # Memcached discards a cache that was saved in the same second
 fi
 rm -f /data/cache.meta /data/cache
 sync /data
