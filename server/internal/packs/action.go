@@ -79,7 +79,7 @@ func (d *deployment) runHooks(ctx context.Context, when string) error {
 			continue
 		}
 		if when == hookBeforeUpgrade && len(d.growing) > 0 {
-			d.awaitRecovery(ctx, d.result.Job(a.GetJob()))
+			d.awaitRecovery(ctx, a)
 		}
 		if err := d.runAction(ctx, d.result.Job(a.GetJob()), a, &berthv1.RunPackActionRequest{}); err != nil {
 			p := problem.From(err)
@@ -159,6 +159,11 @@ func (s *session) allocs(ctx context.Context, namespace, job string) (all []*ber
 	return all, nil
 }
 
+// taskOf returns the task of a member in which an action's command runs.
+func taskOf(job *berthv1.Job, a *berthv1.PackAction, member *berthv1.Alloc) string {
+	return cmp.Or(a.GetTask(), pack.MainTask(job.GroupNamed(member.GetGroup())))
+}
+
 func memberName(a *berthv1.Alloc) string { return fmt.Sprintf("%s[%d]", a.GetGroup(), a.GetIndex()) }
 
 // selectMembers returns the allocations in which a command runs.
@@ -225,7 +230,7 @@ func (s *session) runCommand(ctx context.Context, job *berthv1.Job, a *berthv1.P
 		name := memberName(m)
 		s.report("run", name, "running "+a.GetName())
 		exit, err := s.api.Exec(ctx, client.Exec{
-			Start:  &berthv1.ExecStart{AllocId: m.GetId(), Task: cmp.Or(a.GetTask(), pack.MainTask(job.GroupNamed(m.GetGroup()))), Command: a.GetCommand(), Env: env},
+			Start:  &berthv1.ExecStart{AllocId: m.GetId(), Task: taskOf(job, a, m), Command: a.GetCommand(), Env: env},
 			Stdout: s.output(name, "stdout"), Stderr: s.output(name, "stderr"),
 		})
 		switch {

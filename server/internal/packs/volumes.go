@@ -115,10 +115,19 @@ func (d *deployment) growVolumes(ctx context.Context) error {
 	return nil
 }
 
-// awaitRecovery waits for a ready member, because full volumes may have crashed all of them.
-func (d *deployment) awaitRecovery(ctx context.Context, job *berthv1.Job) {
-	deadline := time.Now().Add(min(recoveryTimeout, timeoutOf(d.q)))
-	_ = poll(ctx, func() (bool, error) { return !d.isDown(ctx, job) || time.Now().After(deadline), nil }) // the hook reports a failure
+// awaitRecovery waits until a hook can run, because full volumes may have crashed every member. A
+// member can be ready while the hook's task is still waiting to restart.
+func (d *deployment) awaitRecovery(ctx context.Context, a *berthv1.PackAction) {
+	job, deadline := d.result.Job(a.GetJob()), time.Now().Add(min(recoveryTimeout, timeoutOf(d.q)))
+	restarting := func(m *berthv1.Alloc) bool {
+		return slices.ContainsFunc(m.GetTasks(), func(t *berthv1.TaskState) bool {
+			return t.GetTask() == taskOf(job, a, m) && t.GetPhase() != berthv1.TaskState_started
+		})
+	}
+	_ = poll(ctx, func() (bool, error) { // the hook reports a failure
+		members, _ := d.selectMembers(ctx, job, a, nil)
+		return !d.isDown(ctx, job) && !slices.ContainsFunc(members, restarting) || time.Now().After(deadline), nil
+	})
 }
 
 func grown(q *berthv1.UpdateVolumeRequest) string {
