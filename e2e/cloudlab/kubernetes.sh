@@ -16,10 +16,3 @@ serve_releases() {
 	release=http://$1:8000
 	until_true curl -fs "$release"
 }
-
-# refuses REGEXP COMMAND... expects the command to fail with a matching message.
-refuses() {
-	local out
-	! out=$("${@:2}" 2>&1) || fail "unexpected success: ${*:2}"
-	grep -E -- "$1" <<<"$out" || fail "unexpected error: $out"
-}

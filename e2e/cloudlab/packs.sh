@@ -25,6 +25,13 @@ member_host() { member_field 3 "$@"; }
 member_address() { member_field 4 "$@"; }
 member_alloc() { member_field 6 "$@"; }
 
+# refused REGEXP COMMAND... fails the test unless the command fails with that message.
+refused() {
+	local out
+	! out=$("${@:2}" 2>&1) || fail "unexpected success: ${*:2}"
+	grep -E -- "$1" <<<"$out" || fail "${*:2}: $out"
+}
+
 # secret PATH prints a generated secret.
 secret() { berth var get -key value "$1"; }
 

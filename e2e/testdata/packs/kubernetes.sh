@@ -12,12 +12,12 @@ records() { any get configmaps -o name | sed -n 's|^configmap/record-||p'; }
 
 say 'Install three etcd members and one API server'
 serve_releases 192.0.2.254
-refuses 'set worker_bridge' berth pack install kubernetes k8s -set replicas=2 -set workers=1
+refused 'set worker_bridge' berth pack install kubernetes k8s -set replicas=2 -set workers=1
 show berth pack install kubernetes k8s -set etcd_members=3 -set size=1GiB -set kubernetes_version=$old -set release_url="$release"
 berth pack run k8s kubeconfig user=alice >"$KUBECONFIG"
 until_true prints 'Username +alice' kubectl auth whoami
 prints "^Server Version: v$old" kubectl version
-refuses 403 curl -fsSk "https://$(address_of k8s | tr ' ' :)/api/v1/secrets"
+refused 403 curl -fsSk "https://$(address_of k8s | tr ' ' :)/api/v1/secrets"
 
 say 'The controller manager creates pods, and the scheduler finds no node for them'
 kubectl create deployment web --image registry.example/web --replicas 2
@@ -26,7 +26,7 @@ kubectl create secret generic kept --from-literal value=through-the-upgrade
 token=$(output_of kubectl create token default)
 
 say 'A version that does not exist changes nothing'
-refuses 'Cannot download' berth pack upgrade k8s -set kubernetes_version=1.34.99
+refused 'Cannot download' berth pack upgrade k8s -set kubernetes_version=1.34.99
 
 say 'Upgrade, and scale to two API servers'
 start_writer put
@@ -34,7 +34,7 @@ show berth pack upgrade k8s -set kubernetes_version=$new -set replicas=2
 prints "^Server Version: v$new" any version
 prints '^through-the-upgrade$' any get secret kept -o 'go-template={{base64decode .data.value}}'
 prints 'system:serviceaccount:default:default' curl -sk -H @- "https://$(address_of k8s | tr ' ' :)/api/v1/nodes" <<<"Authorization: Bearer $token"
-refuses 'must keep the minor version' berth pack upgrade k8s -set kubernetes_version=$old
+refused 'must keep the minor version' berth pack upgrade k8s -set kubernetes_version=$old
 
 say 'A host with an API server and an etcd member is cut off'
 lost=$(host_of k8s)

@@ -6,12 +6,6 @@
 . "$(dirname "$0")/../../cloudlab/postgresql.sh"
 LIMIT=600
 
-# refused REGEXP COMMAND... fails the test unless the command fails with that message.
-refused() {
-	local out
-	! out=$("${@:2}" 2>&1) || fail "unexpected success: ${*:2}"
-	grep -E -- "$1" <<<"$out" || fail "${*:2}: $out"
-}
 in_archive() { berth alloc exec "$(instances orders-archive | awk '$2 == "true" { print $6 }')" sh -c "$1"; }
 in_member() { berth alloc exec -task postgres "$(member_alloc orders "$1")" "${@:2}"; }
 # switch_wal MEMBER COUNT uses up that many WAL segments of 16 MiB on the primary.
