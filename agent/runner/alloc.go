@@ -170,6 +170,7 @@ func (a *alloc) setAssignment(p assignedAlloc) (changed bool) {
 		if t := &a.monitor.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
 			t.version = p.alloc.GetJobVersion() // the health result still applies
 		}
+		a.beginResize(g)
 		a.job, a.group = p.job, g
 	}
 	if old.Reduced() && !a.cur.Reduced() {

@@ -41,6 +41,7 @@ type monitor struct {
 	instances       []*berthv1.ServiceInstance
 	hasServices     bool // the allocation has or had services
 	healthTracker   healthTracker
+	resizing        map[string]uint64 // by main task, the job version whose resources it has yet to apply
 	checkChange     checkChange
 	lastCheckReport time.Time // time of the last check-triggered report
 	retrySaveAt     time.Time // when to retry a failed store, or zero
@@ -235,6 +236,9 @@ func (a *alloc) evaluate(now time.Time) (healthTracker, time.Time) {
 	e := healthInput{version: a.cur.GetJobVersion(), now: now, ended: a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed}
 	if s != nil && a.monitor.healthTracker.verdict == berthv1.Alloc_undecided || a.monitor.healthTracker.version != e.version {
 		e.run = healthyRunID(a.group, s, a.snapshot(), a.states)
+	}
+	if len(a.monitor.resizing) > 0 {
+		e.run = "" // a run with the old limits does not count for the new version
 	}
 	return a.monitor.healthTracker.evaluate(s, e.withUpdates(a.states))
 }

@@ -7,10 +7,38 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// beginResize records the main tasks whose resources differ in the group's next version; mu is held.
+func (a *alloc) beginResize(next *berthv1.Group) {
+	if next == a.group {
+		return
+	}
+	for _, name := range targets(a.group, nil) {
+		if !proto.Equal(findTask(a.group, name).GetResources(), findTask(next, name).GetResources()) {
+			if a.monitor.resizing == nil {
+				a.monitor.resizing = map[string]uint64{}
+			}
+			a.monitor.resizing[name] = a.cur.GetJobVersion()
+		}
+	}
+}
+
+// endResize records that a task was started or updated with the resources of a job version.
+func (a *alloc) endResize(task string, version uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if wanted, ok := a.monitor.resizing[task]; ok && version >= wanted {
+		delete(a.monitor.resizing, task)
+		a.scheduleTick()
+	}
+}
 
 // update applies a running task's new limits and config through its driver. Resources that the
 // task gives up may be granted to others, so a task whose limits cannot be changed live is

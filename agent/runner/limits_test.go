@@ -224,3 +224,37 @@ func TestShutdownDelaySurvivesAgentRestart(t *testing.T) {
 		})
 	}
 }
+
+// A task that must restart for its new limits runs with the old ones until it has stopped.
+func TestHealthWaitsForNewLimits(t *testing.T) {
+	for name, test := range map[string]struct {
+		fail  error
+		after time.Duration
+	}{
+		"live":    {nil, 5 * time.Second},
+		"restart": {problem.New(problem.Unavailable, "", "busy"), 25 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNode(t)
+				n.start()
+				defer n.end()
+				n.driver.fail = test.fail
+				job := withMemory(jobOf(berthv1.Job_service, map[string]map[string]any{"t": {"stop_delay": "20s"}}), 1, 128)
+				job.Update = &berthv1.UpdateStrategy{MinHealthyTime: durationpb.New(5 * time.Second)}
+				job.Groups[0].Tasks[0].KillTimeout = durationpb.New(time.Minute)
+				a := resizedAlloc(job, allocOf(job, "a1"))
+				n.assign(complete(1, job, a))
+				time.Sleep(time.Minute)
+				less, began := withMemory(job, 2, 64), time.Now()
+				n.assign(complete(2, less, resizedAlloc(less, a)))
+				time.Sleep(time.Minute)
+				u := n.want("a1", berthv1.Alloc_running)
+				after := u.GetHealthTime().AsTime().Sub(began).Round(time.Second)
+				if u.GetHealth() != berthv1.Alloc_healthy || u.GetHealthVersion() != 2 || after != test.after {
+					t.Errorf("version %d is %v after %v, want version 2 healthy after %v", u.GetHealthVersion(), u.GetHealth(), after, test.after)
+				}
+			})
+		})
+	}
+}

@@ -43,6 +43,7 @@ func (t *task) resetCrashesIf(changed bool) {
 // instance whenever a job is scaled.
 func (t *task) recordLiveUpdate(s *spec, err error) {
 	before, version := t.rec.State.GetLiveUpdate(), s.alloc.GetJobVersion()
+	t.alloc.endResize(t.name, version)
 	var after *berthv1.TaskUpdate
 	switch {
 	case err != nil:
