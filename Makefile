@@ -209,6 +209,7 @@ cosign:
 
 .PHONY: kubernetes
 kubernetes:
+	@hack/need dpkg-scanpackages dpkg-dev
 	@$(GO) build -o $(TOOLS)/ ./hack/guest ./e2e/metallab
 	@[ -x $(TOOLS)/kubelet-1.34.3 ] || { $(call conda,kubernetes-old,kubernetes-server=1.33.4,kubelet) && mv $(TOOLS)/kubelet{,-1.33.4} && \
 		$(call conda,kubernetes-new,kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4,kubelet kubectl coredns) && \

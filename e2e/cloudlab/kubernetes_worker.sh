@@ -16,6 +16,13 @@ container_image() (
 	tar -cf "$root/images/$1.tar" manifest.json config.json layer.tar
 )
 
+# container_images BUSYBOX writes the images of pods to $root/images.
+container_images() {
+	mkdir -p "$root/images"
+	container_image busybox "$1" '["/busybox","sleep","1000000"]'
+	container_image coredns "$(command -v coredns)" '["/coredns"]'
+}
+
 write_guest_files() {
 	cat >"$root/boot.sh" <<-'END'
 		#!/bin/sh
@@ -55,15 +62,14 @@ make_guest() {
 	guest "$LAB/worker.img" 'mount -t ext4 /dev/vda2 /mnt' \
 		'for d in dev proc sys; do mount --move /$d /mnt/$d; done' 'exec switch_root /mnt /usr/bin/env PATH=/usr/sbin:/usr/bin /boot.sh'
 	cp -a "$(image_dir "$packages")" "$root"
-	mkdir -p "$root"/{images,mnt,sys,etc/systemd/system}
+	mkdir -p "$root"/{mnt,sys,etc/systemd/system}
 	cp -a "${XDG_CACHE_HOME:-$HOME/.cache}/berth-guests/amd64-packages/lib/modules" "$root/usr/lib"
 	chroot "$root" /usr/sbin/depmod "$(ls "$root/usr/lib/modules")"
 	for name in iptables ip6tables; do for suffix in '' -save -restore; do ln -sf xtables-nft-multi "$root/usr/sbin/$name$suffix"; done; done
 	echo 'messagebus:x:100:65534::/:/bin/false' >>"$root/etc/passwd"
 	echo '127.0.0.1 localhost' >"$root/etc/hosts"
 	ln -s /dev/null "$root/etc/systemd/system/systemd-firstboot.service"
-	container_image busybox "$root/usr/bin/busybox" '["/busybox","sleep","1000000"]'
-	container_image coredns "$(command -v coredns)" '["/coredns"]'
+	container_images "$root/usr/bin/busybox"
 	write_guest_files
 	truncate -s 3G "$LAB/worker.img"
 	echo 'start=48MiB' | sfdisk -q --append "$LAB/worker.img"

@@ -1,4 +1,4 @@
-# The control plane of Kubernetes keeps every acknowledged object through scaling, an upgrade and the loss of a host.
+# The control plane of Kubernetes keeps every acknowledged object through scaling, an upgrade, and the loss of a volume and a host.
 # hosts: 3
 # pack: kubernetes
 # needs: kubectl kubelet-1.33.4 kubelet-1.34.3 python3 curl
@@ -36,8 +36,15 @@ prints '^through-the-upgrade$' any get secret kept -o 'go-template={{base64decod
 prints 'system:serviceaccount:default:default' curl -sk -H @- "https://$(address_of k8s | tr ' ' :)/api/v1/nodes" <<<"Authorization: Bearer $token"
 refused 'must keep the minor version' berth pack upgrade k8s -set kubernetes_version=$old
 
+say 'An etcd member loses its data, and copies that of the others'
+member=$(member_alloc k8s-etcd 0)
+berth alloc exec "$member" mv /data/db /data/lost
+berth alloc signal -s KILL "$member"
+# shellcheck disable=SC2016 # expanded in the task
+until_true berth alloc exec "$member" sh -c 'test -d /data/db/member/wal && curl -fs "http://127.0.0.1:$BERTH_PORT_METRICS/health"'
+
 say 'A host with an API server and an etcd member is cut off'
-lost=$(host_of k8s)
+lost=$(instances k8s | cut -d ' ' -f 3 | grep -vx "$(member_host k8s-etcd 0)" | first_line) # the quorum then needs member 0
 acknowledged_more 3
 isolate "$lost"
 acknowledged_more 3

@@ -12,6 +12,21 @@ locals {
   }
 }
 
+dynamic "load_balancer" {
+  when = var.address_pool != ""
+  content {
+    name         = pack.name
+    address_pool = var.address_pool
+    address      = var.endpoint
+    listener "api" {
+      protocol     = "tcp"
+      port         = local.endpoint_port
+      idle_timeout = "4h" # for kubectl exec and watches
+      route { service = pack.name }
+    }
+  }
+}
+
 job {
   name = pack.name
   arch = [var.arch]
@@ -81,6 +96,7 @@ job {
           CLUSTER        = pack.name
           SERVICE        = "${pack.name}.${local.domain}"
           ENDPOINT       = var.endpoint
+          ENDPOINT_PORT  = "${local.endpoint_port}"
           VERSION        = var.kubernetes_version
           ETCD           = join(",", [for member in local.etcd_members : "https://${member}:${pack.ports.etcd}"])
           POD_CIDR       = var.pod_cidr

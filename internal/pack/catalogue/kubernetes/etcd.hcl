@@ -60,6 +60,7 @@ job {
       }
       env = {
         NAME        = "m$${BERTH_ALLOC_INDEX}.${pack.name}-etcd-members.${local.domain}"
+        MEMBERS     = join(" ", local.etcd_members)
         CLUSTER     = join(",", [for member in local.etcd_members : "${member}=https://${member}:${pack.ports.peer}"])
         LOCALDOMAIN = "berth" # a stopped member's name must fail quickly, without the node's search domains
       }

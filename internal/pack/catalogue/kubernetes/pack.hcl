@@ -4,9 +4,10 @@ pack "kubernetes" {
   category    = "Platforms"
   immutable   = ["etcd_members", "pool", "port", "pod_cidr", "service_cidr"]
 
-  image { packages = ["etcd-server", "curl"] }
+  image { packages = ["etcd-server", "etcd-client", "socat", "curl"] }
 
   port "api" { prefer = 6443 }
+  port "balancer" { prefer = 8443 }
   port "etcd" { prefer = 12390 }
   port "peer" { prefer = 12391 }
   port "metrics" { prefer = 12392 }
@@ -38,9 +39,9 @@ pack "kubernetes" {
       pattern     = "[1-9][0-9]{0,3}"
     }
     parameter "server" {
-      description = "Host name or address of the API server. Default: the endpoint, or else a replica's address"
+      description = "HOST or HOST:PORT of the API server. Default: the endpoint, or else a replica's address"
       default     = ""
-      pattern     = "[A-Za-z0-9.-]*"
+      pattern     = "([A-Za-z0-9.-]+(:[0-9]{1,5})?)?"
     }
   }
   action "join-script" {
@@ -82,13 +83,15 @@ locals {
   etcd_members = [for i in range(var.etcd_members) : "m${i}.${pack.name}-etcd-members.${local.domain}"]
   # The service network's address, without its last byte.
   service_prefix = regex("^(.*)\\.0/", var.service_cidr)[0]
+  # A load balancer may share a node with an API server, which has its port on all addresses.
+  endpoint_port = var.endpoint_port != 0 ? var.endpoint_port : var.address_pool != "" ? pack.ports.balancer : local.port
   # The agent's bridge is private to a node, so the API server must share that node with the VMs.
   one_node = var.worker_bridge == "" && var.replicas == 1
 
   # The start of a worker's script. Validation restricts the characters of these values.
   worker_settings = <<-END
     #!/bin/sh
-    SERVER='https://${var.endpoint != "" ? var.endpoint : "${pack.name}.${local.domain}"}:${local.port}'
+    SERVER='https://${var.endpoint != "" ? var.endpoint : "${pack.name}.${local.domain}"}:${local.endpoint_port}'
     VERSION='${var.kubernetes_version}'
     RELEASE='${local.release}'
     KUBELET_SHA256='${lookup(var.checksums, "kubelet", "")}'

@@ -55,7 +55,31 @@ variable "endpoint" {
   default     = ""
   validation {
     condition     = can(regex("^([a-z0-9]([a-z0-9.-]{0,250}[a-z0-9])?)?$", var.endpoint))
-    error_message = "use a host name or an IPv4 address, without a port"
+    error_message = "use a host name or an IPv4 address, and set its port with endpoint_port"
+  }
+}
+
+variable "address_pool" {
+  type        = string
+  description = "Address pool that contains endpoint. If set, the pack runs a load balancer at that address"
+  default     = ""
+  validation {
+    condition     = var.address_pool == "" || can(regex("^[0-9.]+$", var.endpoint))
+    error_message = "set endpoint to a free IPv4 address of the pool"
+  }
+}
+
+variable "endpoint_port" {
+  type        = number
+  description = "Port of the endpoint. 0 selects the first free port from 8443 with address_pool, and otherwise the API servers' port"
+  default     = 0
+  validation {
+    condition     = var.endpoint_port >= 0 && var.endpoint_port <= 65535 && floor(var.endpoint_port) == var.endpoint_port
+    error_message = "use 0, or a port from 1 to 65535"
+  }
+  validation {
+    condition     = var.endpoint_port == 0 || var.endpoint != ""
+    error_message = "set endpoint too"
   }
 }
 

@@ -37,7 +37,7 @@ prepare() {
 case $1 in
 kubeconfig)
 	issue /secrets/ca user "/CN=$PARAM_USER/O=berth:admins" "$PARAM_DAYS"
-	print_kubeconfig user "${PARAM_SERVER:-${ENDPOINT:-$BERTH_IP_API}}"
+	print_kubeconfig user "${PARAM_SERVER:-${ENDPOINT:-$BERTH_IP_API}:$ENDPOINT_PORT}"
 	;;
 join-script)
 	id=$(openssl rand -hex 3) secret=$(openssl rand -hex 8)

@@ -30,9 +30,10 @@ issue() {
 		-addext basicConstraints=CA:FALSE -addext "extendedKeyUsage=clientAuth${5:+,serverAuth}" ${5:+-addext "subjectAltName=$5"}
 }
 
-# print_kubeconfig NAME SERVER prints a kubeconfig for a certificate. Any address of a server will do,
+# print_kubeconfig NAME HOST[:PORT] prints a kubeconfig for a certificate. Any address of a server will do,
 # because the client verifies the name "kubernetes".
 print_kubeconfig() {
+	case $2 in *:*) server=$2 ;; *) server=$2:$BERTH_PORT_API ;; esac
 	cat <<-END
 		apiVersion: v1
 		kind: Config
@@ -43,7 +44,7 @@ print_kubeconfig() {
 		clusters:
 		- name: "$CLUSTER"
 		  cluster:
-		    server: https://$2:$BERTH_PORT_API
+		    server: https://$server
 		    tls-server-name: kubernetes
 		    certificate-authority-data: $(base64 -w 0 /secrets/ca.crt)
 		users:

@@ -6,10 +6,12 @@ umask 022
 install_packages() {
 	for program in containerd runc iptables ip curl jq /usr/lib/cni/bridge; do
 		command -v $program >/dev/null && continue
-		apt-get update -q
-		DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends \
-			containerd runc containernetworking-plugins iptables iproute2 ca-certificates curl jq
-		break
+		for _ in $(seq 20); do # after a boot, automatic updates can hold apt's locks
+			apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends \
+				containerd runc containernetworking-plugins iptables iproute2 ca-certificates curl jq && return
+			sleep 15
+		done
+		return 1
 	done
 }
 
@@ -60,6 +62,7 @@ configure() {
 	# Pods cannot use systemd-resolved's loopback address.
 	resolver=/run/systemd/resolve/resolv.conf
 	[ -e $resolver ] || resolver=/etc/resolv.conf
+	# unattended-upgrades limits the delay of a shutdown to 30 s, and a longer grace period would be disabled.
 	cat >kubelet.yaml <<-END
 		apiVersion: kubelet.config.k8s.io/v1beta1
 		kind: KubeletConfiguration
@@ -70,7 +73,7 @@ configure() {
 		failSwapOn: false
 		resolvConf: $resolver
 		rotateCertificates: true
-		shutdownGracePeriod: 1m
+		shutdownGracePeriod: 30s
 	END
 	echo "SERVER='$SERVER' POD_CIDR='$POD_CIDR' NODE='$node'" >settings
 }
