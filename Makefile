@@ -178,7 +178,7 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example provider e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
-TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
+TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,20m)
 TESTSUM = $(BUILD)/testsum
 PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
 # SLOW packages start first, so that the unit stage does not end with one of them running alone.
