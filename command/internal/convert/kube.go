@@ -51,6 +51,8 @@ const kubeNetwork = "kubernetes"
 // builtinGroups holds the API groups of the kinds that are converted.
 var builtinGroups = []string{"", "apps", "batch", "extensions", "networking.k8s.io", "autoscaling", "policy"}
 
+var workloadKinds = []string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob", "Pod"}
+
 func convertKubernetes(_ context.Context, base *converter, src []byte) error {
 	if len(base.opts.Variables)+len(base.opts.VarFiles) > 0 {
 		return errors.New("a Kubernetes manifest has no variables; remove -var and -var-file, or pass the values to helm template")
@@ -83,7 +85,7 @@ func convertKubernetes(_ context.Context, base *converter, src []byte) error {
 func (c *kube) namespaces() (all []*kubeNamespace) {
 	for _, o := range c.objects {
 		switch {
-		case !slices.Contains(builtinGroups, o.group) || otherKinds[o.kind].kind != "" || c.skipHook(o):
+		case !slices.Contains(builtinGroups, o.group) || otherKinds[o.kind].kind != "" || c.skipHook(o) || c.skipOwned(o):
 		case notInName.MatchString(o.name):
 			c.fail(o.root, `a name has only letters, digits, "-" and "."`)
 		case o.kind == "Namespace":
@@ -132,6 +134,26 @@ func (c *kube) skipHook(o *object) bool {
 	return true
 }
 
+// skipOwned omits a workload that another one in the input has created, as in the output of kubectl
+// get all, and reports whether o is one.
+func (c *kube) skipOwned(o *object) bool {
+	if !slices.Contains(workloadKinds, o.kind) {
+		return false
+	}
+	for _, ref := range o.metadata.peek("ownerReferences").items() {
+		kind, name := ref.peek("kind").text(), ref.peek("name").text()
+		deployment, hashed := strings.CutSuffix(name, "-"+o.metadata.peek("labels").peek("pod-template-hash").text())
+		for _, owner := range c.objects {
+			named := owner.kind == kind && owner.name == name || hashed && owner.kind == "Deployment" && owner.name == deployment
+			if named && owner.namespace == o.namespace && slices.Contains(workloadKinds, owner.kind) && slices.Contains(builtinGroups, owner.group) {
+				c.omit(Info, c.file, o.root, "%s creates it", owner.root.name)
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // ofKind returns the namespace's objects of some kinds, in the order of the input.
 func (c *kubeNamespace) ofKind(kinds ...string) (found []*object) {
 	for _, o := range c.members {
@@ -151,7 +173,7 @@ func (c *kubeNamespace) declare(kind, name string) *block {
 
 func (c *kubeNamespace) convert() {
 	names := nameSet{}
-	for _, o := range c.ofKind("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob", "Pod") {
+	for _, o := range c.ofKind(workloadKinds...) {
 		if len(c.workloads) == jobspec.MaxElements {
 			c.fail(o.root, "the namespace has more than %d workloads; convert them in several parts", jobspec.MaxElements)
 			return

@@ -38,6 +38,8 @@ func TestKubernetesBehaviour(t *testing.T) {
 		return web + service + "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: i, annotations: {" + annotation + "}}\n" +
 			"spec: {rules: [{http: {paths: [{path: /a, pathType: " + pathType + ", backend: {service: {name: web, port: {number: 80}}}}]}}]}\n"
 	}
+	pod := manifest("Pod", "web-h-x, labels: {pod-template-hash: h}, ownerReferences: [{kind: ReplicaSet, name: web-h}]", "spec: {containers: [{name: c, image: 'i:1'}]}")
+	replicaSet := manifest("ReplicaSet", "web-h, ownerReferences: [{kind: Deployment, name: web}]", "")
 	const declared = `(?m)^load_balancer`
 	for name, tc := range map[string]struct{ src, want, refuse string }{
 		"an open Ingress is declared":            {ingress("", "Prefix"), declared, `#lb\|`},
@@ -46,6 +48,9 @@ func TestKubernetesBehaviour(t *testing.T) {
 		"nor a Service with source ranges": {
 			web + manifest("Service", "web", "spec: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8], selector: {app: web}, ports: [{port: 80}]}"), `#lb\|`, declared,
 		},
+		"an export runs each workload once":   {pod + replicaSet + web, `job "web"`, `job "web-h`},
+		"also without its ReplicaSets":        {pod + web, `job "web"`, `job "web-h`},
+		"a pod without its owner is kept":     {pod, `job "web-h-x"`, "NONE"},
 		"a policy without rules refuses all":  {policy(""), `security_group "web"`, `ingress \{`},
 		"an empty rule allows all":            {policy("ingress: [{}]"), `ingress \{\}`, "egress"},
 		"an unknown peer allows nothing":      {policy("ingress: [{from: [{podSelector: {matchLabels: {app: x}}}]}]"), "selects no workload", `ingress \{`},
