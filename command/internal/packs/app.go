@@ -97,7 +97,7 @@ func pairs(flag string, args []string) (map[string]string, error) {
 	return all, nil
 }
 
-// readText reads a file, or standard input for "-".
+// readText reads a file, or standard input for "-", without a byte order mark.
 func (a *app) readText(path string) (string, error) {
 	in := a.In
 	if path != "-" {
@@ -117,5 +117,5 @@ func (a *app) readText(path string) (string, error) {
 	case !utf8.Valid(data):
 		return "", problem.New(problem.Invalid, path, "the file is not UTF-8 text")
 	}
-	return string(data), nil
+	return strings.TrimPrefix(string(data), "\ufeff"), nil
 }

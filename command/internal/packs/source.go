@@ -9,6 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -42,8 +44,8 @@ func (f *sourceFlags) fetch(ctx context.Context, source string) (_ *pack.Pack, e
 		p, err := pack.Builtin(source)
 		return p, "catalogue", err
 	}
-	if strings.Contains(source, "://") {
-		return nil, "", problem.New(problem.Invalid, "", "the source has an unknown scheme").WithRemedy("use git+URL or oci://REGISTRY/NAME:TAG")
+	if strings.Contains(source, "://") || strings.HasPrefix(source, "git@") {
+		return nil, "", problem.New(problem.Invalid, "", "the source has an unknown scheme").WithRemedy("use git+https://HOST/PATH, git+ssh://git@HOST/PATH or oci://REGISTRY/NAME:TAG")
 	}
 	p, err := loadDirectory(source, ".")
 	exact, _ = filepath.Abs(source) // it is only recorded
@@ -58,6 +60,9 @@ func loadDirectory(dir, subdirectory string) (*pack.Pack, error) {
 		return nil, problem.New(problem.Invalid, dir, "cannot read the directory: %w", ui.PathCause(err))
 	}
 	defer root.Close()
+	if _, err := root.Stat(subdirectory); err != nil {
+		return nil, problem.New(problem.Invalid, subdirectory, "cannot read the directory: %w", ui.PathCause(err))
+	}
 	sub, err := fs.Sub(root.FS(), subdirectory)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "", "invalid directory %q", subdirectory)
@@ -70,7 +75,7 @@ func (f *sourceFlags) ociTarget(reference string) (string, ocirepo.Options, erro
 	image, ok := strings.CutPrefix(reference, "oci://")
 	host, _, hasPath := strings.Cut(image, "/")
 	options := ocirepo.Options{DockerLogin: true}
-	if !ok || !hasPath || host != "localhost" && !strings.ContainsAny(host, ".:") { // any other would mean Docker Hub
+	if !ok || !hasPath || strings.HasSuffix(image, "/") || host != "localhost" && !strings.ContainsAny(host, ".:") { // any other would mean Docker Hub
 		return "", options, problem.New(problem.Invalid, "", "invalid reference %.200q", reference).WithRemedy("use oci://REGISTRY/NAME:TAG")
 	}
 	if f.plainHTTP {
@@ -97,13 +102,17 @@ func (f *sourceFlags) pull(ctx context.Context, source string) (*pack.Pack, stri
 // parseGit splits URL[//DIRECTORY][@REF].
 func parseGit(location string) (repository *url.URL, directory, ref string, _ error) {
 	u, err := url.Parse(location)
-	if err != nil || !strings.Contains(location, "://") {
+	if err != nil || !strings.Contains(location, "://") || u.Fragment != "" || u.Query().Has("ref") {
 		return nil, "", "", problem.New(problem.Invalid, "", "invalid git source").WithRemedy("use git+URL[//DIRECTORY][@REF], such as git+https://example.com/packs.git//shop@v1")
 	}
 	u.Path, ref, _ = strings.Cut(u.Path, "@")
 	u.Path, directory, _ = strings.Cut(u.Path, "//")
 	return u, cmp.Or(strings.TrimSuffix(directory, "/"), "."), cmp.Or(ref, "HEAD"), nil
 }
+
+// namesRepository matches the variables with which git points a hook at the user's repository. A
+// checkout would overwrite that repository's index.
+var namesRepository = regexp.MustCompile(`^GIT_(INDEX_FILE|COMMON_DIR|SHALLOW_FILE|OBJECT_DIRECTORY|ALTERNATE_OBJECT_DIRECTORIES|QUARANTINE_PATH)=`)
 
 func fetchGit(ctx context.Context, location string) (*pack.Pack, string, error) {
 	repository, directory, ref, err := parseGit(location)
@@ -120,14 +129,15 @@ func fetchGit(ctx context.Context, location string) (*pack.Pack, string, error) 
 	var commit []byte
 	for _, args := range [][]string{{"init", "-q"}, {"fetch", "-q", "--depth=1", "--", repository.String(), ref}, {"checkout", "-q", "FETCH_HEAD"}, {"rev-parse", "HEAD"}} {
 		var stderr bytes.Buffer
-		cmd := exec.CommandContext(ctx, "git", append([]string{"--git-dir=" + dir + "/git", "--work-tree=" + dir + "/tree"}, args...)...)
-		cmd.Stderr, cmd.Env = &stderr, append(os.Environ(), "GIT_ALLOW_PROTOCOL=https:http:ssh:git:file")
+		cmd := exec.CommandContext(ctx, "git", append([]string{"-c", "core.autocrlf=false", "-c", "core.eol=lf", "--git-dir=" + dir + "/git", "--work-tree=" + dir + "/tree"}, args...)...)
+		cmd.Stderr, cmd.Env = &stderr, append(slices.DeleteFunc(os.Environ(), namesRepository.MatchString), "GIT_ALLOW_PROTOCOL=https:http:ssh:git:file")
 		if err = os.MkdirAll(dir+"/tree", 0o700); err == nil {
 			commit, err = cmd.Output()
 		}
 		if err != nil {
 			cause, _, _ := strings.Cut(strings.ReplaceAll(stderr.String(), repository.String(), public.String()), "\n")
-			return nil, "", problem.New(problem.Unavailable, "", "cannot fetch %s from %s: %s", ref, public.String(), cmp.Or(cause, err.Error()))
+			return nil, "", problem.New(problem.Unavailable, "", "cannot fetch %s from %s: %s", ref, public.String(), cmp.Or(cause, err.Error())).
+				WithRemedy("check git+URL[//DIRECTORY][@REF], where REF is a branch, a tag or a full commit hash")
 		}
 	}
 	exact := "git+" + public.String()
