@@ -4,6 +4,7 @@
 package pack
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
@@ -85,7 +86,7 @@ func Load(dir fs.FS) (*Pack, error) {
 		if size += len(data); size > MaxSize || len(files) == MaxFiles {
 			return errTooLarge()
 		}
-		files = append(files, &berthv1.PackFile{Name: name, Data: data})
+		files = append(files, &berthv1.PackFile{Name: name, Data: unixText(name, data)})
 		return err
 	})
 	if cause, ok := errors.AsType[*fs.PathError](err); ok {
@@ -94,6 +95,19 @@ func Load(dir fs.FS) (*Pack, error) {
 		return nil, err
 	}
 	return New(files)
+}
+
+// unixText removes the CRLF line ends and the byte order mark that Windows adds, from scripts and
+// from HCL files, whose heredocs may be scripts. A shell can run neither.
+func unixText(name string, data []byte) []byte {
+	text := bytes.TrimPrefix(data, []byte("\ufeff"))
+	if ext := path.Ext(name); ext != ".hcl" && ext != ".sh" && !bytes.HasPrefix(text, []byte("#!")) {
+		return data
+	}
+	if first, _, _ := bytes.Cut(text, []byte("\n")); !bytes.HasSuffix(first, []byte("\r")) {
+		return text // a later CR is intended
+	}
+	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 }
 
 func readRegular(dir fs.FS, name string) ([]byte, error) {

@@ -125,6 +125,40 @@ func TestRender(t *testing.T) {
 	}
 }
 
+func TestValueFiles(t *testing.T) {
+	p := testPack(t, map[string]string{"z.hcl": `variable "optional" { default = null }`})
+	for text, want := range map[string]string{
+		"# prod\nzones: [True, 1.10]":         `["True","1.10"]`,
+		` {"zones": ["a"], "optional": null}`: `["a"]`,
+		`zones = ["b"]`:                       `["b"]`,
+		"zones:\n":                            `values.zones: variable "zones" cannot be null or blank`,
+	} {
+		var got string
+		if r, err := p.Render(Input{ValueFiles: []*berthv1.PackFile{{Name: "-", Data: []byte(text)}}}); err != nil {
+			got = flatten(err)
+		} else {
+			got = r.Effective["zones"]
+		}
+		if !strings.HasPrefix(got, want) {
+			t.Errorf("%q: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+func TestFilesFromWindows(t *testing.T) {
+	for _, tc := range []struct{ name, text, want string }{
+		{"files/run", "\ufeff#!/bin/sh\r\nid\r\n", "#!/bin/sh\nid\n"},
+		{"files/lib.sh", "id\r\n", "id\n"},
+		{"z.hcl", "# a\r\n", "# a\n"},
+		{"files/installer", "#!/bin/sh\npayload\r\n", "#!/bin/sh\npayload\r\n"},
+		{"files/503.http", "HTTP/1.0 503\r\n", "HTTP/1.0 503\r\n"},
+	} {
+		if got := string(testPack(t, map[string]string{tc.name: tc.text}).files[tc.name]); got != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
 func TestErrors(t *testing.T) {
 	manifest := func(more string) map[string]string {
 		return map[string]string{"pack.hcl": strings.Replace(testManifest, "# more", more, 1)}

@@ -1,6 +1,7 @@
 package syntax
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -67,11 +68,22 @@ func (r *HCLReader) assignStored(declared map[string]*variable) {
 	}
 }
 
-// keepSpelling turns the numbers in n into strings where t requires strings, so that the version
-// 1.10 does not become "1.1".
+// refuseNull reports a pack's variable that is null although its default is not, as after "size:" in
+// YAML. The attributes that use it would silently get Berth's defaults instead of the pack's.
+func (r *HCLReader) refuseNull(v *variable) {
+	name := v.block.Labels[0]
+	if r.opts.Pack == nil || !v.explicit || !v.value.IsNull() || jsonOf(v.defaultValue) == "null" || r.opts.Pack.Stored[name] == "null" {
+		return
+	}
+	r.found.Add(posOf(v.block.LabelRanges[0]), "var."+name, `remove it, or write an empty value as "", [] or {}`, "variable %q cannot be null or blank", name)
+	v.value = cty.NilVal
+}
+
+// keepSpelling turns the numbers and booleans in n into strings where t requires strings, so that the version
+// 1.10 does not become "1.1", nor True "true".
 func keepSpelling(n *tree.Node, t cty.Type) {
-	if n.Kind == tree.Number && t == cty.String {
-		n.Kind = tree.String
+	if (n.Kind == tree.Number || n.Kind == tree.Bool) && t == cty.String {
+		n.Kind, n.Text = tree.String, cmp.Or(n.Spelling, n.Text)
 	}
 	if t.IsCollectionType() {
 		for _, item := range n.Items {

@@ -74,6 +74,7 @@ func (r *HCLReader) variables(blocks []*hclsyntax.Block) {
 	values := map[string]cty.Value{}
 	for _, name := range sortedKeys(declared) {
 		v := declared[name]
+		r.refuseNull(v)
 		values[name] = v.value
 		if v.value == cty.NilVal {
 			if !v.set && (r.opts.Pack == nil || !r.opts.Pack.Partial) {
@@ -233,8 +234,8 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 				set(key, tree.Pos{}, cty.NilVal)
 			}
 		}
-	case dataReader(f.Name) != nil:
-		root := dataReader(f.Name)(f.Data, found)
+	case dataReader(f) != nil:
+		root := dataReader(f)(f.Data, found)
 		if root != nil && root.Kind != tree.Object {
 			found.Add(root.Pos, "", "", "a variable file must contain an object, not %s", root.Kind)
 		} else if root != nil {
@@ -265,12 +266,16 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 	r.found.adopt(found, f.Name, f.Data)
 }
 
-// dataReader returns the reader for a variable file in JSON or YAML, and otherwise nil.
-func dataReader(name string) func([]byte, *Findings) *tree.Node {
-	switch strings.ToLower(path.Ext(name)) {
-	case ".json":
+// dataReader returns the reader for a variable file in JSON or YAML, and otherwise nil. The content
+// decides if the name does not, as for a pipe.
+func dataReader(f File) func([]byte, *Findings) *tree.Node {
+	switch ext, text := strings.ToLower(path.Ext(f.Name)), bytes.TrimSpace(f.Data); {
+	case ext == ".hcl":
+	case ext == ".yaml", ext == ".yml":
+		return readYAMLValues
+	case ext == ".json", bytes.HasPrefix(text, []byte("{")):
 		return ReadJSON
-	case ".yaml", ".yml":
+	case YAMLLine.Match(text):
 		return readYAMLValues
 	}
 	return nil

@@ -160,7 +160,7 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 		return &tree.Node{Kind: tree.Null, Pos: pos}, nil
 	case *ast.BoolNode:
 		b := tree.NewBool(n.Value)
-		b.Pos = pos
+		b.Pos, b.Spelling = pos, n.Token.Value
 		return b, nil
 	case *ast.IntegerNode:
 		return r.number(n.Token, pos)

@@ -33,6 +33,8 @@ type Node struct {
 	Kind Kind
 	// Text is "true" or "false", the decimal number, or the string.
 	Text string
+	// Spelling is a boolean as YAML has it, such as "True".
+	Spelling string
 	// Items holds the elements of a list.
 	Items []*Node
 	// Members holds the members of an object or block body, in source order.
