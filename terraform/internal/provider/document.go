@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +16,44 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// generatedFile names the file that is generated from a resource's attributes.
+const generatedFile = "(attributes)"
+
+// These lines precede a job's spec in the state, so that it differs from the configuration.
+const (
+	drifted  = "# changed outside Terraform: "
+	notReady = "# not ready\n"
+)
+
+// withoutDrift returns a job's spec without the lines of markDrift.
+func withoutDrift(state values) string {
+	spec := text(state, "spec")
+	for strings.HasPrefix(spec, drifted) {
+		_, spec, _ = strings.Cut(spec, "\n")
+	}
+	return spec
+}
+
+// markDrift lists the fields of a job that differ from its spec. It omits their values, which may
+// come from sensitive variables.
+func markDrift(state values, diff []*berthv1.FieldDiff) {
+	var lines strings.Builder
+	for _, d := range diff {
+		lines.WriteString(drifted + strings.ReplaceAll(d.GetPath(), "\n", " ") + "\n")
+	}
+	state["spec"] = lines.String() + withoutDrift(state)
+}
+
+// localDiff compares a job without the servers' dry run, and so without the namespace's defaults.
+func localDiff(expected *apply.Change, live *apply.Object) []*berthv1.FieldDiff {
+	job := live.Stored.(*berthv1.Job)
+	diff := jobspec.Diff(job.WithoutInjected(), jobspec.Canonicalize(expected.Spec().(*berthv1.Job)))
+	if job.GetStopped() {
+		diff = append(diff, &berthv1.FieldDiff{Path: "stopped"})
+	}
+	return diff
+}
+
 func text(state values, name string) string {
 	s, _ := state[name].(string)
 	return s
@@ -23,17 +62,15 @@ func text(state values, name string) string {
 // parse returns the object that a resource's attributes declare, with defaults applied.
 func (o *object) parse(cluster *apply.Cluster, state values) (*apply.Change, error) {
 	id := o.id(state)
-	file, opts := jobspec.File{Name: "spec", Data: []byte(text(state, "spec"))}, jobspec.Options{Variables: map[string]string{}}
+	file, opts := jobspec.File{Name: "spec", Data: []byte(strings.TrimPrefix(withoutDrift(state), notReady))}, jobspec.Options{}
 	if o.isJob() {
-		for name := range asValues(state["variables"]) {
-			opts.Variables[name] = text(asValues(state["variables"]), name)
-		}
+		opts.Variables = elements(state["variables"])
 	} else {
 		spec := declared(o.kind.Spec.ProtoReflect().Descriptor(), state)
 		if o.kind.Namespaced {
 			spec["namespace"] = id.Namespace
 		}
-		file.Name, opts.Format = "berth_"+id.Kind, jobspec.JSON
+		file.Name, opts.Format = generatedFile, jobspec.JSON
 		file.Data, _ = json.Marshal(values{id.Kind: values{id.Name: spec}}) // it has only JSON's types
 	}
 	docs, err := jobspec.ParseDocuments([]jobspec.File{file}, opts, apply.DocumentKinds())

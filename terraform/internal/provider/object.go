@@ -32,7 +32,15 @@ func root(name string) path.Path { return path.Root(name) }
 
 // report adds err, if any, to the diagnostics, and reports whether it did.
 func report(d *diag.Diagnostics, summary string, err error) bool {
-	if err != nil {
+	p, ok := err.(*problem.Error) //nolint:errorlint // a wrapper has its own text
+	switch {
+	case ok && len(p.Causes) > 0:
+		for _, cause := range p.Causes {
+			report(d, summary, cause)
+		}
+	case ok && strings.HasPrefix(p.Field, generatedFile):
+		d.AddError(summary, (&problem.Error{Reason: p.Reason, Remedy: p.Remedy}).Error())
+	case err != nil:
 		d.AddError(summary, err.Error())
 	}
 	return err != nil
@@ -66,6 +74,9 @@ func (o *object) ValidateConfig(_ context.Context, q resource.ValidateConfigRequ
 	config := asValues(plain(q.Config.Raw))
 	_, err := o.parse(offline(), config)
 	report(&r.Diagnostics, "Invalid "+o.kind.Name, err)
+	if config["namespace"] == "" {
+		r.Diagnostics.AddAttributeError(root("namespace"), "Invalid namespace", "The namespace is empty. Use null for the provider's namespace.")
+	}
 	_, err = waitTimeout(config)
 	report(&r.Diagnostics, "Invalid wait_timeout", err)
 }
@@ -118,7 +129,7 @@ func (o *object) write(ctx context.Context, planned tfsdk.Plan, saved *tfsdk.Sta
 		err = problem.New(problem.Unavailable, "", "%s is not ready: %s", change.ID, cmp.Or(live.Reason, live.Status))
 	}
 	if err != nil && o.isJob() { // the difference makes the next apply retry, instead of reporting success
-		state["spec"] = "# not ready\n" + text(state, "spec")
+		state["spec"] = notReady + text(state, "spec")
 	}
 	o.save(saved, state, live)
 	return err
@@ -167,9 +178,14 @@ func (o *object) read(ctx context.Context, state values, saved *tfsdk.State) err
 		return err
 	}
 	// The servers' dry run knows the values that they fill in, which are no drift.
-	if change, err := o.plan(ctx, state, false); problem.Is(err, problem.Unavailable) {
+	switch change, err := o.plan(ctx, state, false); {
+	case problem.Is(err, problem.Unavailable):
 		return err
-	} else if imported := state["details"] == nil; imported || err != nil || change.Writes() {
+	case o.isJob() && err == nil:
+		markDrift(state, change.Diff)
+	case o.isJob() && change != nil: // for example, the token may only read
+		markDrift(state, localDiff(change, live))
+	case state["details"] == nil || err != nil || change.Writes(): // an imported state has no details
 		expected, _ := o.parse(o.conn.Cluster, state) // an imported state need not be valid
 		if err := o.adopt(state, expected, live); err != nil {
 			return err

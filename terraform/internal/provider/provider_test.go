@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/hashicorp/terraform-plugin-framework/diag"
 	"github.com/hashicorp/terraform-plugin-framework/providerserver"
 	"github.com/hashicorp/terraform-plugin-framework/resource"
 	"github.com/hashicorp/terraform-plugin-go/tfprotov6"
@@ -13,6 +14,7 @@ import (
 	"github.com/berthd/berth/internal/apply"
 	kinds "github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -90,11 +92,40 @@ func TestDriftChangesOnlyTheFieldsThatDiffer(t *testing.T) {
 	}
 }
 
+const jobSpec = `{"name": "web", "groups": [{"name": "g", "tasks": [{"name": "t", "driver": "exec", "config": {"command": "/bin/true"}}]}]}`
+
 func TestJobSpecMustMatchTheName(t *testing.T) {
-	const spec = `{"name": "web", "groups": [{"name": "g", "tasks": [{"name": "t", "driver": "exec", "config": {"command": "/bin/true"}}]}]}`
 	for name, valid := range map[string]bool{"web": true, "api": false} {
-		if _, err := objectOf(t, "job").parse(offline(), values{"name": name, "spec": spec}); (err == nil) != valid {
+		if _, err := objectOf(t, "job").parse(offline(), values{"name": name, "spec": jobSpec}); (err == nil) != valid {
 			t.Errorf("name %q: error %v", name, err)
 		}
+	}
+}
+
+func TestJobDriftWithoutADryRun(t *testing.T) {
+	state := values{"name": "web", "spec": notReady + jobSpec}
+	for _, stopped := range []bool{true, true, false} {
+		expected, err := objectOf(t, "job").parse(offline(), state)
+		if err != nil {
+			t.Fatal(err)
+		}
+		live, want := proto.CloneOf(jobspec.Canonicalize(expected.Spec().(*berthv1.Job))), notReady+jobSpec
+		if stopped {
+			live.Stopped, live.Groups[0].Tasks[0].User = true, "other"
+			want = drifted + "groups[g].tasks[t].user\n" + drifted + "stopped\n" + want
+		}
+		if markDrift(state, localDiff(expected, &apply.Object{Stored: live})); state["spec"] != want {
+			t.Errorf("got %s\nwant %s", state["spec"], want)
+		}
+	}
+}
+
+func TestEveryCauseIsReported(t *testing.T) {
+	var got, want diag.Diagnostics
+	report(&got, "s", problem.Join(problem.Invalid, "2 errors", []*problem.Error{{Field: generatedFile + ":1:9", Reason: "a"}, {Field: "spec:2:1", Reason: "b"}}))
+	want.AddError("s", "a")
+	want.AddError("s", "spec:2:1: b")
+	if !got.Equal(want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // values is an object as encoding/json represents it, with numbers as json.Number. Null attributes
-// are absent.
+// are absent. A map keeps its null elements, because Terraform expects them in the state.
 type values = map[string]any
 
 // plain converts a Terraform value. An unknown value becomes nil, like a null one.
@@ -42,7 +42,7 @@ func plain(v tftypes.Value) any {
 	_ = v.As(&members) // the schemas have no other type
 	object := values{}
 	for name, member := range members {
-		if value := plain(member); value != nil {
+		if value := plain(member); value != nil || v.Type().Is(tftypes.Map{}) {
 			object[name] = value
 		}
 	}
@@ -97,8 +97,10 @@ func declared(md protoreflect.MessageDescriptor, state values) values {
 				spec[f.name] = json.RawMessage(value)
 			}
 		case values:
-			if spec[f.name] = value; f.isBlock() {
+			if f.isBlock() {
 				spec[f.name] = declared(f.Message(), value)
+			} else {
+				spec[f.name] = elements(value)
 			}
 		case []any:
 			if !f.isBlock() {
@@ -150,6 +152,17 @@ func refresh(md protoreflect.MessageDescriptor, state, expected, live values) va
 func isDefault(f field, value any) bool {
 	text, _ := json.Marshal(value) // it was decoded from JSON
 	return string(text) == f.options.GetDefault()
+}
+
+// elements returns the elements of a map attribute that are not null.
+func elements(v any) map[string]string {
+	all := map[string]string{}
+	for name, value := range asValues(v) {
+		if s, ok := value.(string); ok {
+			all[name] = s
+		}
+	}
+	return all
 }
 
 func asValues(v any) values {
