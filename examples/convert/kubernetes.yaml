@@ -94,9 +94,12 @@ spec:
           volumeMounts:
             - {name: work, mountPath: /srv, subPath: site, readOnly: true}
             - {name: config, mountPath: /config}
+            - {name: redis, mountPath: /config/redis}
+            - {name: work, mountPath: /config/state/count, subPath: count}
       volumes:
         - {name: work, emptyDir: {}}
         - {name: config, configMap: {name: nginx}}
+        - {name: redis, secret: {secretName: redis}}
 ---
 apiVersion: v1
 kind: Service

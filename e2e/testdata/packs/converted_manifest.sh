@@ -14,6 +14,10 @@ say 'The init containers ran in order, and the Service and the Ingress lead to n
 until_true prints '^web-0 is visit 1$' in_web curl -fsS --max-time 5 http://web.default/
 until_true prints '^web-0 is visit 1$' in_web curl -fsS --max-time 5 -H 'Host: visits.example' http://berth-lb-visits/
 
+say 'A directory and a file are mounted inside a ConfigMap, which stays read-only'
+prints '^change-me1$' in_web cat /config/redis/password /config/state/count
+refused 'Read-only' in_web touch /config/new
+
 say 'Redis has its password and its volume'
 prints NOAUTH in_web redis-cli -h redis-0.redis get visits
 prints '^data-redis-0 ' berth volume list

@@ -76,6 +76,41 @@ func (b *Builder) addMounts() error {
 	slices.SortStableFunc(b.Spec.Mounts, func(x, y specs.Mount) int { // parents first
 		return strings.Count(x.Destination, "/") - strings.Count(y.Destination, "/")
 	})
+	for _, m := range requested {
+		if err := b.createMountPoints(m); err != nil {
+			return invalid("mounts", "cannot create a mount point in %s: %w", m.Destination, err)
+		}
+	}
+	return nil
+}
+
+// createMountPoints prepares a read-only mount of the task's own files for the mounts below it,
+// which the runtime cannot do. It changes no other directory of the host.
+func (b *Builder) createMountPoints(parent drivers.Mount) error {
+	for _, dir := range []string{b.task.Dirs.Task, b.task.Dirs.Secrets} {
+		dir, _ = filepath.EvalSymlinks(dir) // as in parent.Source; Rel refuses ""
+		source, _ := filepath.Rel(dir, parent.Source)
+		if !parent.ReadOnly || !filepath.IsLocal(source) {
+			continue
+		}
+		for _, m := range b.Spec.Mounts {
+			below, ok := strings.CutPrefix(m.Destination, filepath.Clean(parent.Destination)+"/")
+			if !ok {
+				continue
+			}
+			create := mkdirIn
+			if m.Type == "bind" {
+				if info, err := os.Stat(m.Source); err != nil {
+					continue // the runtime reports it
+				} else if !info.IsDir() {
+					create = touchIn
+				}
+			}
+			if err := create(dir, filepath.Join(source, below)); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
 }
 
@@ -145,6 +180,25 @@ func mkdirIn(dir, path string) error {
 		return nil
 	}
 	return root.MkdirAll(path, 0o755)
+}
+
+// touchIn is like mkdirIn, but creates an empty file.
+func touchIn(dir, path string) error {
+	if err := mkdirIn(dir, filepath.Dir(path)); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	f, err := root.OpenFile(path, os.O_CREATE|os.O_EXCL, 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 // chownCreated gives the directories of mounts with create to the container's user while they are
