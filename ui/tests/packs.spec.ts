@@ -11,9 +11,19 @@ test("the catalogue makes a form from a pack's variables, and reports a wrong va
   await button(page, "Preview").click();
   await expect(card(page, "Progress")).toContainText("job/orders");
   await shot(page, "pack-install");
-  await page.locator('[name="values.size"]').fill("<b>plenty</b>");
+  const size = page.locator('[name="values.size"]');
+  const initial = await size.inputValue();
+  await page.setViewportSize({ width: 1280, height: 600 });
+  await size.fill("<b>plenty</b>");
   await button(page, "Install").click();
   await expect(page.getByRole("alert")).toContainText("size");
+  await expect(page.getByRole("alert")).toBeInViewport();
+
+  await size.fill(`${initial}\n`);
+  await expect(size).toHaveAttribute("rows", "2");
+  const request = page.waitForRequest("**/change");
+  await button(page, "Preview").click();
+  expect((await request).postDataJSON().values).toEqual({ size: initial });
 });
 
 test("an installed pack is drawn, upgraded, rolled back and uninstalled", async ({ page }) => {

@@ -1,9 +1,14 @@
-import type { ReactNode } from "react";
+import { useRef, type ReactNode } from "react";
 import type { Api } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { formOf, type Form } from "../../components/Action";
 
 type Variable = Api<"PackVariable">;
+
+const rowsOf = (text: string) => Math.min(12, text.split("\n").length);
+
+/** textOf removes the line break that Enter or a paste leaves after a single line. */
+const textOf = (input: string) => input.replaceAll("\r\n", "\n").replace(/^(.*)\n+$/, "$1");
 
 function Input({ variable, value, fixed }: { variable: Variable; value: string; fixed: boolean }) {
   const { name, type, required, description } = variable;
@@ -21,7 +26,12 @@ function Input({ variable, value, fixed }: { variable: Variable; value: string; 
       ) : type === "number" ? (
         <input {...props} type="number" step="any" />
       ) : (
-        <textarea {...props} rows={Math.min(12, value.split("\n").length)} spellCheck={false} />
+        <textarea
+          {...props}
+          rows={rowsOf(value)}
+          onInput={({ currentTarget: area }) => (area.rows = rowsOf(area.value))}
+          spellCheck={false}
+        />
       )}
       <small>
         {description}
@@ -53,13 +63,22 @@ export function Values({ info, installed, namespace, busy, onSubmit, children }:
   const current = (v: Variable) => installed?.[v.name] ?? v.default;
   const fixed = (v: Variable) => Boolean(installed) && v.immutable;
   const secrets = info.manifest?.secrets.filter((s) => s.generate === "none") ?? [];
+  // A failed installation keeps its values, so a field that returns to its default must be sent too.
+  const sent = useRef(new Set<string>());
   const submit = (form: Form, dry_run: boolean) => {
-    const valueOf = (v: Variable) => form(`values.${v.name}`).replaceAll("\r\n", "\n");
-    const changed = info.variables.filter((v) => !fixed(v) && valueOf(v) !== current(v));
+    const valueOf = (v: Variable) => textOf(form(`values.${v.name}`));
+    const changed = info.variables.filter(
+      (v) => !fixed(v) && (valueOf(v) !== textOf(current(v)) || sent.current.has(v.name)),
+    );
+    if (!dry_run) for (const v of changed) sent.current.add(v.name);
     const supplied = secrets.filter((s) => form(`secrets.${s.name}`));
     const values = Object.fromEntries(changed.map((v) => [v.name, valueOf(v)]));
     onSubmit(
-      { values, secrets: Object.fromEntries(supplied.map((s) => [s.name, form(`secrets.${s.name}`)])), dry_run },
+      {
+        values,
+        secrets: Object.fromEntries(supplied.map((s) => [s.name, textOf(form(`secrets.${s.name}`))])),
+        dry_run,
+      },
       form,
     );
   };

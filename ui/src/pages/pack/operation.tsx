@@ -36,7 +36,8 @@ export function useOperation() {
   const [steps, setSteps] = useState<Step[]>([]);
   const [error, setError] = useState<unknown>();
   const [running, setRunning] = useState(false);
-  useEffect(() => void (steps.length === 1 && document.getElementById("progress")?.scrollIntoView()), [steps]);
+  const started = steps.length > 0;
+  useEffect(() => void document.getElementById("progress")?.scrollIntoView({ block: "end" }), [started, error]);
   /** run reports whether the operation has succeeded. route follows the pack's path. */
   const run = async (name: string, route: string, body: object): Promise<boolean> => {
     const warn = (event: Event) => event.preventDefault();
@@ -72,7 +73,7 @@ export function Progress({ operation: { steps, error, running } }: { operation: 
   return (
     <div id="progress">
       <Card title="Progress" actions={running && <small>Closing this tab interrupts the operation.</small>}>
-        <pre role="log" className="scroll">
+        <pre role="log" hidden={steps.length === 0} className="scroll">
           {steps.map(lineOf).join("")}
         </pre>
         {changed.map((step) => (
