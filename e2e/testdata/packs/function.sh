@@ -14,13 +14,18 @@ cd "$LAB"
 berth var put shop/env 'GREETING=say "hi"'
 
 cat >handler.py <<'END'
-import os
-def handler(request, response):
+import os, time
+async def handler(request, response):
+    if "sleep" in request.query:
+        print("sleeping")
+        time.sleep(int(request.query["sleep"]))
+    response.headers["Set-Cookie"] = ["a=1", "b=2"]
     response.status, response.headers["X-Path"] = 201, request.path
     return f"{len(request.body)} {request.json()['n']} {request.query['q']} {os.environ['GREETING']} " + "{{ ${x} }}"
 END
 cat >handler.js <<'END'
-exports.handler = async (request, response) => {
+export const handler = async (request, response) => {
+  response.headers["Set-Cookie"] = ["a=1", "b=2"];
   [response.status, response.headers["X-Path"]] = [201, request.path];
   return `${request.body.length} ${request.json().n} ${request.query.q} ${process.env.GREETING} ` + "{{ ${x} }}";
 };
@@ -33,7 +38,7 @@ for runtime in python:py node:js; do
 	show berth pack upgrade "$name" -set-file source="handler.${runtime#*:}"
 	for framing in 'X-Unused: 1' 'Transfer-Encoding: chunked'; do
 		call "$name" '/a/b?q=x%20y' -i -d '{"n":5}' -H "$framing" >response
-		for line in 'HTTP/1.1 201' 'x-path: /a/b' '7 5 x y say "hi" {{ ${x} }}'; do grep -iF "$line" response || fail "$(cat response)"; done
+		for line in 'HTTP/1.1 201' 'x-path: /a/b' 'set-cookie: b=2' '7 5 x y say "hi" {{ ${x} }}'; do grep -iF "$line" response || fail "$(cat response)"; done
 	done
 	prints 'the function failed' call "$name" / -d 'not JSON'
 	prints unauthorized call "$name" / -u app:wrong
@@ -46,8 +51,15 @@ show berth pack upgrade python -set idle_after=2s -set stop_after=2s
 until_true stopped python
 prints '^7 5' call python '/?q=1' -d '{"n":5}'
 
-say 'A broken upgrade leaves the old version serving'
+say 'A slow request survives an upgrade'
 show berth pack upgrade python -set min=1
+prints '^7 5' call python '/?q=1&sleep=52' -d '{"n":5}' &
+slow=$!
+until_true prints sleeping berth job logs python
+show berth pack upgrade python -set 'env={A = "1"}'
+wait $slow
+
+say 'A broken upgrade leaves the old version serving'
 ! show berth pack upgrade python -set source='def handler(' -wait 20s || fail 'a syntax error was deployed'
 prints '^7 5' call python '/?q=1' -d '{"n":5}'
 show berth pack rollback python
@@ -64,3 +76,14 @@ in_image PACK:function sh -c "cd $LAB/archive && python3 -m zipfile -c ../archiv
 show berth pack install function big -upload archive=archive.zip -set cpu=400m -set public=true -set size=64MiB -set tls=true
 berth certificate ca >ca.pem
 prints "$(sha256sum <archive/model.bin | cut -c -64)" curl -sS --noproxy '*' --cacert ca.pem "$(url big)"
+
+say 'An archive of a directory, as Windows writes it'
+in_image PACK:function python3 - "$LAB/windows.zip" <<'END'
+import sys, zipfile
+with zipfile.ZipFile(sys.argv[1], "w") as archive:
+    entry = zipfile.ZipInfo("my app\\handler.py")
+    entry.create_system = 0
+    archive.writestr(entry, "def handler(request, response): return bytearray(b'nested')")
+END
+show berth pack upgrade big -upload archive=windows.zip
+prints nested curl -sS --noproxy '*' --cacert ca.pem "$(url big)"

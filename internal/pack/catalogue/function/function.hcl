@@ -1,6 +1,8 @@
 locals {
   suffix = var.runtime == "python" ? "py" : "js"
   source = var.source != "" ? var.source : file("files/example.${local.suffix}")
+  # Node.js 18 recognizes an ES module only by its name.
+  module = var.runtime == "node" && can(regex("(?m)^export\\s", local.source)) && !can(regex("\\bexports(\\.handler)?\\s*=", local.source))
 }
 
 load_balancer {
@@ -12,9 +14,10 @@ load_balancer {
       content {}
     }
     route {
-      host         = var.host
-      service      = pack.name
-      hold_timeout = "1m"
+      host          = var.host
+      service       = pack.name
+      hold_timeout  = "1m"
+      drain_timeout = "1m" # as long as a response may take
     }
   }
 }
@@ -107,7 +110,7 @@ job {
       dynamic "template" {
         when = var.archive == ""
         content {
-          destination = "function/handler.${local.suffix}"
+          destination = "function/handler.${local.module ? "mjs" : local.suffix}"
           data        = "{{ base64Decode \"${base64encode(local.source)}\" }}" # the source is not a template
         }
       }

@@ -13,9 +13,10 @@ load_balancer {
       content {}
     }
     route {
-      host         = var.host
-      service      = pack.name
-      hold_timeout = "3m"
+      host          = var.host
+      service       = pack.name
+      hold_timeout  = "3m"
+      drain_timeout = "1m" # as long as a response may take
     }
   }
 }

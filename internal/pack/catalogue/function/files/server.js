@@ -1,6 +1,6 @@
-// Serves handler(request, response) from handler.js in the working directory.
+// Serves handler(request, response) from handler.js or handler.mjs in the working directory.
 const { createHash, timingSafeEqual } = require("node:crypto");
-const { readFileSync } = require("node:fs");
+const { existsSync, readFileSync } = require("node:fs");
 const { createServer } = require("node:http");
 
 const maxBody = 16 << 20;
@@ -35,9 +35,10 @@ async function serve(handler, incoming, out) {
   return out.writeHead(response.status, response.headers).end(result);
 }
 
-import(`${process.cwd()}/handler.js`).then((module) => {
+const file = existsSync("handler.js") ? "handler.js" : "handler.mjs";
+import(`${process.cwd()}/${file}`).then((module) => {
   const handler = module.handler ?? module.default?.handler;
-  if (typeof handler !== "function") throw new Error("handler.js exports no function named handler");
+  if (typeof handler !== "function") throw new Error(`${file} exports no function named handler`);
   const server = createServer((incoming, out) =>
     serve(handler, incoming, out).catch((error) => {
       console.error(error);

@@ -9,7 +9,7 @@ import json
 import os
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -27,8 +27,10 @@ handler = importlib.import_module("handler").handler
 
 def encode(result: Any) -> tuple[bytes, str]:
     """Returns a handler's result as a body and its content type."""
-    if isinstance(result, bytes):
-        return result, "application/octet-stream"
+    if isinstance(result, Coroutine):
+        result = importlib.import_module("asyncio").run(result)  # importing it earlier would slow every cold start
+    if isinstance(result, (bytes, bytearray, memoryview)):
+        return bytes(result), "application/octet-stream"
     if result is None or isinstance(result, str):
         return (result or "").encode(), "text/plain; charset=utf-8"
     return json.dumps(result).encode(), "application/json"
@@ -66,10 +68,11 @@ class Handler(BaseHTTPRequestHandler):
         with contextlib.suppress(ConnectionError):  # the load balancer resets idle connections
             super().handle()
 
-    def reply(self, status: int, headers: dict[str, str], body: bytes) -> None:
+    def reply(self, status: int, headers: dict[str, list[str]], body: bytes) -> None:
         self.send_response(status)
-        for name, value in {**headers, "content-length": str(len(body))}.items():
-            self.send_header(name, value)
+        for name, values in {**headers, "content-length": [str(len(body))]}.items():
+            for value in values:
+                self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD" and status not in (204, 304):
             self.wfile.write(body)
@@ -78,7 +81,7 @@ class Handler(BaseHTTPRequestHandler):
         expected = b"Basic " + base64.b64encode(CREDENTIALS)
         if CREDENTIALS != b"public" and not hmac.compare_digest(self.headers.get("Authorization", "").encode(), expected):
             self.read_body(0)
-            return self.reply(401, {"www-authenticate": 'Basic realm="function"'}, b"unauthorized\n")
+            return self.reply(401, {"www-authenticate": ['Basic realm="function"']}, b"unauthorized\n")
         if (body := self.read_body(MAX_BODY)) is None:
             return self.reply(413, {}, b"the body exceeds 16 MiB\n")
         path, _, query = self.path.partition("?")
@@ -87,8 +90,10 @@ class Handler(BaseHTTPRequestHandler):
         response = SimpleNamespace(status=200, headers={})
         try:
             result, kind = encode(handler(request, response))
-            status, headers = int(response.status), {"content-type": kind} | {k.lower(): str(v) for k, v in response.headers.items()}
-            if not all((name + value).isprintable() and (name + value).isascii() for name, value in headers.items()):
+            status, headers = int(response.status), {"content-type": [kind]}
+            for name, value in response.headers.items():
+                headers[name.lower()] = [str(v) for v in (value if isinstance(value, (list, tuple)) else [value])]
+            if not all(text.isprintable() and text.isascii() for name, values in headers.items() for text in (name, *values)):
                 raise ValueError("a response header contains a character that is not printable ASCII")
         except Exception:
             traceback.print_exc()
