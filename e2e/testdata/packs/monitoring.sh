@@ -55,6 +55,11 @@ until_true returns 1 'sum(berth_job_instances_ready{namespace="shop"})'
 until_true returns 7 'sum(orders_total{namespace="shop"})'
 until_true prints '"alertname":"Orders"' berth pack run prom query
 
+say 'A wrong rule is refused while the server keeps running'
+refused 'could not parse expression' berth pack upgrade prom -set 'rules=groups: [{name: own, rules: [{alert: A, expr: up ===}]}]'
+returns 7 'sum(orders_total)'
+show berth pack rollback prom
+
 say 'The identity reads nothing but metrics'
 prints '^berth_leader' with_identity /v1/metrics
 prints unauthenticated with_identity /v1/jobs

@@ -21,6 +21,19 @@ pack "monitoring" {
     }
   }
 
+  # Prometheus does not start with an invalid rule. Linux limits an argument to 128 KiB.
+  dynamic "action" {
+    when   = var.rules != "" && strlen(base64encode(var.rules)) < 131072
+    labels = ["check-rules"]
+    content {
+      description = "Check the variable rules (runs before each upgrade)"
+      job         = pack.name
+      command     = ["sh", "-c", "echo $0 | base64 -d | promtool check rules --lint=none /dev/stdin", base64encode(var.rules)]
+      on          = ["before-upgrade"]
+      timeout     = "2m"
+    }
+  }
+
   notes = <<-END
     Open http://${pack.name}.${pack.namespace}.berth:${local.port} as the user admin.
     Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password
