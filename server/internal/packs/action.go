@@ -14,13 +14,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The values of PackAction.on.
-const (
-	hookAfterInstall  = "after-install"
-	hookBeforeUpgrade = "before-upgrade"
-	hookAfterUpgrade  = "after-upgrade"
-)
-
 // RunAction runs an action of the latest revision. It takes no lock, so any server can call it.
 func (m *Manager) RunAction(ctx context.Context, namespace string, q *berthv1.RunPackActionRequest, send func(*berthv1.PackProgress)) error {
 	s, err := m.open(namespace, q.GetName(), send)
@@ -53,49 +46,6 @@ func (m *Manager) RunAction(ctx context.Context, namespace string, q *berthv1.Ru
 	err = s.runAction(ctx, r.Job(actions[i].GetJob()), actions[i], q)
 	m.count(ctx, "action", err)
 	return err
-}
-
-// hooks returns the hooks that precede and follow the writes. Either may be empty.
-func (d *deployment) hooks() (before, after string) {
-	last := latest(d.record)
-	switch pending := last.GetResult() != stateDeployed; {
-	case lastDeployed(d.record.GetHistory()) == nil, pending && last.GetOperation() == opInstall:
-		return "", hookAfterInstall
-	case !pending && d.q.GetOperation() == opStart:
-		return "", ""
-	case d.wasRunning:
-		return hookBeforeUpgrade, hookAfterUpgrade
-	}
-	return "", hookAfterUpgrade
-}
-
-func (d *deployment) runHooks(ctx context.Context, when string) error {
-	for _, a := range d.result.Manifest().GetActions() {
-		if !slices.Contains(a.GetOn(), when) || d.q.GetSkipHooks() {
-			continue
-		}
-		if when != hookBeforeUpgrade && timeoutOf(d.q) == 0 {
-			d.report("warning", "", fmt.Sprintf("the action %s was not run, because the operation does not wait", a.GetName()))
-			continue
-		}
-		if when == hookBeforeUpgrade && len(d.growing) > 0 {
-			d.awaitRecovery(ctx, a)
-		}
-		if err := d.runAction(ctx, d.result.Job(a.GetJob()), a, &berthv1.RunPackActionRequest{}); err != nil {
-			p := problem.From(err)
-			if when != hookBeforeUpgrade || !d.recovers || !d.isDown(ctx, d.result.Job(a.GetJob())) {
-				return problem.New(p.Kind, "", "%s: %s", when, p.Reason).WithRemedy("-skip-hooks omits the action")
-			}
-			d.report("warning", "", fmt.Sprintf("the rollback continues without the action %s, because the job %s has no ready member", a.GetName(), a.GetJob()))
-		}
-	}
-	return nil
-}
-
-// isDown reports whether a job with long-running members is known to have none that is ready.
-func (s *session) isDown(ctx context.Context, job *berthv1.Job) bool {
-	status, err := s.api.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: cmp.Or(job.GetNamespace(), s.namespace), Job: job.GetName()})
-	return err == nil && !job.IsParent() && status.GetHealth().GetReady() == 0
 }
 
 func (s *session) runAction(ctx context.Context, job *berthv1.Job, a *berthv1.PackAction, q *berthv1.RunPackActionRequest) error {

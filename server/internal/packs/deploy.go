@@ -43,14 +43,17 @@ type deployment struct {
 	oversized []string
 	// warned holds the warnings that were reported, because several objects can have the same.
 	warned []string
-	// wasRunning is set if the installation has members from a revision that has succeeded.
-	wasRunning bool
+	// before are the actions that precede the writes.
+	before []*berthv1.PackAction
 	// recovers is set for a rollback from a revision that has not succeeded.
 	recovers bool
 }
 
 func (d *deployment) run(ctx context.Context) error {
 	if err := d.prepare(ctx); err != nil {
+		return err
+	}
+	if err := d.planHooks(ctx); err != nil {
 		return err
 	}
 	for _, warning := range append(d.oversized, d.sharedPorts()...) {
@@ -94,8 +97,6 @@ func (d *deployment) run(ctx context.Context) error {
 
 // prepare validates the operation, and builds the image. It changes nothing else.
 func (d *deployment) prepare(ctx context.Context) error {
-	d.wasRunning = d.record.GetState() == stateDeployed ||
-		lastDeployed(d.record.GetHistory()) != nil && (d.record.GetOperation() == opUpgrade || d.record.GetOperation() == opRollback)
 	d.recovers = d.q.GetOperation() == opRollback && latest(d.record).GetResult() != stateDeployed
 	if err := d.chooseTarget(ctx); err != nil {
 		return err
@@ -247,8 +248,7 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.growVolumes(ctx); err != nil {
 		return err
 	}
-	before, after := d.hooks()
-	if err := d.runHooks(ctx, before); err != nil {
+	if err := d.runHooksBefore(ctx); err != nil {
 		return err
 	}
 	for _, c := range d.changes {
@@ -262,7 +262,7 @@ func (d *deployment) apply(ctx context.Context) error {
 	if err := d.await(ctx); err != nil { // the obsolete objects may still be serving
 		return err
 	}
-	if err := d.runHooks(ctx, after); err != nil {
+	if err := d.runHooksAfter(ctx); err != nil {
 		return err
 	}
 	return d.prune(ctx)
@@ -297,7 +297,7 @@ func (d *deployment) advise(err error) error {
 	if p.Remedy != "" {
 		remedy, args = "%s. No data was deleted; retry with %s %s", append([]any{p.Remedy}, args...)
 	}
-	if history := d.record.GetHistory(); d.wasRunning && lastDeployed(history[:len(history)-1]) != nil {
+	if deployed := lastDeployed(d.record.GetHistory()); deployed != nil && deployed != latest(d.record) {
 		remedy, args = remedy+", or undo the change with %s %s", append(args, problem.Command("berth pack rollback"), d.name)
 	}
 	return p.WithRemedy(remedy, args...)
