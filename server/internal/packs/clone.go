@@ -79,6 +79,10 @@ func (d *deployment) pairVolumes(ctx context.Context) (copies []volumeCopy, _ er
 			WithRemedy("clone without the data, and restore a backup")
 	}
 	for i, doc := range from.Documents {
+		if (&apply.Object{Stored: doc.Spec}).KeepsDisks() {
+			return nil, problem.New(problem.Unsupported, "data", "job %q has VM disks or a sticky disk, and a clone copies only volumes", doc.Name).
+				WithRemedy("clone without the data, and restore a backup")
+		}
 		if doc.Kind == "volume" {
 			o, err := d.member(ctx, apply.ID{Kind: doc.Kind, Namespace: d.namespace, Name: doc.Name}.Key())
 			if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"maps"
 	"math/big"
 	"slices"
@@ -109,6 +110,8 @@ func (d *deployment) planSecret(ctx context.Context, spec *berthv1.PackSecret) (
 	case s.value == "":
 		if lastDeployed(d.record.GetHistory()) != nil && slices.Contains(d.record.GetMembers(), s.id.Key()) {
 			d.report("warning", s.id.String(), "the variable was deleted, so it gets a new value that the data may not accept")
+		} else if d.record == nil && d.findsVolume(ctx) {
+			d.report("warning", s.id.String(), fmt.Sprintf("the data in the existing volumes may not accept a new value; -secret %s=@FILE supplies the earlier one", spec.GetName()))
 		}
 		s.value = generate(alphabet, spec.GetLength())
 	}

@@ -151,6 +151,8 @@ func describe(o *apply.Object) *berthv1.PackObject {
 	case *berthv1.Job:
 		if !stored.IsParent() {
 			object.Detail = cmp.Or(object.GetDetail(), o.Columns[1]+" ready")
+		} else if stored.GetSchedule() != nil && o.Status == berthv1.JobDegraded { // such as a failing backup
+			object.Ready = false
 		}
 	case *berthv1.Volume:
 		if stored.GetNodeName() != "" {

@@ -53,6 +53,14 @@ func declaredVolumes(namespace string, docs []*jobspec.Document) (all []declared
 	return all
 }
 
+// findsVolume reports whether a declared volume exists already.
+func (d *deployment) findsVolume(ctx context.Context) bool {
+	return slices.ContainsFunc(declaredVolumes(d.namespace, d.result.Documents), func(v declaredVolume) bool {
+		_, err := d.member(ctx, v.Key())
+		return err == nil
+	})
+}
+
 // planSizes compares the declared sizes with the volumes, which cannot shrink. It refuses an upgrade
 // that lowers a size. Otherwise, such as in a rollback, a larger volume keeps its size.
 func (d *deployment) planSizes(ctx context.Context) error {
