@@ -45,6 +45,15 @@ until_true moved_from "$old"
 settled cache 3
 check_one_writable 1
 
+say "The primary's append-only file is damaged"
+old=$(host_of cache-rw)
+alloc=$(instances cache-rw | awk '$2 == "true" { print $6 }')
+berth alloc exec "$alloc" sh -c 'head -c 4096 /dev/zero | tee -a /data/db/appendonlydir/*.incr.aof >/dev/null'
+berth alloc signal -s KILL "$alloc"
+until_true moved_from "$old"
+until_true replicating
+settled cache 3
+
 lose_volume cache
 power_cut cache replicating
 stop_writer

@@ -57,7 +57,7 @@ job {
       port = "client"
       check "quorum" {
         type         = "http"
-        path         = "/health"
+        path         = "/health?exclude=NOSPACE" # clients must reach a full database to delete keys
         interval     = "2s"
         timeout      = "10s"
         start_period = "10m"
@@ -73,6 +73,13 @@ job {
     service {
       name = "${pack.name}-leader"
       port = "client"
+      check "no-alarm" {
+        type         = "http"
+        path         = "/health"
+        interval     = "5s"
+        timeout      = "10s"
+        start_period = "10m"
+      }
       check "leader" {
         type              = "script"
         on                = "routing"

@@ -24,6 +24,13 @@ pack "redis" {
     command     = ["/bin/sh", "/local/action.sh", "promote"]
     confirm     = "Writes that this member lacks are lost."
   }
+  action "repair" {
+    description = "Truncate a damaged append-only file that keeps a member from starting"
+    job         = pack.name
+    command     = ["/bin/sh", "/local/action.sh", "repair"]
+    all         = true
+    confirm     = "Writes after the damaged position are lost."
+  }
   action "shrink" {
     description = "Move the primary off surplus members (runs before each upgrade)"
     job         = pack.name

@@ -24,10 +24,20 @@ shrink() {
 	return 1
 }
 
+# Deleted and overwritten keys occupy space until their revisions are compacted.
+defragment() {
+	if ctl "$me" alarm list | grep -q NOSPACE; then
+		revision=$(ctl "$me" get health --write-out fields | sed -n 's/^"Revision" : //p')
+		ctl "$me" compaction --physical --command-timeout 30m "$revision" || true # fails if it is compacted already
+	fi
+	ctl "$me" defrag --command-timeout 30m
+	ctl "$me" alarm disarm
+}
+
 case $1 in
 is-ready) test -e /tmp/voter ;;
 is-leader) etcdctl --endpoints "127.0.0.1:$BERTH_PORT_CLIENT" endpoint status | cut -d , -f 5 | grep -q true ;;
 status) ctl "$me" endpoint status --cluster --write-out table ;;
-defragment) ctl "$me" defrag --command-timeout 30m && ctl "$me" alarm disarm ;;
+defragment) defragment ;;
 shrink) shrink "$2" ;;
 esac

@@ -19,6 +19,8 @@ innodb_buffer_pool_size = $((MEMORY_MIB * 2 / 5))M
 innodb_flush_log_at_trx_commit = 1
 innodb_autoinc_lock_mode = 2
 binlog_format = ROW
+# Lets app create triggers and functions. Other members apply their rows, and do not run them.
+log_bin_trust_function_creators = ON
 enforce_storage_engine = InnoDB
 
 wsrep_on = ON

@@ -34,11 +34,25 @@ writable() {
 # Sentinel discovers a new replica through the primary, within 10 s. Until then it cannot promote the replica.
 monitored() { grep -Eq "^sentinel (monitor|known-replica) [^ ]* \"?m$me\." /data/sentinel.conf; }
 
+# storage_works prints the reason if the member cannot read or write its log.
+storage_works() {
+	! cat /tmp/damaged 2>/dev/null && ! redis "$me" ping 2>&1 | grep MISCONF
+}
+
+repair() {
+	[ -e /tmp/damaged ] || { echo "Member $me needs no repair." && return; }
+	rm -rf /data/damaged
+	cp -a /data/db /data/damaged
+	echo y | check_log --fix
+	rm /tmp/damaged
+}
+
 case $1 in
 is-primary) writable ;;
 is-replica) reports "$me" '^master_link_status:up' ;;
-is-ready) test -e /tmp/synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
+is-ready) storage_works && test -e /tmp/synced && monitored && reports "$me" '^(role:master|master_link_status:up)' ;;
 switchover) switchover "$me" "$(replicas)" ;;
 promote) configure "$me" replica-priority 1 && echo "Sentinel promotes member $me within a minute if the primary is down." ;;
+repair) repair ;;
 shrink) shrink "$2" ;;
 esac

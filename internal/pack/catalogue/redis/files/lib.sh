@@ -6,6 +6,7 @@ export REDISCLI_AUTH
 
 log() { echo "$*" >&2; }
 replicas() { cat /local/replicas; }
+check_log() { redis-check-aof "$@" /data/db/appendonlydir/appendonly.aof.manifest; }
 
 # call INDEX PORT ARG... sends a command to a member.
 call() (

@@ -146,6 +146,19 @@ check_role() {
 	shut_down 1
 }
 
+# Redis refuses to load a damaged log. The member waits for another primary to copy, or for the action repair.
+await_repair() {
+	[ -d /data/db/appendonlydir ] && ! check_log >&2 || return 0
+	echo "The append-only file is damaged. Waiting for another primary, or for the action repair." | tee /tmp/damaged >&2
+	while [ -e /tmp/damaged ] && kill -0 "$sentinel_pid"; do
+		if reports "$(primary)" '^role:master'; then
+			log "Replacing the damaged data with the primary's."
+			rm -rf /data/complete /data/db /tmp/damaged
+		fi
+		sleep 1
+	done
+}
+
 start_sentinel
 log "Waiting for a majority of the Sentinels to name the primary."
 until find_primary; do
@@ -162,4 +175,8 @@ while kill -0 "$redis_pid" && kill -0 "$sentinel_pid"; do
 	sleep 2 &
 	wait $!
 done
+if [ ! -e /tmp/synced ] && ! kill -0 "$redis_pid" 2>/dev/null; then
+	wait "$redis_pid"
+	[ $? != 1 ] || await_repair
+fi
 shut_down 1
