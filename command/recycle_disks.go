@@ -29,11 +29,7 @@ func (a *app) printDisks(disks []*berthv1.RetainedDisk) error {
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {
 			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 		}
-		owner := d.Instance()
-		if d.GetVolume() != "" {
-			owner = "volume/" + d.GetVolume()
-		}
-		t.Add(ui.ShortID(d.GetId()), owner, cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
+		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB((d.GetBytes()+1<<20-1)>>20), expiry, reason)
 	}
 	return a.Table(t)
 }

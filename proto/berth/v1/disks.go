@@ -90,8 +90,12 @@ func (qemuTraits) disks(t *Task) (all []PersistentDisk) {
 	return all
 }
 
-// Instance returns the name of the instance that the disk belongs to, such as "db.main[0]".
+// Instance returns the name of the instance that the disk belongs to, such as "db.main[0]", or
+// "volume/NAME" for a deleted volume.
 func (x *RetainedDisk) Instance() string {
+	if x.GetVolume() != "" {
+		return "volume/" + x.GetVolume()
+	}
 	if x.GetJob() == "" {
 		return "unknown"
 	}
