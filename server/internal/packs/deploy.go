@@ -277,10 +277,14 @@ func (d *deployment) await(ctx context.Context) error {
 	if o == nil {
 		return err
 	}
+	p := problem.New(problem.Timeout, "", "%s is not ready after %s: %s", o.ID, w.Timeout, cmp.Or(o.Reason, o.Status))
 	if o.Failed {
-		return problem.New(problem.Conflict, "", "%s is %s", o.ID, statusLine(o))
+		p = problem.New(problem.Conflict, "", "%s is %s", o.ID, statusLine(o))
 	}
-	return problem.New(problem.Timeout, "", "%s is not ready after %s: %s", o.ID, w.Timeout, cmp.Or(o.Reason, o.Status))
+	if o.Kind == "job" && o.Status != berthv1.JobWaiting {
+		return p.WithRemedy("see berth job logs -n %s %s", o.Namespace, o.Name)
+	}
+	return p
 }
 
 func statusLine(o *apply.Object) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/internal/apply"
 	"github.com/berthd/berth/internal/pack"
 	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -132,6 +133,8 @@ func (s *session) objects(ctx context.Context, details bool) (all []*berthv1.Pac
 			o.Status, o.Ready = "hidden", true
 		case err != nil:
 			return nil, err
+		case isJob && s.scaledToZero(ctx, job):
+			o.Status, o.Reason, o.Ready = berthv1.JobDegraded, "scaled to 0 outside the pack; an upgrade restores the count", false
 		case isJob && details:
 			services, err := s.services(ctx, job)
 			if derived = append(derived, services...); err != nil {
@@ -143,6 +146,17 @@ func (s *session) objects(ctx context.Context, details bool) (all []*berthv1.Pac
 		all = append(all, object)
 	}
 	return append(all, derived...), nil
+}
+
+// scaledToZero reports whether a deployed job has a count of 0 where the pack declares instances.
+func (s *session) scaledToZero(ctx context.Context, job *berthv1.Job) bool {
+	return s.record.GetState() == stateDeployed && slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
+		if g.GetCount() > 0 || g.Autoscaled() {
+			return false
+		}
+		r, err := s.rendered(ctx)
+		return err == nil && r.Job(job.GetName()) != nil && jobspec.Canonicalize(r.Job(job.GetName())).GroupNamed(g.GetName()).GetCount() > 0
+	})
 }
 
 func describe(o *apply.Object) *berthv1.PackObject {
