@@ -141,19 +141,17 @@ clean: ## Remove build output (tools stay in the user's cache)
 
 ##### Compatibility with the releases
 
-# Protos and the Go API are checked against RELEASE. The upgrade tests start from both releases.
-RELEASE := 34ee38e9
-FIRST_RELEASE := ab09a86
-RELEASED := $(BUILD)/released-$(RELEASE)
-FIRST_RELEASED := $(BUILD)/released-$(FIRST_RELEASE)
-RELEASED_BINARY := $(RELEASED)/.build/berth
-FIRST_RELEASED_BINARY := $(FIRST_RELEASED)/.build/berth
+# The release of each feature level. The upgrade tests start from each of them. Protos and the Go API are
+# checked against the last.
+RELEASES := ab09a86 34ee38e9 02982b6b
+RELEASED := $(BUILD)/released-$(lastword $(RELEASES))
+RELEASED_BINARIES := $(RELEASES:%=$(BUILD)/released-%/.build/berth)
 
-$(RELEASED) $(FIRST_RELEASED): $(BUILD)/released-%:
+$(RELEASES:%=$(BUILD)/released-%): $(BUILD)/released-%:
 	@hack/released $* $@
 
 # The tests do not use a release's console, so it is not built.
-$(RELEASED_BINARY) $(FIRST_RELEASED_BINARY): %/.build/berth: | %
+$(RELEASED_BINARIES): %/.build/berth: | %
 	$(MAKE) -C $* --assume-old=console build VERSION= BUILDVCS=false
 
 .PHONY: compat
@@ -305,9 +303,8 @@ provider: testsum $(if $(BERTH_TEST_FULL),terraform)
 
 # -count=1: Go's test cache does not track the binary.
 .PHONY: e2e
-e2e: testsum build qemu components $(RELEASED_BINARY) $(FIRST_RELEASED_BINARY)
-	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(RELEASED_BINARY)) \
-		BERTH_FIRST_RELEASED_BINARY=$(abspath $(FIRST_RELEASED_BINARY)) \
+e2e: testsum build qemu components $(RELEASED_BINARIES)
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARIES=$(subst $(space),:,$(abspath $(RELEASED_BINARIES))) \
 		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e ./e2e/chaos
 
 FAULTS ?= 200

@@ -70,8 +70,9 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("BERTH_ADDR", "")
 	repo, err := filepath.Abs("..")
 	env.Setenv("REPO", repo)
-	env.Setenv("RELEASED", os.Getenv("BERTH_RELEASED_BINARY"))
-	env.Setenv("FIRST_RELEASED", os.Getenv("BERTH_FIRST_RELEASED_BINARY"))
+	for i, binary := range releases() {
+		env.Setenv(fmt.Sprintf("RELEASE%d", i+1), binary)
+	}
 	env.Setenv("SCREENSHOTS", os.Getenv("BERTH_SCREENSHOTS"))
 	env.Defer(c.cleanup)
 	return errors.Join(err, hideHostConditions(env))
@@ -158,7 +159,7 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	if err != nil {
 		return err
 	}
-	// Scripts set DAEMON to start another binary, such as $RELEASED.
+	// Scripts set DAEMON to start another binary, such as $RELEASE1.
 	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)

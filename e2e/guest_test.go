@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -23,14 +24,15 @@ func condition(words string) (bool, error) {
 		_, err := exec.LookPath("qemu-system-aarch64")
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil
 	case "released":
-		return os.Getenv("BERTH_RELEASED_BINARY") != "", nil
-	case "first-released":
-		return os.Getenv("BERTH_FIRST_RELEASED_BINARY") != "", nil
+		return len(releases()) > 0, nil
 	case "uefi":
 		return isFile("/usr/share/OVMF/OVMF_CODE_4M.fd"), nil
 	}
 	return false, fmt.Errorf("unknown condition %q", words)
 }
+
+// releases returns the released binary of each feature level, starting at level 1.
+func releases() []string { return filepath.SplitList(os.Getenv("BERTH_RELEASED_BINARIES")) }
 
 func isFile(path string) bool {
 	_, err := os.Stat(path)

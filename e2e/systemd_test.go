@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +32,11 @@ func TestSystemdHost(t *testing.T) {
 	if err := errors.Join(err, os.CopyFS(files, os.DirFS("testdata/systemd")), os.CopyFS(files, os.DirFS("../packaging"))); err != nil {
 		t.Fatal(err)
 	}
-	for name, from := range map[string]string{"berth": current, "berth-old": cmp.Or(os.Getenv("BERTH_RELEASED_BINARY"), current), "vm.img": vm} {
+	old := current
+	if released := releases(); len(released) > 0 {
+		old = released[len(released)-1]
+	}
+	for name, from := range map[string]string{"berth": current, "berth-old": old, "vm.img": vm} {
 		runTool(t, "cp", from, filepath.Join(files, name))
 	}
 	bootSystemd(t, g, files, 3)
