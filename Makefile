@@ -166,7 +166,7 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 # boot guests or start the instrumented binary for every task. make race RACE=drivers runs one tree.
 RACE ?= server agent plugins drivers client e2e/virtual
 RACE_QUICK := server/consensus server/api agent/runner agent plugins server server/dispatch server/external \
-	server/internal/keyring server/state agent/access agent/artifact agent/dns agent/health agent/session \
+	server/internal/security/keyring server/state agent/access agent/artifact agent/dns agent/health agent/session \
 	agent/internal/device agent/internal/device/kubelet agent/internal/hook/volume agent/internal/metal/netboot \
 	drivers/exec/shim drivers/lease drivers/qemu/qmp client
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/berthd/berth/agent/internal/besteffort"
-	"github.com/berthd/berth/agent/internal/telemetry"
+	"github.com/berthd/berth/agent/internal/fleet/telemetry"
+	"github.com/berthd/berth/agent/internal/workload/besteffort"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/resource"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/condition"
+	"github.com/berthd/berth/agent/internal/fleet/condition"
 	"github.com/berthd/berth/internal/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -2,7 +2,7 @@ package agent
 
 import (
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/peergateway"
+	"github.com/berthd/berth/agent/internal/traffic/peergateway"
 )
 
 // hooks returns the allocation hooks that change the host, in setup order: volumes, network,

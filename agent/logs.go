@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/agent/access"
-	"github.com/berthd/berth/agent/internal/logexport"
+	"github.com/berthd/berth/agent/internal/fleet/logexport"
 	"github.com/berthd/berth/internal/controller"
 )
 

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/condition"
+	"github.com/berthd/berth/agent/internal/fleet/condition"
 	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/switchhook"

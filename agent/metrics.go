@@ -9,11 +9,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/berthd/berth/agent/internal/telemetry"
+	"github.com/berthd/berth/agent/internal/fleet/telemetry"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/otlp"
-	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
 )
 

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 
-	"github.com/berthd/berth/agent/internal/chassis"
-	"github.com/berthd/berth/agent/internal/sites"
+	"github.com/berthd/berth/agent/internal/network/chassis"
+	"github.com/berthd/berth/agent/internal/network/sites"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

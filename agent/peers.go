@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/berthd/berth/agent/internal/imagepeer"
+	"github.com/berthd/berth/agent/internal/image/imagepeer"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

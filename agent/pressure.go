@@ -3,7 +3,7 @@ package agent
 import (
 	"slices"
 
-	"github.com/berthd/berth/agent/internal/condition"
+	"github.com/berthd/berth/agent/internal/fleet/condition"
 	"github.com/berthd/berth/agent/runner"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

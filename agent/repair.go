@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/berthd/berth/agent/internal/hostaction"
+	"github.com/berthd/berth/agent/internal/fleet/hostaction"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/qemu/guest"
-	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/testimage"
 )

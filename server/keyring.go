@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/internal/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/state"
 )
 

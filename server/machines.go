@@ -8,9 +8,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/maintain"
+	"github.com/berthd/berth/server/internal/fleet/maintenance"
 	"github.com/berthd/berth/server/internal/metal"
-	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -27,7 +27,7 @@ func amendSnapshot(r io.Reader, w io.Writer) (bool, error) {
 // destroy newer data. It reports whether it changed the state.
 func distrust(store *state.Store) bool {
 	changed := metal.Distrust(store)
-	changed = maintain.Distrust(store) || changed
+	changed = maintenance.Distrust(store) || changed
 	view := store.View()
 	for v := range view.Volumes("") {
 		next := proto.CloneOf(volumes.Distrust(v))

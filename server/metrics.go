@@ -7,13 +7,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/otlp"
-	"github.com/berthd/berth/internal/ovn"
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/conditions"
-	"github.com/berthd/berth/server/internal/nodepool"
-	"github.com/berthd/berth/server/internal/northbound"
+	"github.com/berthd/berth/server/internal/fleet/conditions"
+	"github.com/berthd/berth/server/internal/fleet/nodepool"
+	"github.com/berthd/berth/server/internal/network/northbound"
 	"github.com/berthd/berth/server/state"
 )
 

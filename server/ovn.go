@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/ovndb"
+	"github.com/berthd/berth/server/internal/network/ovndb"
 )
 
 // recentContact is how recently a server must have heard from the leader for its state to be current.

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/internal/trust"
+	"github.com/berthd/berth/server/internal/security/trust"
 )
 
 // forgetTimeout limits the calls that remove a member from the other servers' lists.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/server/api"
-	"github.com/berthd/berth/server/internal/trust"
+	"github.com/berthd/berth/server/internal/security/trust"
 )
 
 // secure derives the TLS settings and the gossip key from Config.Keys. It runs before any part of

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/capture"
+	"github.com/berthd/berth/agent/internal/network/capture"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/besteffort"
+	"github.com/berthd/berth/agent/internal/workload/besteffort"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

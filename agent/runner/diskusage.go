@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/berthd/berth/agent/internal/diskwatch"
+	"github.com/berthd/berth/agent/internal/fleet/diskwatch"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

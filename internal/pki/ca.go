@@ -1,5 +1,5 @@
 // Package pki implements a cluster's certificate authority, its join tokens, and the key files of
-// servers and nodes. Package server/internal/trust decides who gets a certificate.
+// servers and nodes. Package server/internal/security/trust decides who gets a certificate.
 package pki
 
 import (

@@ -5,9 +5,9 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/depends"
-	"github.com/berthd/berth/server/internal/inject"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/workload/depends"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -86,11 +86,11 @@ func (a *API) admit(ctx context.Context, s *submission) error {
 		return err
 	}
 	// A submission keeps the stored injected tasks. If those are refused, the current ones may pass.
-	if retry.renew = inject.Refused(s.job, err); len(retry.renew) > 0 && s.op&(opSubmit|opRevert) != 0 && s.stored() != nil {
+	if retry.renew = sidecar.Refused(s.job, err); len(retry.renew) > 0 && s.op&(opSubmit|opRevert) != 0 && s.stored() != nil {
 		*s = retry
 		err = a.runAdmission(ctx, s)
 	}
-	return inject.Attribute(s.job, err)
+	return sidecar.Attribute(s.job, err)
 }
 
 func (a *API) runAdmission(ctx context.Context, s *submission) error {

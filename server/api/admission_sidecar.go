@@ -9,18 +9,18 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/inject"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
 )
 
 // injectTasks is the admission step that adds the tasks of sidecars.
 func (*API) injectTasks(_ context.Context, s *submission) error {
-	sources := inject.Sources(s.view)
+	sources := sidecar.Sources(s.view)
 	for i := range sources {
 		sources[i].Renew = sources[i].Renew || slices.Contains(s.renew, sources[i].Name)
 	}
-	job, err := inject.Apply(sources, s.job, s.stored())
+	job, err := sidecar.Apply(sources, s.job, s.stored())
 	if err == nil {
 		s.job = job
 	}
@@ -52,7 +52,7 @@ func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
 		namespaces = []string{anyNamespace}
 	}
 	defer func(audited string) { c.namespace = audited }(c.namespace)
-	group := &berthv1.Group{Name: "*", Tasks: inject.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)}
+	group := &berthv1.Group{Name: "*", Tasks: sidecar.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)}
 	for _, namespace := range namespaces {
 		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.authorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
 			return err
@@ -63,13 +63,13 @@ func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
 
 // RunSidecars updates injected tasks until ctx is cancelled. Only the leader calls it.
 func (a *API) RunSidecars(ctx context.Context) {
-	inject.Controller(controllers.Leader{Store: a.store, Propose: a.proposer.Propose, Log: a.logger}, injectWriter{a}).Run(ctx)
+	sidecar.Controller(controllers.Leader{Store: a.store, Propose: a.proposer.Propose, Log: a.logger}, injectWriter{a}).Run(ctx)
 }
 
-// injectWriter implements inject.Writer.
+// injectWriter implements sidecar.Writer.
 type injectWriter struct{ a *API }
 
-func (w injectWriter) UpdateInjected(ctx context.Context, stored *berthv1.Job, source inject.Source) error {
+func (w injectWriter) UpdateInjected(ctx context.Context, stored *berthv1.Job, source sidecar.Source) error {
 	job, err := source.Update(stored)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (w injectWriter) UpdateInjected(ctx context.Context, stored *berthv1.Job, s
 	return err
 }
 
-func (w injectWriter) CheckInjected(ctx context.Context, updated *berthv1.Job, source inject.Source) error {
+func (w injectWriter) CheckInjected(ctx context.Context, updated *berthv1.Job, source sidecar.Source) error {
 	return w.a.admit(ctx, &submission{op: opInject, dryRun: true, view: w.a.store.View(), job: updated, source: source.Name})
 }
 

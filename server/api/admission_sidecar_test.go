@@ -14,8 +14,8 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/cosign/cosigntest"
-	"github.com/berthd/berth/server/internal/inject"
+	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
 )
 
 func TestSidecarsUnderAnImagePolicy(t *testing.T) {
@@ -54,8 +54,8 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	// The refused tasks of one sidecar do not block the update of another.
 	sidecar("logs", "signed")
 	sidecar("metrics", "signed")
-	sources := inject.Sources(api.store.View())
-	logs := sources[slices.IndexFunc(sources, func(s inject.Source) bool { return s.Name == "sidecar/logs" })]
+	sources := sidecar.Sources(api.store.View())
+	logs := sources[slices.IndexFunc(sources, func(s sidecar.Source) bool { return s.Name == "sidecar/logs" })]
 	noError(t, injectWriter{api}.UpdateInjected(t.Context(), stored("web"), logs))
 	wantSigned("web", 1)
 

@@ -34,22 +34,22 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/autoscale"
-	"github.com/berthd/berth/server/internal/imagepolicy"
-	"github.com/berthd/berth/server/internal/inject"
-	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/fleet/remediation"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/usage"
+	"github.com/berthd/berth/server/internal/image/imagepolicy"
+	"github.com/berthd/berth/server/internal/image/registry"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/packs"
-	"github.com/berthd/berth/server/internal/peering"
-	"github.com/berthd/berth/server/internal/rebalancer"
-	"github.com/berthd/berth/server/internal/registry"
-	"github.com/berthd/berth/server/internal/repair"
-	"github.com/berthd/berth/server/internal/spiffe"
-	"github.com/berthd/berth/server/internal/telemetry"
-	"github.com/berthd/berth/server/internal/trust"
-	"github.com/berthd/berth/server/internal/usage"
-	"github.com/berthd/berth/server/internal/volumes"
-	"github.com/berthd/berth/server/internal/webhook"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/security/spiffe"
+	"github.com/berthd/berth/server/internal/security/trust"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+	"github.com/berthd/berth/server/internal/traffic/peering"
+	"github.com/berthd/berth/server/internal/workload/autoscale"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
+	"github.com/berthd/berth/server/internal/workload/webhook"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -147,9 +147,9 @@ type API struct {
 	metal      *metal.Controller
 	volumes    *volumes.Manager
 	vmBackups  vmBackups
-	incidents  *repair.Records
+	incidents  *remediation.Records
 	rebalancer *rebalancer.Controller
-	repairs    *repair.Controller
+	repairs    *remediation.Controller
 	telemetry  *telemetry.Store
 	autoscaler *autoscale.Autoscaler
 	webhooks   *webhook.Reviewer
@@ -218,7 +218,7 @@ func New(c Config) (*API, error) {
 	a.initImagePolicies()
 	a.initPacks()
 	a.webhooks = webhook.New(a.keyring.Decrypt, a.logger, a.registry)
-	a.registry.MustRegister(inject.Collector{Store: a.store})
+	a.registry.MustRegister(sidecar.Collector{Store: a.store})
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}

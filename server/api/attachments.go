@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/ipam"
+	"github.com/berthd/berth/server/internal/network/ipam"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
-	"github.com/berthd/berth/server/internal/audit"
-	"github.com/berthd/berth/server/internal/oidc"
+	"github.com/berthd/berth/server/internal/security/audit"
+	"github.com/berthd/berth/server/internal/security/oidc"
 )
 
 // AuthMode selects how a server treats credentials.

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/audit"
+	"github.com/berthd/berth/server/internal/security/audit"
 )
 
 // importPeriod is how often the server directory is checked for admin tokens.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 // rule is the permission that a method needs.

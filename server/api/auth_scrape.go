@@ -5,8 +5,8 @@ import (
 
 	"github.com/berthd/berth/internal/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/keyring"
 )
 
 // orScraper also admits a task whose identity block sets scrape.

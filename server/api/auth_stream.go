@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )

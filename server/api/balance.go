@@ -3,8 +3,8 @@ package api
 import (
 	"context"
 
-	"github.com/berthd/berth/server/internal/rebalancer"
-	"github.com/berthd/berth/server/internal/recurring"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/workload/recurring"
 )
 
 func (a *API) initBalance() {

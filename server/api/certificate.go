@@ -4,7 +4,7 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/certificates"
+	"github.com/berthd/berth/server/internal/traffic/certificates"
 )
 
 // certificateService describes the certificates of load balancers.

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/metal"
-	"github.com/berthd/berth/server/internal/trust"
+	"github.com/berthd/berth/server/internal/security/trust"
 )
 
 // machineTokenTTL is the lifetime of a machine's join token. It allows for writing an image and

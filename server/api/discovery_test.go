@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 func TestServices(t *testing.T) {

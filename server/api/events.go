@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/peering"
+	"github.com/berthd/berth/server/internal/traffic/peering"
 )
 
 // document is the part of the OpenAPI document that the tests read.

@@ -15,9 +15,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/prefetch"
-	"github.com/berthd/berth/server/internal/registry"
+	"github.com/berthd/berth/server/internal/image/prefetch"
+	"github.com/berthd/berth/server/internal/image/registry"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/repair"
+	"github.com/berthd/berth/server/internal/fleet/remediation"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -18,8 +18,8 @@ type incidentService struct {
 }
 
 func (a *API) initRepairs() {
-	a.incidents = &repair.Records{Ops: a.NodeOps()}
-	a.repairs = &repair.Controller{Records: a.incidents, Machines: a.metal, Decrypt: a.keyring.Decrypt, Log: a.logger}
+	a.incidents = &remediation.Records{Ops: a.NodeOps()}
+	a.repairs = &remediation.Controller{Records: a.incidents, Machines: a.metal, Decrypt: a.keyring.Decrypt, Log: a.logger}
 	a.repairs.Raft = func(ctx context.Context) (*berthv1.GetRaftResponse, error) { return a.raft.Status(ctx) }
 	a.registry.MustRegister(a.repairs)
 }
@@ -48,7 +48,7 @@ func (s incidentService) ListIncidents(ctx context.Context, q *berthv1.ListIncid
 }
 
 func (s incidentService) GetIncident(ctx context.Context, q *berthv1.GetIncidentRequest) (*berthv1.Incident, error) {
-	return read(ctx, s.a, q, incidentTopics, func(view *state.View) (*berthv1.Incident, error) { return repair.Find(view, q.GetId()) })
+	return read(ctx, s.a, q, incidentTopics, func(view *state.View) (*berthv1.Incident, error) { return remediation.Find(view, q.GetId()) })
 }
 
 func (s incidentService) CloseIncident(ctx context.Context, q *berthv1.CloseIncidentRequest) (*berthv1.Incident, error) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/autoscale"
-	"github.com/berthd/berth/server/internal/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/workload/autoscale"
 	"github.com/berthd/berth/server/state"
 )
 

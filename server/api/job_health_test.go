@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
 

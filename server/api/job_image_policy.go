@@ -8,7 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/imagepolicy"
+	"github.com/berthd/berth/server/internal/image/imagepolicy"
 	"github.com/berthd/berth/server/state"
 )
 

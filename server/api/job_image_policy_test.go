@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/cosign/cosigntest"
+	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -9,9 +9,9 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/internal/metal"
-	"github.com/berthd/berth/server/internal/specparse"
+	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/workload/specparse"
 )
 
 func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*berthv1.PlanJobResponse, error) {

@@ -12,9 +12,9 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )

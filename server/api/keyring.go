@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/trust"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/security/trust"
 )
 
 // Routes for the verifiers of workload identities. They need no credentials.

@@ -9,9 +9,9 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
 	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/internal/share"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/workload/share"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -5,12 +5,12 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/maintain"
+	"github.com/berthd/berth/server/internal/fleet/maintenance"
 )
 
 // RunMaintenance runs the resources of the kind maintenance until ctx is cancelled. Only the leader calls it.
 func (a *API) RunMaintenance(ctx context.Context) {
-	maintain.Run(ctx, maintain.Config{
+	maintenance.Run(ctx, maintenance.Config{
 		Leader: controllers.Leader{Store: a.store, Propose: a.proposer.Propose, Log: a.logger}, Ops: a.NodeOps(), Raft: a.raft.Status,
 		Admit: a.admitMaintenanceJob,
 	})

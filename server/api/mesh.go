@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 )
 
 // meshService reports calls between services, and manages the CA of X.509 identities.

@@ -3,7 +3,7 @@ package api
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/server/internal/usage"
+	"github.com/berthd/berth/server/internal/fleet/usage"
 )
 
 // metrics holds the API's own metrics.

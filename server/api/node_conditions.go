@@ -4,7 +4,7 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/conditions"
+	"github.com/berthd/berth/server/internal/fleet/conditions"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 
 // NodeOps returns the operations with which the leader's controllers act on nodes.

@@ -14,9 +14,9 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/imagepolicy"
+	"github.com/berthd/berth/server/internal/image/imagepolicy"
 	"github.com/berthd/berth/server/internal/packs"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/peers"
 )
 

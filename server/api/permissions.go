@@ -2,7 +2,7 @@ package api
 
 import (
 	"github.com/berthd/berth/internal/identity"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 // permissions maps every RPC and hand-written HTTP route to its rule. Anything missing is denied.

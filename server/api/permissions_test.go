@@ -28,7 +28,7 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/audit"
+	"github.com/berthd/berth/server/internal/security/audit"
 )
 
 var updateMatrix = flag.Bool("update-permissions", false, "rewrite testdata/permissions.txt")

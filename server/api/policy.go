@@ -8,7 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 func (s authService) ListPolicies(context.Context, *berthv1.ListPoliciesRequest) (*berthv1.ListPoliciesResponse, error) {

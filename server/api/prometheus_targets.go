@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/registry"
+	"github.com/berthd/berth/server/internal/image/registry"
 )
 
 // blobChunk is the number of bytes per message of a download.

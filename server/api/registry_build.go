@@ -7,7 +7,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/registry"
+	"github.com/berthd/berth/server/internal/image/registry"
 )
 
 func (s registryService) BuildContainerImage(q *berthv1.BuildContainerImageRequest, stream grpc.ServerStreamingServer[berthv1.BuildProgress]) error {

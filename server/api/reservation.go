@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/api/internal/gateway"
-	"github.com/berthd/berth/server/internal/recurring"
+	"github.com/berthd/berth/server/internal/workload/recurring"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -12,10 +12,10 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/balancer"
 	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/traffic/balancer"
 	"github.com/berthd/berth/server/state"
 )
 

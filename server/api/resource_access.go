@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/acl"
-	"github.com/berthd/berth/server/internal/repair"
+	"github.com/berthd/berth/server/internal/fleet/remediation"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 // resourceRequest is a request of ResourceService for one kind.
@@ -96,7 +96,7 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 // mayRead reports whether the caller may see a resource, or a job that uses one.
 func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 	needs := acl.Read
-	if ref.GetKind() == repair.Kind || ref.GetKind() == resource.KindImport {
+	if ref.GetKind() == remediation.Kind || ref.GetKind() == resource.KindImport {
 		needs = acl.ClusterRead
 	} else if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)

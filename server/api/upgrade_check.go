@@ -12,9 +12,9 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/upgradecheck"
-	"github.com/berthd/berth/server/internal/volumerules"
-	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/usage"
+	"github.com/berthd/berth/server/internal/fleet/usage"
 )
 
 const maxFailingJobs = 20

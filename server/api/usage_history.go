@@ -9,7 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 )
 
 func (s usageService) GetNodeUsageHistory(_ context.Context, q *berthv1.GetNodeUsageHistoryRequest) (*berthv1.UsageHistory, error) {

@@ -6,7 +6,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/varuse"
+	"github.com/berthd/berth/server/internal/workload/varuse"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/rows"
 	"github.com/berthd/berth/server/state"
 )

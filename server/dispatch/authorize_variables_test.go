@@ -7,7 +7,7 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/varuse"
+	"github.com/berthd/berth/server/internal/workload/varuse"
 	"github.com/berthd/berth/server/state"
 )
 

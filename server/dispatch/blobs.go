@@ -13,8 +13,8 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/prefetch"
-	"github.com/berthd/berth/server/internal/swarm"
+	"github.com/berthd/berth/server/internal/image/prefetch"
+	"github.com/berthd/berth/server/internal/image/swarm"
 )
 
 // Limits of an agent's lists.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -24,11 +24,11 @@ import (
 	"github.com/berthd/berth/internal/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/spiffe"
-	"github.com/berthd/berth/server/internal/swarm"
-	"github.com/berthd/berth/server/internal/telemetry"
-	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/image/swarm"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/security/spiffe"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -23,7 +23,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/rows"
 	"github.com/berthd/berth/server/state"
 )

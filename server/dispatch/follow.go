@@ -10,9 +10,9 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/peerroutes"
-	"github.com/berthd/berth/server/internal/spiffe"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/security/spiffe"
+	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 	"github.com/berthd/berth/server/state"
 )
 

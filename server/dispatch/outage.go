@@ -3,7 +3,7 @@ package dispatch
 import (
 	"time"
 
-	"github.com/berthd/berth/server/internal/outage"
+	"github.com/berthd/berth/server/internal/fleet/outage"
 )
 
 // ListeningSince returns the time since which this leader has been able to receive heartbeats

@@ -5,7 +5,7 @@ import (
 
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/peerroutes"
+	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 	"github.com/berthd/berth/server/state"
 )
 

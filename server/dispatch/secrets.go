@@ -5,8 +5,8 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/spiffe"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -15,9 +15,9 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/nodeops"
-	"github.com/berthd/berth/server/internal/rebalancer"
-	"github.com/berthd/berth/server/internal/telemetry"
+	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 )
 
 // balanced is a cluster with a rebalancer. Its agents report a load of perAlloc for each allocation.

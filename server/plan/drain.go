@@ -11,7 +11,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/outage"
+	"github.com/berthd/berth/server/internal/fleet/outage"
 	"github.com/berthd/berth/server/state"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/ipam"
+	"github.com/berthd/berth/server/internal/network/ipam"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/keyring"
-	"github.com/berthd/berth/server/internal/volumerules"
-	"github.com/berthd/berth/server/internal/volumes"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 // storage is a volume manager whose agents accept and record every order.

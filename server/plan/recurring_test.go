@@ -13,7 +13,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/recurring"
+	"github.com/berthd/berth/server/internal/workload/recurring"
 )
 
 func (c *cluster) reserveRecurring(name string, schedule *berthv1.ReservationSchedule, nodes ...string) {

@@ -8,8 +8,8 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/inject"
-	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
@@ -38,7 +38,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		Occupied:    occupied(view),
 		Passing:     func(id string) bool { return passing(view, id) },
 		Serves:      func(id, service string) bool { return serves(view, id, service) },
-		Held:        func(source string) bool { return inject.Held(view, source) },
+		Held:        func(source string) bool { return sidecar.Held(view, source) },
 		FitsInPlace: fitsInPlace(fleet, j, spec),
 		Now:         now,
 		NoRestarts:  view.FeatureLevel() < 2,

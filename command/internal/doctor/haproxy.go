@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/berthd/berth/command/config"
-	"github.com/berthd/berth/internal/haproxy"
+	"github.com/berthd/berth/internal/engine/haproxy"
 )
 
 // checkHAProxy checks that the node can run the replicas of load balancers.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/command/config"
-	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/tenantnet"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/internal/testkit/wiring"
 )

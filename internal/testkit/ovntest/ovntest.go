@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/berthd/berth/internal/ovn"
+	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/testkit/wiring"
 )
 

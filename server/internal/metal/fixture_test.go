@@ -19,7 +19,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/device/devicetest"
 	"github.com/berthd/berth/agent/internal/hook/network"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/internal/testkit/netnstest"

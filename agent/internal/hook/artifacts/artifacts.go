@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/artifact"
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/agent/internal/workload/taskfile"
 	"github.com/berthd/berth/drivers/egress"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )

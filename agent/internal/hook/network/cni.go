@@ -15,7 +15,7 @@ import (
 	"github.com/containernetworking/cni/pkg/invoke"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/problem"
 )
 

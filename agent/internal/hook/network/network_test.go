@@ -16,7 +16,7 @@ import (
 
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	"github.com/berthd/berth/internal/testkit/suite"

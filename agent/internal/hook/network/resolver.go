@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 )
 
 // create creates and configures the port's device, or completes an earlier attempt. The device is a

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"github.com/berthd/berth/agent/dns"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/internal/tenantnet"

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"net"
 
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 )
 
 // RepairPorts restores the ports on tenant networks that another program has removed from Open

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/capture"
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/capture"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/internal/controller"
 	"github.com/berthd/berth/internal/tenantnet"
 	"github.com/berthd/berth/internal/testkit/ovntest"

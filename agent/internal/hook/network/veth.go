@@ -6,7 +6,7 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/internal/network/netns"
 )
 
 // Veth is a logical port of a network namespace that does not belong to an allocation.

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/agent/internal/workload/taskfile"
 	"github.com/berthd/berth/problem"
 )
 

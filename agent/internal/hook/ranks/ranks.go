@@ -17,7 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/agent/internal/workload/taskfile"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/hook"
-	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/agent/internal/workload/taskfile"
 	"github.com/berthd/berth/agent/template"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/placeholder"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // An instance of a stateful group on an unreachable node may still be running. Its successor is

@@ -2,7 +2,7 @@ package reconcile
 
 import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 )
 
 // group holds the classified allocations of one group.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 )
 
 // Human-readable reasons for stopping an allocation, and for a job's status.

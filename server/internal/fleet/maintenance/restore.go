@@ -1,0 +1,38 @@
+package maintenance
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// Distrust stops the unfinished maintenances of a restored state, and reports whether there are any.
+// They may have completed since the snapshot was saved, and would patch and reboot their hosts again.
+func Distrust(store *state.Store) (changed bool) {
+	view := store.View()
+	for _, stored := range slices.Collect(view.Resources(resource.Maintenance.Name, "")) {
+		spec, status := resource.Maintenance.Spec(stored), resource.MaintenanceStatus(stored)
+		if status.GetEndTime() != nil {
+			continue
+		}
+		// A pause lets the nodes that are past their drain finish, so those must fail.
+		spec.Paused, status.Retry = true, max(status.GetRetry(), spec.GetRetry())
+		for _, n := range status.GetActive() {
+			if !n.GetFailed() && !slices.Contains([]string{stepWait, stepDrain, stepReturn}, n.GetStep()) {
+				n.Failed, n.Message = true, "the cluster's state was restored, and the host may have changed since"
+			}
+		}
+		r := proto.CloneOf(stored)
+		if r.Spec = resource.Encode(spec); r.GetStatus() == nil {
+			r.Status = &berthv1.ResourceStatus{Ready: true}
+		}
+		r.Status.Details, changed = resource.Encode(status), true
+		store.Update(view.Revision(), time.Now(), func(tx *state.Tx) { tx.PutResource(r) })
+	}
+	return changed
+}

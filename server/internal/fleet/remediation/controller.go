@@ -1,0 +1,200 @@
+package remediation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// spacing limits how often the nodes are scanned, and tick is the interval during an incident.
+	spacing = 250 * time.Millisecond
+	tick    = time.Second
+	// deliveryWorkers is the number of requests in flight, and deliveryRetry the delay between attempts.
+	deliveryWorkers = 8
+	deliveryRetry   = 5 * time.Second
+)
+
+// Machines restarts and reinstalls the machines that agents run on.
+type Machines interface {
+	RepairHost(ctx context.Context, host *berthv1.Node, reinstall bool, reason string) error
+}
+
+// Controller applies the results of Decide on the leader.
+type Controller struct {
+	Records  *Records
+	Machines Machines
+	Decrypt  func(*state.View, *berthv1.Variable) (*berthv1.Variable, error)
+	// Raft returns the servers and their replication progress.
+	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
+	Log  *slog.Logger
+
+	latest atomic.Pointer[Decision] // nil on followers
+}
+
+// term is a Controller during one term of leadership.
+type term struct {
+	*Controller
+	since      time.Time
+	deliveries *controller.Controller[uint32]
+	queued     []uint32
+}
+
+// Run records incidents and repairs nodes until ctx is cancelled. Only the leader calls it.
+func (c *Controller) Run(ctx context.Context) {
+	defer c.latest.Store(nil)
+	t, store := &term{Controller: c, since: time.Now()}, c.Records.Ops.Store
+	t.deliveries = &controller.Controller[uint32]{Name: "repair-steps", Log: c.Log, Workers: deliveryWorkers, Reconcile: t.deliver}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { t.deliveries.Run(ctx) })
+	(&controller.Controller[struct{}]{
+		Name: "incidents", Log: c.Log, Reconcile: t.reconcile, MaxBackoff: 5 * time.Second,
+		Sources: []controller.Source[struct{}]{controllers.Feed[struct{}]{
+			Store: store, Tables: []state.Table{state.TableNodes, state.TableResources},
+			All: func(_ *state.View, add func(struct{})) { add(struct{}{}) },
+			Changed: func(change *state.Change, add func(struct{})) {
+				if relevant(change.Item()) || relevant(change.Before()) {
+					add(struct{}{})
+				}
+			},
+		}.Run},
+	}).Run(ctx)
+}
+
+// relevant reports whether an item can affect an incident. Changes to healthy nodes cost no scan.
+func relevant(item any) bool {
+	switch x := item.(type) {
+	case *berthv1.Node:
+		return silent(x) || len(x.GetConditions()) > 0 || x.GetHold() != nil
+	case *berthv1.Resource:
+		return x.GetKind() == Kind || x.GetKind() == resource.Remediation.Name
+	}
+	return false
+}
+
+func (t *term) input(view *state.View) Input {
+	in := Input{Now: time.Now(), LeaderSince: t.since, Incidents: t.Records.All(view), Allocs: func(nodeID string) (n int) {
+		for a := range view.AllocRowsByNode(nodeID) {
+			if !a.Terminal() {
+				n++
+			}
+		}
+		return n
+	}}
+	for n := range view.Nodes("") {
+		if !n.IsMachine() {
+			in.Nodes = append(in.Nodes, n)
+		}
+	}
+	for r := range view.Resources(resource.Remediation.Name, "") {
+		in.Policies = append(in.Policies, Policy{r.GetName(), resource.Remediation.Spec(r)})
+	}
+	return in
+}
+
+func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error) {
+	if t.Records.Ops.Store.FeatureLevel() < resource.Remediation.Since {
+		return time.Minute, nil
+	}
+	in := t.input(t.Records.Ops.Store.View())
+	active := slices.ContainsFunc(in.Incidents, func(i *berthv1.Incident) bool { return !i.Ended() })
+	if active { // a new incident starts no step before it holds its node
+		raft, err := t.Raft(ctx)
+		if err != nil {
+			return 0, err
+		}
+		in.Peers = raft.GetPeers()
+	}
+	d := Decide(in)
+	t.latest.Store(&d)
+	err := t.apply(ctx, d)
+	var queued []uint32
+	for _, incident := range d.Deliver {
+		if queued = append(queued, incident.GetId()); !slices.Contains(t.queued, incident.GetId()) { // Add would cut a retry's delay short
+			t.deliveries.Add(incident.GetId())
+		}
+	}
+	t.queued = queued
+	select {
+	case <-ctx.Done():
+	case <-time.After(spacing):
+	}
+	if active {
+		return tick, err
+	}
+	return 0, err
+}
+
+// apply commits a decision. It ignores conflicts, because the next round sees their cause.
+func (t *term) apply(ctx context.Context, d Decision) error {
+	var errs []error
+	check := func(err error) bool {
+		if err != nil && !problem.Is(err, problem.Conflict) && !problem.Is(err, problem.Exhausted) && !problem.Is(err, problem.NotFound) {
+			errs = append(errs, err)
+		}
+		return err == nil
+	}
+	ops := t.Records.Ops
+	for _, h := range d.Holds {
+		switch h.Action {
+		case berthv1.HoldChange_acquire:
+			check(ops.Acquire(ctx, h.NodeID, h.Owner, h.Budget, true))
+		case berthv1.HoldChange_keep:
+			check(ops.Drain(ctx, h.NodeID, h.Owner, h.Drain))
+		case berthv1.HoldChange_park:
+			check(ops.Park(ctx, h.NodeID, h.Owner))
+		case berthv1.HoldChange_await_successor:
+			check(ops.AwaitSuccessor(ctx, h.NodeID, h.Owner))
+		case berthv1.HoldChange_release:
+			check(ops.Release(ctx, h.NodeID, h.Owner))
+		}
+	}
+	for _, in := range d.Write {
+		if !check(t.Records.write(ctx, in)) {
+			continue
+		}
+		if e := in.GetTimeline()[len(in.GetTimeline())-1]; in.GetModifyRevision() == 0 || in.Ended() {
+			t.Log.Info("incident "+in.GetState().String(), "incident", in.GetId(), "node", in.GetNodeName(), "message", e.GetMessage())
+		}
+		if in.Ended() {
+			check(ops.Release(ctx, in.GetNodeId(), Owner(in)))
+		}
+	}
+	for _, in := range d.Delete {
+		check(t.Records.delete(ctx, in))
+	}
+	return errors.Join(errs...)
+}
+
+// deliver sends the request of an incident's running step, and records the result.
+func (t *term) deliver(ctx context.Context, id uint32) (time.Duration, error) {
+	view := t.Records.Ops.Store.View()
+	// A retry must not act on a decision that is no longer true.
+	due := Decide(t.input(view)).Deliver
+	i := slices.IndexFunc(due, func(in *berthv1.Incident) bool { return in.GetId() == id })
+	if i < 0 {
+		if in, err := Find(view, id); err != nil || in.Ended() || lastStep(in).GetDelivered() || lastStep(in).GetFinishTime() != nil {
+			return 0, nil
+		}
+		return tick, nil
+	}
+	number := len(due[i].GetSteps())
+	failure := t.send(ctx, view, due[i], fmt.Sprintf("%s/incident/%d/step/%d", view.ClusterID(), id, number))
+	if ctx.Err() != nil {
+		return 0, nil
+	}
+	return deliveryRetry, t.Records.update(ctx, id, func(in *berthv1.Incident) { recordDelivery(in, number, time.Now(), failure) })
+}

@@ -1,0 +1,171 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// openWait is how long OpenVolume waits for a volume before the agent has to repeat the call.
+	openWait = 3 * time.Second
+	// These bound what an agent can add to a record.
+	maxClients, maxClientBytes = 64, 128
+)
+
+// OpenPool returns a pool's settings and credentials to a node that its constraints allow.
+func (m *Manager) OpenPool(q *berthv1.OpenPoolRequest) (*berthv1.PoolAccess, error) {
+	view := m.cfg.Store.View()
+	node, pool := view.Node(q.GetNodeId()), volumerules.PoolNamed(view, q.GetName())
+	if node == nil || pool.Spec == nil {
+		return nil, problem.New(problem.Unavailable, "name", "this server does not know the node or storage pool %.80q", q.GetName())
+	}
+	if failed, err := scheduler.FailedConstraint(node, pool.Spec.GetConstraints()); failed != "" || err != nil {
+		return nil, problem.New(problem.Denied, "name", "the node does not meet the pool's constraint %s", failed)
+	}
+	access, err := m.poolAccess(view, q.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return access, nil
+}
+
+// OpenVolume records an allocation as a writer, and returns access to the volume. An error of the
+// kind Unavailable explains what the allocation waits for. It runs on the leader.
+func (m *Manager) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error) {
+	if len(q.GetClients()) > maxClients || slices.ContainsFunc(q.GetClients(), func(c string) bool { return len(c) > maxClientBytes }) {
+		return nil, problem.New(problem.Invalid, "clients", "the limit is %d clients of %d bytes", maxClients, maxClientBytes)
+	}
+	timeout := time.After(openWait)
+	for {
+		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes})
+		access, err := m.tryOpen(ctx, q)
+		again := problem.Is(err, problem.Unavailable)
+		if again {
+			select {
+			case <-watch.C:
+			case <-timeout:
+				again = false
+			case <-ctx.Done():
+				again = false
+			}
+		}
+		if watch.Close(); !again {
+			return access, err
+		}
+	}
+}
+
+func (m *Manager) tryOpen(ctx context.Context, q *berthv1.OpenVolumeRequest) (*berthv1.VolumeAccess, error) {
+	view := m.cfg.Store.View()
+	a := view.Alloc(q.GetAllocId())
+	v := volumerules.Find(view, a.GetNamespace(), q.GetName())
+	grant := a.GetAssignment().Volume(a.GetNamespace(), q.GetName())
+	switch holds := grant.GetPool() != "" || volumerules.WriterOf(v, q.GetAllocId()) != nil; {
+	case a == nil || a.GetNodeId() != q.GetNodeId() || a.Ended() || !holds:
+		return nil, problem.New(problem.Denied, "name", "no allocation %.40s on this node has a claim on volume %.80q", q.GetAllocId(), q.GetName())
+	case v == nil:
+		return nil, errNotFound(a.GetNamespace(), q.GetName())
+	}
+	v, err := m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
+		return addWriter(view, next, volumerules.Claim{Alloc: a, Access: grant.GetAccess()}, q)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if move := v.GetState().GetMove(); move.GetMethod() == berthv1.VolumeCopy_migration && move.GetAllocId() == a.GetId() {
+		v = copyOf(v, nil)
+		v.NodeId, v.NodeName = a.GetNodeId(), a.GetNodeName()
+	}
+	access, err := m.access(m.cfg.Store.View(), v)
+	if err != nil { // the allocation waits until an operator has restored the credentials
+		return nil, problem.New(problem.Unavailable, "name", "%s", reasonOf(err))
+	}
+	return access, nil
+}
+
+// addWriter records a claim as a writer, or returns why it cannot open the volume.
+func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *berthv1.OpenVolumeRequest) error {
+	x, w := v.GetState(), volumerules.WriterOf(v, q.GetAllocId())
+	switch {
+	case w.GetFenceTime() != nil:
+		return problem.New(problem.Conflict, "name", "the allocation was cut off from volume %s while its node was unreachable", v.GetName())
+	case w == nil:
+		x.Writers = slices.DeleteFunc(x.Writers, func(w *berthv1.VolumeWriter) bool { return w.GetFenceTime() == nil && exited(view, w) })
+		if reason := obstacle(view, v, c); reason != "" {
+			if v.GetStatusReason() != "" {
+				reason += ": " + v.GetStatusReason()
+			}
+			return problem.New(problem.Unavailable, "", "volume %s %s", volumerules.Name(v), reason)
+		}
+		w = &berthv1.VolumeWriter{NodeId: q.GetNodeId(), AllocId: q.GetAllocId(), ReadOnly: c.Access == berthv1.AccessReadOnly}
+		x.Writers = append(x.Writers, w)
+	case x.GetMove().GetMethod() == berthv1.VolumeCopy_mirror:
+		v.ModifyRevision++ // forces a write, which keeps an interrupted mirror from being committed
+	}
+	// Clients that the agent no longer lists have exited, and make room if necessary.
+	if w.Clients = union(w.GetClients(), q.GetClients()); len(w.GetClients()) > maxClients {
+		w.Clients = union(q.GetClients(), nil)
+	}
+	x.Blank = x.GetBlank() && (q.GetFill() || w.GetReadOnly())
+	return nil
+}
+
+// obstacle returns why a claim cannot open a volume now, as the predicate of a sentence, or "".
+func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
+	x, a := v.GetState(), c.Alloc
+	incoming := x.GetMove().GetMethod() == berthv1.VolumeCopy_migration && x.GetMove().GetAllocId() == a.GetId()
+	switch op := x.GetOperation(); {
+	case !a.Wanted() || a.Terminal() || volumerules.Deleted(v):
+		return "is not opened for an allocation that has been stopped"
+	case v.GetStatus() != berthv1.Volume_ready:
+		return "is being created"
+	case x.GetMove() != nil && !incoming:
+		return "is being moved"
+	case v.GetNodeId() != "" && v.GetNodeId() != a.GetNodeId() && !incoming:
+		return "is on node " + v.GetNodeName()
+	case op != nil:
+		return "is busy with the operation " + op.GetAction().String()
+	}
+	w := volumerules.Blocker(view, v, c)
+	node := view.Node(w.GetNodeId())
+	name := cmp.Or(node.GetName(), w.GetNodeId())
+	switch {
+	case w == nil:
+		return ""
+	case w.GetFenceTime() != nil:
+		return "is fenced on this node until an earlier allocation has closed it"
+	case !volumerules.Silent(node):
+		return "is still open on node " + name
+	case node == nil || volumerules.NodePool(node, x.GetPool()).GetFences():
+		return "is waiting for its writer on node " + name + " to be fenced"
+	}
+	return "may still be written by node " + name + ", which is " + node.GetStatus().String() + ", and storage pool " + x.GetPool() + " has no fence"
+}
+
+// CloseVolume removes an allocation from a volume's writers, or lets its fence be lifted. It runs on
+// the leader.
+func (m *Manager) CloseVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) error {
+	view := m.cfg.Store.View()
+	// The allocation may have been garbage-collected, and the volume deleted.
+	for v := range view.Volumes(view.Alloc(q.GetAllocId()).GetNamespace()) {
+		if w := volumerules.WriterOf(v, q.GetAllocId()); w == nil || w.GetNodeId() != q.GetNodeId() || volumerules.Name(v) != q.GetName() {
+			continue
+		}
+		return m.set(ctx, v, func(next *berthv1.Volume) {
+			if w := volumerules.WriterOf(next, q.GetAllocId()); w.GetFenceTime() != nil {
+				w.Closed = true
+			} else {
+				removeWriter(next, q.GetAllocId())
+			}
+		})
+	}
+	return nil
+}

@@ -1,0 +1,158 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+)
+
+const defaultTarget = "default"
+
+func targetOf(spec *berthv1.VolumeSpec) string {
+	return cmp.Or(spec.GetBackup().GetTarget(), defaultTarget)
+}
+
+// BackupDue returns when a volume's next scheduled backup is due, or the zero time.
+func BackupDue(v *berthv1.Volume) time.Time {
+	if volumerules.Deleted(v) {
+		return time.Time{}
+	}
+	return nextRun(v.GetSpec().GetBackup().GetSchedule(), cmp.Or(v.GetState().GetLastBackup().GetCreateTime(), v.GetCreateTime()))
+}
+
+// Backup backs up a volume to a target, or to its own if target is empty. An interrupted backup adds no
+// restore point.
+func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) (_ *berthv1.VolumeBackup, err error) {
+	if _, busy := m.backingUp.LoadOrStore(v.GetState().GetId(), true); busy {
+		return nil, problem.New(problem.Conflict, "name", "a backup of volume %s is already running", v.GetName()).WithRemedy("wait until it has finished")
+	}
+	defer m.backingUp.Delete(v.GetState().GetId())
+	if err := volumerules.Busy(v); err != nil && (v.GetState().GetOperation() == nil || v.GetState().GetOperation().GetAction() == berthv1.VolumeOperation_revert) {
+		return nil, err
+	}
+	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup}, timestamppb.Now()
+	target = cmp.Or(target, targetOf(v.GetSpec()))
+	if order.BackupTarget, order.BackupCredentials, err = m.Target(view, v.GetNamespace(), target); err != nil {
+		return nil, err
+	}
+	subject := copyOf(v, nil)
+	if target != targetOf(v.GetSpec()) {
+		subject.Spec.Backup = nil // the policy's retention applies only to its own target
+	}
+	node, err := nodeFor(view, subject)
+	if err == nil {
+		err = m.CreateRepository(ctx, node, v.GetNamespace(), order.GetBackupTarget(), order.GetBackupCredentials())
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := m.order(ctx, view, subject, node, order)
+	if err != nil {
+		return nil, err
+	}
+	backup, err := firstBackup(result)
+	if err != nil {
+		return nil, err
+	}
+	return backup, m.set(ctx, v, func(next *berthv1.Volume) {
+		if target == targetOf(next.GetSpec()) {
+			next.State.BackupError, next.State.LastBackup = "", &berthv1.VolumeBackup{
+				// The schedule must not depend on the node's clock.
+				Id: backup.GetId(), Volume: v.GetName(), CreateTime: began, SizeMib: backup.GetSizeMib(), Content: backup.GetContent(), UploadedBytes: backup.GetUploadedBytes(),
+			}
+		}
+	})
+}
+
+func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {
+	if len(result.GetBackups()) == 0 {
+		return nil, problem.New(problem.Internal, "", "the agent did not name the backup")
+	}
+	return result.GetBackups()[0], nil
+}
+
+// reconcileBackups creates a volume's scheduled backup when it is due.
+func (m *Manager) reconcileBackups(ctx context.Context, key controller.Key) (time.Duration, error) {
+	v := volumerules.Find(m.cfg.Store.View(), key.Namespace, key.Name)
+	due := BackupDue(v)
+	if due.IsZero() || v.GetStatus() != berthv1.Volume_ready {
+		return 0, nil
+	}
+	if wait := max(time.Until(due), m.backoff(v, stepBackup)); wait > 0 {
+		return wait, nil
+	}
+	if _, running := m.backingUp.Load(v.GetState().GetId()); running {
+		return recheck, nil
+	}
+	attempt, cancel := context.WithTimeout(ctx, orderTimeout)
+	defer cancel()
+	if _, err := m.Backup(attempt, v, ""); m.note(v, stepBackup, err) != nil {
+		return m.backoff(v, stepBackup), m.set(ctx, v, func(next *berthv1.Volume) { next.State.BackupError = reasonOf(err) })
+	}
+	return 0, nil
+}
+
+// Backups lists the backups of a volume, which need not exist, oldest first.
+func (m *Manager) Backups(ctx context.Context, namespace, name, target string) ([]*berthv1.VolumeBackup, error) {
+	result, err := m.readRepository(ctx, namespace, name, target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_list_backups})
+	return result.GetBackups(), err
+}
+
+// Verify reads a backup completely. An empty id selects the newest.
+func (m *Manager) Verify(ctx context.Context, namespace, name, target, id string) (*berthv1.VolumeBackup, error) {
+	backup, err := m.findBackup(ctx, namespace, &berthv1.VolumeSpec{Restore: name + "@" + id, Backup: &berthv1.BackupPolicy{Target: target}})
+	if err == nil {
+		_, err = m.readRepository(ctx, namespace, name, target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_verify_backup, Name: backup.GetId()})
+	}
+	return backup, err
+}
+
+// findBackup returns the backup that a spec restores.
+func (m *Manager) findBackup(ctx context.Context, namespace string, spec *berthv1.VolumeSpec) (*berthv1.VolumeBackup, error) {
+	name, id, _ := strings.Cut(spec.GetRestore(), "@")
+	all, err := m.Backups(ctx, namespace, name, targetOf(spec))
+	if err != nil {
+		return nil, err
+	}
+	switch all = slices.DeleteFunc(all, func(b *berthv1.VolumeBackup) bool { return !strings.HasPrefix(b.GetId(), id) }); {
+	case len(all) == 0:
+		return nil, problem.New(problem.NotFound, "restore", "backup target %s has no backup %s", targetOf(spec), strings.TrimSuffix(spec.GetRestore(), "@")).
+			WithRemedy("see %s", problem.Command("berth backup list"))
+	case len(all) > 1 && id != "":
+		return nil, problem.New(problem.Invalid, "restore", "%q matches %d backups", id, len(all)).WithRemedy("use a longer prefix")
+	}
+	return all[len(all)-1], nil
+}
+
+// TargetFor returns target, or if that is empty, the backup target of a volume that need not exist.
+func (m *Manager) TargetFor(namespace, name, target string) string {
+	return cmp.Or(target, targetOf(volumerules.Find(m.cfg.Store.View(), namespace, name).GetSpec()))
+}
+
+// readRepository sends an order that needs only a backup target, if possible to the volume's node.
+func (m *Manager) readRepository(ctx context.Context, namespace, name, target string, order *berthv1.VolumeOrder) (_ *berthv1.VolumeResult, err error) {
+	if !berthv1.ValidVolumeName(name) {
+		return nil, problem.New(problem.Invalid, "name", "invalid volume name %.80q", name)
+	}
+	view := m.cfg.Store.View()
+	if order.BackupTarget, order.BackupCredentials, err = m.Target(view, namespace, target); err != nil {
+		return nil, err
+	}
+	node, err := nodeFor(view, volumerules.Find(view, namespace, name))
+	if err != nil {
+		if node, err = nodeIn(view, volumerules.Place{Pool: volumerules.LocalPool}, name, func(*berthv1.Node) bool { return true }); err != nil {
+			return nil, err
+		}
+	}
+	order.Access = &berthv1.VolumeAccess{Volume: &berthv1.Volume{Namespace: namespace, Name: name}}
+	return m.send(ctx, node, order)
+}

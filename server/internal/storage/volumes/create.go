@@ -1,0 +1,255 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/jobspec/cron"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// probeWait is how long a creation waits for the first reports on a new pool.
+	probeWait = 15 * time.Second
+	// maxDeleted limits the volumes in a namespace's recycle bin.
+	maxDeleted = 1000
+)
+
+// canonical validates a spec, and returns a copy with defaults applied.
+func canonical(spec *berthv1.VolumeSpec) (*berthv1.VolumeSpec, error) {
+	if err := problem.Join(problem.Invalid, "the volume's settings have several problems", jobspec.ValidateMessage(spec, "volume")); err != nil {
+		return nil, err
+	}
+	if err := resource.CheckVolumeSpec(spec); err != nil {
+		return nil, err
+	}
+	for _, s := range [][2]string{{"snapshot", spec.GetSnapshot().GetSchedule()}, {"backup", spec.GetBackup().GetSchedule()}} {
+		if err := cron.Check(s[1]); s[1] != "" && err != nil {
+			return nil, problem.New(problem.Invalid, s[0]+".schedule", "invalid schedule %.80q: %w", s[1], err).
+				WithRemedy(`use a cron expression such as "0 2 * * *", or "@every 15m"`)
+		}
+	}
+	spec = proto.CloneOf(spec)
+	jobspec.ApplyDefaults(spec)
+	return spec, nil
+}
+
+// Create creates a volume. node is the node for a local pool, or nil for the one with the most space.
+// If the creation fails, nothing remains of the volume.
+func (m *Manager) Create(ctx context.Context, namespace, name string, spec *berthv1.VolumeSpec, node *berthv1.Node, dryRun bool) (*berthv1.Volume, error) {
+	spec, err := canonical(spec)
+	if err != nil {
+		return nil, err
+	}
+	if node, err = m.complete(ctx, namespace, spec, node); err != nil {
+		return nil, err
+	}
+	if !dryRun {
+		m.awaitPool(ctx, spec.GetPool())
+	}
+	view := m.cfg.Store.View()
+	if node, err = chooseNode(view, namespace, spec.GetPool(), node); err != nil {
+		return nil, err
+	}
+	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
+	if err := volumerules.CheckChange(view, nil, v); err != nil || dryRun {
+		return v, err
+	}
+	if _, err := nodeFor(view, v); err != nil {
+		return nil, err
+	}
+	if err := m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: v}); err != nil {
+		return nil, err
+	}
+	created, err := m.await(ctx, v, stepCreate, func(v *berthv1.Volume) bool { return v.GetStatus() != berthv1.Volume_creating })
+	switch {
+	case err == nil && (created == nil || volumerules.Deleted(created)):
+		return nil, problem.New(problem.Conflict, "name", "volume %q was deleted during its creation", name)
+	case err != nil && !errors.As(err, &errUnfinished{}):
+		// If this fails, or a job has claimed the volume, it stays and shows the reason.
+		_, _ = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
+			if next.GetStatus() == berthv1.Volume_creating && checkUnused(view, next, false) == nil {
+				moveToBin(next, true)
+			}
+			return nil
+		})
+	}
+	return created, err
+}
+
+// complete fills in the settings that follow from the initial content. It returns the volume's node.
+func (m *Manager) complete(ctx context.Context, namespace string, spec *berthv1.VolumeSpec, node *berthv1.Node) (*berthv1.Node, error) {
+	view, least := m.cfg.Store.View(), uint64(0)
+	switch {
+	case spec.GetClone() != "":
+		source, err := volumerules.InheritFromClone(view, namespace, spec)
+		if err != nil {
+			return nil, err
+		}
+		if node != nil && source.GetNodeId() != "" && node.GetId() != source.GetNodeId() {
+			return nil, problem.New(problem.Invalid, "node", "a clone is created on the node of its source, %s", source.GetNodeName()).WithRemedy("omit the node, and move the clone afterwards")
+		}
+		node = cmp.Or(node, view.Node(source.GetNodeId()))
+	case spec.GetImage() != "":
+		image, err := findImage(view, spec.GetImage())
+		if err != nil {
+			return nil, err
+		}
+		least = (cmp.Or(image.GetVirtualSize(), image.GetSize()) + 1<<20 - 1) >> 20
+	case spec.GetRestore() != "":
+		backup, err := m.findBackup(ctx, namespace, spec)
+		if err != nil {
+			return nil, err
+		}
+		if spec.Content = cmp.Or(spec.GetContent(), backup.GetContent()); spec.GetContent() != backup.GetContent() {
+			return nil, problem.New(problem.Invalid, "content", "the backup is of a %s", backup.GetContent()).WithRemedy("omit the content")
+		}
+		if spec.SizeMib = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()); spec.GetContent() == volumerules.Disk {
+			least = backup.GetSizeMib()
+		}
+	}
+	switch spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), volumerules.LocalPool), cmp.Or(spec.GetSizeMib(), least); {
+	case spec.GetSizeMib() == 0:
+		return nil, problem.New(problem.Invalid, "size", "a volume in a pool needs a size").WithRemedy("give a size, such as 10GiB")
+	case spec.GetSizeMib() < least:
+		return nil, problem.New(problem.Invalid, "size", "the initial content needs %d MiB", least).WithRemedy("omit the size, or raise it")
+	}
+	return node, m.checkTarget(view, namespace, spec)
+}
+
+func (m *Manager) checkTarget(view *state.View, namespace string, spec *berthv1.VolumeSpec) (err error) {
+	if spec.GetBackup() != nil {
+		_, _, err = m.Target(view, namespace, targetOf(spec))
+	}
+	return err
+}
+
+// awaitPool waits until a node can use a pool that has just been declared.
+func (m *Manager) awaitPool(ctx context.Context, name string) {
+	for ctx.Err() == nil {
+		view := m.cfg.Store.View()
+		r := view.Resource(resource.StoragePool.Ref("", name))
+		if r == nil || time.Since(r.GetCreateTime().AsTime()) > probeWait || slices.ContainsFunc(slices.Collect(view.Nodes("")), volumerules.Pool{Name: name}.Serves) {
+			return
+		}
+		time.Sleep(poll)
+	}
+}
+
+// chooseNode returns the node of a volume in a pool, which is nil if the pool is shared. Without a
+// wanted node, it is the eligible node with the most space.
+func chooseNode(view *state.View, namespace, name string, wanted *berthv1.Node) (best *berthv1.Node, err error) {
+	pool, err := volumerules.UsablePool(view, namespace, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !pool.Local() && wanted != nil:
+		return nil, problem.New(problem.Invalid, "node", "storage pool %s is shared, so its volumes have no node", name).WithRemedy("omit the node")
+	case !pool.Local():
+		return nil, nil
+	case wanted != nil:
+		_, err = nodeIn(view, volumerules.Place{Pool: name, NodeID: wanted.GetId()}, "", nil)
+		return wanted, err
+	}
+	space, most := volumerules.SpaceOf(view, pool), uint64(0)
+	for n := range view.Nodes("") {
+		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
+			continue
+		}
+		if free := space.Free(n.GetId()); best == nil || free > most {
+			best, most = n, free
+		}
+	}
+	if best == nil {
+		return nil, problem.New(problem.Conflict, "node", "no ready, eligible node can use storage pool %s", name).WithRemedy("see berth volume pools")
+	}
+	return best, nil
+}
+
+// Delete moves a volume to the recycle bin. With purge, it destroys the volume, which may be in the bin.
+// With force, it ignores allocations on silent nodes, and removes only the record of a volume that no
+// node can reach, in which case it returns true.
+func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error) {
+	_ = m.note(v, stepDestroy, nil)
+	inBin := volumerules.Deleted(v)
+	v, err = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
+		if !volumerules.Deleted(next) {
+			if inBin {
+				return problem.New(problem.Conflict, "name", "volume %q has just been restored", next.GetName())
+			}
+			if err := checkDeletable(view, next, purge, force); err != nil {
+				return err
+			}
+		}
+		moveToBin(next, purge)
+		next.StatusReason = ""
+		return nil
+	})
+	if err != nil || !purge {
+		return false, err
+	}
+	if _, err := nodeFor(m.cfg.Store.View(), v); err != nil && force {
+		return true, m.forget(ctx, v)
+	}
+	if _, err = m.await(ctx, v, stepDestroy, func(v *berthv1.Volume) bool { return v == nil }); err != nil && !errors.As(err, &errUnfinished{}) {
+		err = problem.New(problem.KindOf(err), "name", "volume %q is deleted, but its data is not destroyed yet: %s", volumerules.Name(v), problem.From(err).Reason).
+			WithRemedy("Berth keeps trying; see %s", problem.Command("berth recycle list"))
+	}
+	return false, err
+}
+
+func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) error {
+	if err := checkUnused(view, v, force); err != nil {
+		return err
+	}
+	if err := volumerules.Busy(v); err != nil && v.GetStatus() == berthv1.Volume_ready {
+		return err
+	}
+	if !purge && len(Bin(view, v.GetNamespace())) >= maxDeleted {
+		return problem.New(problem.Exhausted, "purge", "the recycle bin of namespace %q has reached its limit of %d volumes", v.GetNamespace(), maxDeleted).
+			WithRemedy("use -purge, or remove volumes from the recycle bin")
+	}
+	return nil
+}
+
+// Bin returns the deleted volumes of a namespace, or of all if it is empty, oldest first.
+func Bin(view *state.View, namespace string) []*berthv1.Volume {
+	all := slices.DeleteFunc(slices.Collect(view.Volumes(namespace)), func(v *berthv1.Volume) bool { return !volumerules.Deleted(v) })
+	slices.SortStableFunc(all, func(a, b *berthv1.Volume) int {
+		return a.GetState().GetDeleteTime().AsTime().Compare(b.GetState().GetDeleteTime().AsTime())
+	})
+	return all
+}
+
+// FindDeleted returns the newest volume in the recycle bin that has a name, and an ID with a prefix.
+func FindDeleted(view *state.View, namespace, name, idPrefix string) (*berthv1.Volume, error) {
+	for _, v := range slices.Backward(Bin(view, namespace)) {
+		if volumerules.Name(v) == name && strings.HasPrefix(v.GetState().GetId(), idPrefix) {
+			return v, nil
+		}
+	}
+	return nil, problem.New(problem.NotFound, "name", "the recycle bin has no volume %.80q", name).WithRemedy("see %s", problem.Command("berth recycle list"))
+}
+
+// Restore takes a volume out of the recycle bin.
+func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume) (*berthv1.Volume, error) {
+	return m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error {
+		if next.GetStatus() == berthv1.Volume_deleting {
+			return problem.New(problem.Conflict, "name", "volume %q is being destroyed", volumerules.Name(next))
+		}
+		next.Name, next.State.DeleteTime, next.State.ExpireTime = volumerules.Name(next), nil, nil
+		return nil
+	})
+}

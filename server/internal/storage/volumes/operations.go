@@ -1,0 +1,198 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/jobspec/cron"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// maxSnapshots keeps a volume's record small. It exceeds the largest number that a policy keeps.
+	maxSnapshots = 256
+	snapshotTime = "20060102-150405"
+)
+
+var operationOrders = map[berthv1.VolumeOperation_Action]berthv1.VolumeOrder_Action{
+	berthv1.VolumeOperation_update:          berthv1.VolumeOrder_update,
+	berthv1.VolumeOperation_snapshot:        berthv1.VolumeOrder_snapshot,
+	berthv1.VolumeOperation_delete_snapshot: berthv1.VolumeOrder_delete_snapshot,
+	berthv1.VolumeOperation_revert:          berthv1.VolumeOrder_revert,
+}
+
+// Operate takes, deletes or reverts to a snapshot, and returns the volume afterwards. A new snapshot
+// without a name is named after the time.
+func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1.VolumeOperation_Action, name string) (*berthv1.Volume, string, error) {
+	if action == berthv1.VolumeOperation_snapshot {
+		name = cmp.Or(name, time.Now().UTC().Format(snapshotTime))
+	}
+	if !berthv1.ValidVolumeName(name) {
+		return nil, "", problem.New(problem.Invalid, "item", "invalid snapshot name %.80q", name).
+			WithRemedy(`use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`)
+	}
+	idle := func(v *berthv1.Volume) bool { return v.GetState().GetOperation() == nil }
+	if _, err := m.await(ctx, v, stepCount, idle); err != nil {
+		return nil, "", problem.From(cmp.Or(volumerules.Busy(v), problem.From(err)))
+	}
+	op := &berthv1.VolumeOperation{Action: action, Name: name}
+	_ = m.note(v, stepOperation, nil)
+	if _, err := m.begin(ctx, v, op); err != nil {
+		return nil, "", err
+	}
+	v, err := m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != name })
+	return v, name, err
+}
+
+// begin records an operation and its node.
+func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.VolumeOperation) (*berthv1.Volume, error) {
+	return m.update(ctx, v, func(view *state.View, next *berthv1.Volume) (err error) {
+		if err := checkOperation(view, next, op); err != nil {
+			return err
+		}
+		next.State.Operation = proto.CloneOf(op)
+		if op.GetScheduled() && op.GetAction() == berthv1.VolumeOperation_snapshot {
+			next.State.SnapshotTime = timestamppb.Now()
+		}
+		next.State.Operation.NodeId, err = nodeFor(view, next)
+		return err
+	})
+}
+
+func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOperation) error {
+	if volumerules.Deleted(v) {
+		return errNotFound(v.GetNamespace(), volumerules.Name(v))
+	}
+	if err := volumerules.Busy(v); err != nil {
+		return err
+	}
+	exists := volumerules.SnapshotOf(v, op.GetName()) != nil
+	switch action := op.GetAction(); {
+	case action == berthv1.VolumeOperation_update:
+		return nil
+	case action != berthv1.VolumeOperation_snapshot && !exists:
+		return volumerules.NoSnapshot(v, op.GetName())
+	case action == berthv1.VolumeOperation_revert:
+		return checkUnused(view, v, false)
+	case action == berthv1.VolumeOperation_delete_snapshot:
+		return checkNotCloned(view, v)
+	case exists:
+		return problem.New(problem.Exists, "item", "volume %s already has a snapshot %q", v.GetName(), op.GetName()).WithRemedy("choose another name")
+	case len(v.GetState().GetSnapshots()) >= maxSnapshots:
+		return problem.New(problem.Exhausted, "name", "volume %s has reached the limit of %d snapshots", v.GetName(), maxSnapshots).WithRemedy("delete a snapshot")
+	}
+	return nil
+}
+
+// perform sends the order for a volume's operation, and records the result.
+func (m *Manager) perform(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
+	op, s := v.GetState().GetOperation(), stepOperation
+	if op.GetAction() == berthv1.VolumeOperation_update {
+		s = stepUpdate
+	}
+	if volumerules.Silent(view.Node(op.GetNodeId())) {
+		return m.reassign(ctx, view, v, s)
+	}
+	result, err := m.order(ctx, view, v, op.GetNodeId(), &berthv1.VolumeOrder{Action: operationOrders[op.GetAction()], Name: op.GetName()})
+	if err != nil && !hadNoEffect(err) {
+		return 0, err
+	}
+	return 0, m.finish(ctx, v, s, result, err)
+}
+
+// reassign handles an operation whose node has gone silent. Only a revert must be completed, because it
+// may have replaced part of the content. The node may still be writing, so it must return or be removed.
+func (m *Manager) reassign(ctx context.Context, view *state.View, v *berthv1.Volume, s step) (time.Duration, error) {
+	op := v.GetState().GetOperation()
+	node := view.Node(op.GetNodeId())
+	switch {
+	case op.GetAction() != berthv1.VolumeOperation_revert || node == nil && v.GetNodeId() != "":
+		return 0, m.finish(ctx, v, s, nil, refused(problem.New(problem.Conflict, "node", "the volume's node stopped responding during the operation %s", op.GetAction()).
+			WithRemedy("try again when the node is ready")))
+	case node != nil:
+		return recheck, m.set(ctx, v, func(next *berthv1.Volume) {
+			next.StatusReason = "the revert continues when node " + node.GetName() + " returns or is removed"
+		})
+	}
+	_, err := m.update(ctx, v, func(view *state.View, next *berthv1.Volume) (err error) {
+		next.State.Operation.NodeId, err = nodeFor(view, next)
+		return err
+	})
+	return 0, err
+}
+
+// finish records the outcome of the operation in v.
+func (m *Manager) finish(ctx context.Context, v *berthv1.Volume, s step, result *berthv1.VolumeResult, failure error) error {
+	op := v.GetState().GetOperation()
+	_ = m.note(v, s, failure)
+	return m.set(ctx, v, func(next *berthv1.Volume) {
+		x, reason := next.GetState(), ""
+		if x.Operation = nil; failure != nil {
+			reason = reasonOf(failure)
+		}
+		switch {
+		case op.GetScheduled():
+			x.SnapshotError = reason
+		case s == stepUpdate || failure == nil:
+			next.StatusReason = reason
+		}
+		switch action := op.GetAction(); {
+		case failure != nil:
+		case action == berthv1.VolumeOperation_update:
+			applied := copyOf(v, nil)
+			applied.State.Outdated = false
+			volumerules.SetSpec(applied, next.GetSpec()) // the settings may have changed again
+			x.SizeMib, x.Outdated = v.GetSpec().GetSizeMib(), applied.GetState().GetOutdated()
+		case action == berthv1.VolumeOperation_snapshot:
+			x.Snapshots = append(x.Snapshots, &berthv1.VolumeSnapshot{
+				Name: op.GetName(), CreateTime: timestamppb.Now(), SizeMib: x.GetSizeMib(), Scheduled: op.GetScheduled(), Handle: result.GetSnapshot().GetHandle(),
+			})
+		case action == berthv1.VolumeOperation_delete_snapshot:
+			x.Snapshots = slices.DeleteFunc(x.Snapshots, func(s *berthv1.VolumeSnapshot) bool { return s.GetName() == op.GetName() })
+		default: // a revert, after which the volume grows back to its size
+			x.SizeMib = volumerules.SnapshotOf(next, op.GetName()).GetSizeMib()
+			x.Outdated = x.GetOutdated() || x.GetSizeMib() < next.GetSpec().GetSizeMib()
+		}
+	})
+}
+
+// nextRun returns the first time of a schedule after last, or the zero time.
+func nextRun(expression string, last *timestamppb.Timestamp) time.Time {
+	schedule, err := cron.Parse([]string{expression}, "UTC")
+	if expression == "" || err != nil {
+		return time.Time{}
+	}
+	return schedule.Next(last.AsTime())
+}
+
+// scheduleSnapshots deletes the scheduled snapshots that the policy no longer keeps, and takes one that
+// is due. Missed times are not made up for.
+func (m *Manager) scheduleSnapshots(ctx context.Context, v *berthv1.Volume) (time.Duration, error) {
+	policy, x := v.GetSpec().GetSnapshot(), v.GetState()
+	due := nextRun(policy.GetSchedule(), cmp.Or(x.GetSnapshotTime(), v.GetCreateTime()))
+	if wait := m.backoff(v, stepOperation); wait > 0 || due.IsZero() {
+		return wait, nil
+	}
+	scheduled := slices.DeleteFunc(slices.Clone(x.GetSnapshots()), func(s *berthv1.VolumeSnapshot) bool { return !s.GetScheduled() })
+	op := &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_snapshot, Name: "auto-" + time.Now().UTC().Format(snapshotTime), Scheduled: true}
+	switch wait := time.Until(due); {
+	case wait <= 0 && len(x.GetSnapshots()) < maxSnapshots && len(scheduled) <= int(policy.GetKeep())+1:
+	case len(scheduled) > int(max(policy.GetKeep(), 1)):
+		op.Action, op.Name = berthv1.VolumeOperation_delete_snapshot, scheduled[0].GetName()
+	case wait > 0:
+		return wait, nil
+	}
+	if _, err := m.begin(ctx, v, op); err != nil {
+		_ = m.note(v, stepOperation, err)
+		return m.backoff(v, stepOperation), m.set(ctx, v, func(next *berthv1.Volume) { next.State.SnapshotError = reasonOf(err) })
+	}
+	return 0, nil
+}

@@ -1,0 +1,189 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"hash/fnv"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// Stream exchanges frames with an agent. Close unblocks Send and Recv.
+type Stream interface {
+	Send(*berthv1.StreamFrame) error
+	Recv() (*berthv1.StreamFrame, error)
+	Close() error
+}
+
+// refusal is the error of an order that an agent has answered with a problem, or that was never
+// sent. After any other error, the order may have been performed.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+func hadNoEffect(err error) bool { return errors.As(err, &refusal{}) }
+
+// refused marks an error, which may be nil, as a refusal.
+func refused(err error) error {
+	if err == nil {
+		return nil
+	}
+	return refusal{err}
+}
+
+// open sends an order. The stream is closed when ctx is cancelled.
+func (m *Manager) open(ctx context.Context, nodeID string, order *berthv1.VolumeOrder) (Stream, error) {
+	if a := order.GetAction(); a != berthv1.VolumeOrder_probe && a != berthv1.VolumeOrder_stat && !createsRepository(order) {
+		if err := m.cfg.VerifyLeader(ctx); err != nil { // a deposed leader's order may be outdated
+			return nil, err
+		}
+	}
+	stream, err := m.cfg.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Volume{Volume: order}})
+	if err == nil {
+		context.AfterFunc(ctx, func() { _ = stream.Close() })
+	}
+	return stream, err
+}
+
+// send has a node perform an order.
+func (m *Manager) send(ctx context.Context, nodeID string, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := m.open(ctx, nodeID, order)
+	if err != nil {
+		return nil, err
+	}
+	return receive(ctx, stream, func(*berthv1.StreamFrame) error { return nil })
+}
+
+// receive reads an agent's answer, and passes its chunks to onChunk.
+func receive(ctx context.Context, stream Stream, onChunk func(*berthv1.StreamFrame) error) (result *berthv1.VolumeResult, err error) {
+	for err == nil {
+		var frame *berthv1.StreamFrame
+		switch frame, err = stream.Recv(); {
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case errors.Is(err, io.EOF):
+			err = problem.New(problem.Unavailable, "", "the agent closed the stream before it had finished")
+		case frame.GetProblem() != nil:
+			err = refused(problem.FromProto(frame.GetProblem()))
+		case frame.GetDone():
+			return result, nil
+		case frame.GetVolume() != nil:
+			result = frame.GetVolume()
+		case frame.GetChunk() != nil:
+			err = onChunk(frame)
+		}
+	}
+	return nil, err
+}
+
+// order sends an order for a volume to a node, or to the appropriate node if nodeID is empty.
+func (m *Manager) order(ctx context.Context, view *state.View, v *berthv1.Volume, nodeID string, order *berthv1.VolumeOrder) (_ *berthv1.VolumeResult, err error) {
+	if nodeID == "" {
+		if nodeID, err = nodeFor(view, v); err != nil {
+			return nil, err
+		}
+	}
+	if order.Access, err = m.access(view, v); err != nil {
+		return nil, refused(err)
+	}
+	return m.send(ctx, nodeID, order)
+}
+
+// nodeFor returns the node that has a volume open, or else one that can open it.
+func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
+	place := volumerules.PlaceOf(v)
+	for _, w := range v.GetState().GetWriters() {
+		unreachable := volumerules.Silent(view.Node(w.GetNodeId()))
+		if place.NodeID == "" && w.GetFenceTime() == nil && !(w.GetReadOnly() && unreachable) {
+			place.NodeID = w.GetNodeId()
+		}
+	}
+	return nodeIn(view, place, v.GetState().GetId(), func(*berthv1.Node) bool { return true })
+}
+
+// nodeIn returns a place's node, or for a shared pool an acceptable node that has the pool. The choice
+// depends on seed, so that a repeated order goes to the same node.
+func nodeIn(view *state.View, place volumerules.Place, seed string, accept func(*berthv1.Node) bool) (string, error) {
+	pool, reason := volumerules.Pool{Name: place.Pool}, "no node is ready"
+	if n := view.Node(place.NodeID); place.NodeID != "" {
+		switch {
+		case pool.Serves(n):
+			return place.NodeID, nil
+		case n == nil:
+			reason = "was removed"
+		case n.GetStatus() != berthv1.Node_ready:
+			reason = n.GetName() + " is " + n.GetStatus().String()
+		default:
+			reason = n.GetName() + ": " + scheduler.PoolRefuses(n, place.Pool)
+		}
+		return "", refused(problem.New(problem.Conflict, "node", "the volume's node %s", reason).WithRemedy("try again when the node is ready"))
+	}
+	best, bestHash := "", uint32(0)
+	for n := range view.Nodes("") {
+		h := fnv.New32a()
+		_, _ = h.Write([]byte(n.GetId() + seed))
+		if pool.Serves(n) && accept(n) && h.Sum32() >= bestHash {
+			best, bestHash = n.GetId(), h.Sum32()
+		} else if p := volumerules.NodePool(n, place.Pool).GetProblem(); p != "" {
+			reason = n.GetName() + ": " + p
+		}
+	}
+	if best == "" {
+		return "", refused(problem.New(problem.Conflict, "pool", "no node can use storage pool %s (%.300s)", place.Pool, reason).WithRemedy("see berth volume pools"))
+	}
+	return best, nil
+}
+
+// credentials returns the items of a variable, given as "NAMESPACE/NAME". owner is for errors.
+func (m *Manager) credentials(view *state.View, variable, owner string) (map[string]string, error) {
+	if variable == "" {
+		return nil, nil
+	}
+	namespace, name, _ := strings.Cut(variable, "/")
+	v, err := m.cfg.Keyring.Decrypt(view, view.Variable(namespace, name))
+	if v == nil && err == nil {
+		err = problem.New(problem.Conflict, "credentials", "the credentials of %s are missing: variable %s does not exist", owner, variable).
+			WithRemedy("create it with berth var put -namespace %s %s", namespace, name)
+	}
+	return v.GetItems(), err
+}
+
+func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess, error) {
+	pool := volumerules.PoolNamed(view, name)
+	items, err := m.credentials(view, pool.Spec.GetCredentials(), "storage pool "+name)
+	return &berthv1.PoolAccess{Name: name, Spec: pool.Spec, Credentials: items}, err
+}
+
+// access returns what a node needs to use a volume.
+func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.VolumeAccess, err error) {
+	access := &berthv1.VolumeAccess{Volume: copyOf(v, nil)}
+	access.Volume.Name, access.Volume.State.SealedKey = volumerules.Name(v), nil
+	if access.Pool, err = m.poolAccess(view, v.GetState().GetPool()); err == nil {
+		access.Key, err = m.cfg.Keyring.VolumeKey(view, v)
+	}
+	return access, err
+}
+
+// Target returns a backup target that a namespace may use, and its credentials.
+func (m *Manager) Target(view *state.View, namespace, name string) (*berthv1.BackupTarget, map[string]string, error) {
+	target := resource.BackupTarget.Spec(view.Resource(resource.BackupTarget.Ref("", name)))
+	switch allowed := target.GetNamespaces(); {
+	case target == nil:
+		return nil, nil, problem.New(problem.NotFound, "target", "backup target %.80q does not exist", name).WithRemedy("declare a backup_target resource with berth apply")
+	case len(allowed) > 0 && !slices.Contains(allowed, namespace):
+		return nil, nil, problem.New(problem.Denied, "target", "namespace %q may not use backup target %q", namespace, name).
+			WithRemedy("use another target, or ask an operator to add the namespace to this one")
+	}
+	items, err := m.credentials(view, target.GetCredentials(), "backup target "+name)
+	return target, items, err
+}

@@ -1,0 +1,143 @@
+package volumes
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+)
+
+const (
+	usageInterval = time.Minute
+	// probeTimeout limits a round of probes, and statTimeout the question about one volume.
+	probeTimeout = 20 * time.Second
+	statTimeout  = 2 * time.Second
+	maxProbes    = 32 // concurrent
+	maxUnknown   = 100
+)
+
+// usageCache holds the usage that nodes have reported to this server. It is never written to the log.
+type usageCache struct {
+	pools   sync.Map // volumerules.Place to *probed
+	volumes sync.Map // ID to MiB
+}
+
+// probed is the result of a probe.
+type probed struct {
+	usedMiB uint64
+	unknown []string
+	problem string
+}
+
+func (c *usageCache) pool(place volumerules.Place) *probed {
+	value, _ := c.pools.Load(place)
+	p, _ := value.(*probed)
+	return p
+}
+
+// UsedMiB returns the last known usage of a volume, or 0.
+func (m *Manager) UsedMiB(v *berthv1.Volume) uint64 {
+	value, _ := m.usage.volumes.Load(v.GetState().GetId())
+	mib, _ := value.(uint64)
+	return mib
+}
+
+// Stat asks a node for the usage of a volume. After a failure, the last known usage stays.
+func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) {
+	if v.GetStatus() != berthv1.Volume_ready {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, statTimeout)
+	defer cancel()
+	if result, err := m.order(ctx, m.cfg.Store.View(), v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_stat}); err == nil {
+		m.usage.volumes.Store(v.GetState().GetId(), result.GetUsedMib())
+	}
+}
+
+// knownData returns the IDs of the volumes in each place.
+func (m *Manager) knownData(known map[volumerules.Place][]string) map[volumerules.Place][]string {
+	for v := range m.cfg.Store.View().Volumes("") {
+		for place := range volumerules.Places(v) {
+			known[place] = append(known[place], v.GetState().GetId())
+		}
+	}
+	return known
+}
+
+// probe asks nodes for the usage and the contents of places.
+func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	view, known := m.cfg.Store.View(), m.knownData(map[volumerules.Place][]string{})
+	results := make([]*probed, len(places))
+	var group errgroup.Group
+	group.SetLimit(maxProbes)
+	for i, place := range places {
+		node, err := nodeIn(view, place, place.Pool, func(*berthv1.Node) bool { return true })
+		if err != nil || ctx.Err() != nil {
+			continue
+		}
+		group.Go(func() error {
+			var result *berthv1.VolumeResult
+			access, err := m.poolAccess(view, place.Pool)
+			if err == nil {
+				result, err = m.send(ctx, node, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_probe, Access: &berthv1.VolumeAccess{Pool: access}})
+			}
+			if results[i] = (&probed{usedMiB: result.GetUsedMib(), unknown: result.GetVolumeIds()}); err != nil {
+				results[i].problem = reasonOf(err)
+			}
+			if place.Pool == volumerules.LocalPool && result.GetSizeMib() > result.GetUsedMib() {
+				// The node reports its whole filesystem, of which only the capacity is Berth's.
+				capacity := view.Node(node).GetHardware().GetDiskMib()
+				results[i].usedMiB = capacity - min(capacity, result.GetSizeMib()-result.GetUsedMib())
+			}
+			return nil
+		})
+	}
+	_ = group.Wait()
+	m.knownData(known) // volumes may have been created or destroyed meanwhile
+	for i, p := range results {
+		if p != nil {
+			ids := slices.Sorted(slices.Values(known[places[i]]))
+			p.unknown = slices.DeleteFunc(p.unknown, func(id string) bool { _, found := slices.BinarySearch(ids, id); return found })
+			p.unknown = p.unknown[:min(len(p.unknown), maxUnknown)]
+			m.usage.pools.Store(places[i], p)
+		}
+	}
+}
+
+// pollUsage refreshes the usage of the pools that hold volumes, and of the volumes that are open.
+func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, error) {
+	view := m.cfg.Store.View()
+	places, ids := map[volumerules.Place]bool{}, map[any]bool{}
+	for place := range volumerules.Provisioned(view) {
+		places[place] = true
+	}
+	for key := range m.usage.pools.Range { // one more probe shows that a place has become empty
+		if place := key.(volumerules.Place); m.usage.pool(place).usedMiB > 0 && (place.NodeID == "" || len(m.usage.pool(place).unknown) > 0) {
+			places[place] = true
+		} else if !places[place] {
+			m.usage.pools.Delete(place)
+		}
+	}
+	m.probe(ctx, slices.Collect(maps.Keys(places)))
+	var group errgroup.Group
+	group.SetLimit(maxProbes)
+	for v := range view.Volumes("") {
+		if ids[v.GetState().GetId()] = true; len(v.GetState().GetWriters()) > 0 && ctx.Err() == nil {
+			group.Go(func() error { m.Stat(ctx, v); return nil })
+		}
+	}
+	for id := range m.usage.volumes.Range {
+		if !ids[id] {
+			m.usage.volumes.Delete(id)
+		}
+	}
+	return usageInterval, group.Wait()
+}

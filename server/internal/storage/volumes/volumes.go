@@ -1,0 +1,216 @@
+// Package volumes manages the volumes in storage pools on the leader (docs/adr/0035).
+//
+// A call records the desired state in a volume's record. Controllers then send idempotent orders to
+// agents and record the results, so the next leader can repeat any step. Data is destroyed only after
+// a purge, when the recycle bin's retention ends, or when a move has made a copy redundant.
+//
+// Package api serves VolumeService with it and runs its controllers. Package dispatch serves agents.
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// Config configures a Manager. One that only serves agents needs Store, Propose and Keyring.
+type Config struct {
+	Store   *state.Store
+	Propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
+	Keyring *keyring.Keyring
+	// Open sends an order to a node's agent.
+	Open func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error)
+	// VerifyLeader confirms leadership with a quorum.
+	VerifyLeader func(context.Context) error
+	Log          *slog.Logger
+}
+
+// Manager changes volumes. It is safe for concurrent use.
+type Manager struct {
+	cfg Config
+	// The keys of these maps are the IDs of volumes. Their contents are lost with the server.
+	changing  sync.Map // set while Reconcile runs
+	backingUp sync.Map // set while a backup runs
+	failures  sync.Map // failureKey to *failure
+	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
+	usage     usageCache
+
+	repositories sync.Map // *repository by location and namespace
+}
+
+// New returns a Manager.
+func New(cfg Config) *Manager { return &Manager{cfg: cfg} }
+
+// Find returns a volume in a pool.
+func Find(view *state.View, namespace, name string) (*berthv1.Volume, error) {
+	if v := volumerules.Find(view, namespace, name); v != nil && !volumerules.Deleted(v) {
+		return v, nil
+	}
+	for v := range view.VolumesNamed(namespace, name) {
+		if v.GetSpec() == nil {
+			return nil, problem.New(problem.Unsupported, "name", "volume %q is a directory, and this needs a volume in a pool", name).
+				WithRemedy("create one with %s -size SIZE NAME", problem.Command("berth volume create"))
+		}
+	}
+	return nil, errNotFound(namespace, name)
+}
+
+func errNotFound(namespace, name string) error {
+	return problem.New(problem.NotFound, "name", "volume %.80q does not exist in namespace %q", name, namespace).WithRemedy("see %s", problem.Command("berth volume list"))
+}
+
+func (m *Manager) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
+	result, err := m.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
+	return cmp.Or(err, result.Err)
+}
+
+func (m *Manager) commit(ctx context.Context, change *berthv1.PoolVolumeChanged) error {
+	return m.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: change} })
+}
+
+func changedConcurrently(err error) bool {
+	return problem.Is(err, problem.Conflict) && problem.From(err).Field == "check_revision"
+}
+
+// update calls edit with a copy of a volume's current record, and commits the copy if it differs. It
+// repeats both if the record changes meanwhile, and returns the stored result.
+func (m *Manager) update(ctx context.Context, v *berthv1.Volume, edit func(*state.View, *berthv1.Volume) error) (*berthv1.Volume, error) {
+	for {
+		view := m.cfg.Store.View()
+		stored := volumerules.Stored(view, v)
+		if stored == nil {
+			return nil, errNotFound(v.GetNamespace(), volumerules.Name(v))
+		}
+		next := proto.CloneOf(stored)
+		if err := edit(view, next); err != nil || proto.Equal(next, stored) {
+			return stored, err
+		}
+		err := m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: stored.GetModifyRevision()})
+		if err == nil {
+			return cmp.Or(volumerules.Stored(m.cfg.Store.View(), v), next), nil
+		}
+		if !changedConcurrently(err) {
+			return stored, err
+		}
+	}
+}
+
+// set is like update for an edit without preconditions.
+func (m *Manager) set(ctx context.Context, v *berthv1.Volume, edit func(*berthv1.Volume)) error {
+	_, err := m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error { edit(next); return nil })
+	return err
+}
+
+// step names a kind of order whose failures are tracked separately.
+type step uint8
+
+const (
+	stepCreate step = iota
+	stepUpdate
+	stepOperation
+	stepMove
+	stepLeftovers
+	stepDestroy
+	stepBackup
+	stepCount
+)
+
+type failureKey struct {
+	id   string
+	step step
+}
+
+// failure is the last failure of a step. The controller's own backoff is not enough, because recording
+// the reason queues the volume again.
+type failure struct {
+	err   error
+	delay time.Duration
+	retry time.Time
+}
+
+const (
+	firstRetry = 2 * time.Second
+	lastRetry  = 5 * time.Minute
+	// poll is how often a wait checks what no watch reports.
+	poll = 200 * time.Millisecond
+)
+
+func (m *Manager) failure(v *berthv1.Volume, s step) *failure {
+	value, _ := m.failures.Load(failureKey{v.GetState().GetId(), s})
+	f, _ := value.(*failure)
+	return f
+}
+
+// note records the outcome of a step, which may be nil, and returns it.
+func (m *Manager) note(v *berthv1.Volume, s step, err error) error {
+	key, delay := failureKey{v.GetState().GetId(), s}, firstRetry
+	if err == nil {
+		m.failures.Delete(key)
+		return nil
+	}
+	if last := m.failure(v, s); last != nil {
+		delay = min(2*last.delay, lastRetry)
+	}
+	m.failures.Store(key, &failure{err, delay, time.Now().Add(delay)})
+	return err
+}
+
+// backoff returns how long a step must still wait after its last failure.
+func (m *Manager) backoff(v *berthv1.Volume, s step) time.Duration {
+	if f := m.failure(v, s); f != nil {
+		return max(time.Until(f.retry), 0)
+	}
+	return 0
+}
+
+// reasonOf returns an error as text for a record.
+func reasonOf(err error) string {
+	p := problem.From(err)
+	text := p.Reason
+	if p.Remedy != "" {
+		text += "; " + p.Remedy
+	}
+	return string([]rune(fmt.Sprintf("%.600s", text))) // a log entry must be valid UTF-8
+}
+
+// await waits until done accepts a volume's record, which is nil once it is gone, or until a step fails.
+// It keeps waiting if the step's outcome is unknown, because the controller repeats the step.
+func (m *Manager) await(ctx context.Context, v *berthv1.Volume, s step, done func(*berthv1.Volume) bool) (*berthv1.Volume, error) {
+	for {
+		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes})
+		current := volumerules.Stored(m.cfg.Store.View(), v)
+		if f := m.failure(v, s); f != nil && hadNoEffect(f.err) {
+			watch.Close()
+			return current, problem.From(f.err)
+		} else if done(current) {
+			watch.Close()
+			return current, nil
+		}
+		select {
+		case <-watch.C:
+		case <-time.After(poll):
+		case <-ctx.Done():
+		}
+		if watch.Close(); ctx.Err() != nil {
+			return current, errUnfinished{problem.New(problem.Timeout, "name", "the change of volume %q has not finished yet", volumerules.Name(v)).
+				WithRemedy("it continues; check %s %s", problem.Command("berth volume status"), volumerules.Name(v))}
+		}
+	}
+}
+
+// errUnfinished is the error of a wait that ended before its change did.
+type errUnfinished struct{ error }
+
+func (e errUnfinished) Unwrap() error { return e.error }

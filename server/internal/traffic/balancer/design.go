@@ -1,0 +1,187 @@
+package balancer
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/publicsuffix"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/workload/owned"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	group           = "replica"
+	defaultReplicas = 2
+	// handoverDelay is how long a stopping replica accepts connections while its address moves.
+	handoverDelay = 3 * time.Second
+	// Berth's default ports. A replica that bound one could keep a server or agent from restarting.
+	firstOwnPort, lastOwnPort = 7460, 7465
+)
+
+// placement is where a load balancer listens: on a tenant network, on an address of a pool, or, if
+// both are empty, on its nodes' addresses.
+type placement struct{ network, pool string }
+
+// Admit refuses a spec that the controller would not run. planned is as in SetResourceRequest.
+// A load balancer whose network or pool is not known yet passes, and the controller checks it later.
+func Admit(view *state.View, r *berthv1.Resource, planned []*berthv1.ResourceRef) error {
+	spec := resource.LoadBalancer.Spec(r)
+	for _, l := range spec.GetListeners() {
+		for _, host := range resource.RoutedHosts(l) {
+			// The list changes with Berth's version, so the FSM cannot use it.
+			domain, wildcard := strings.CutPrefix(host, "*.")
+			if suffix, _ := publicsuffix.PublicSuffix(domain); wildcard && suffix == domain && r.GetByTenant() {
+				return problem.New(problem.Denied, "listeners["+l.GetName()+"].routes", "the wildcard %q covers a public suffix, which needs the capability cluster-write", host).
+					WithRemedy("use a domain of your own")
+			}
+		}
+	}
+	if slices.ContainsFunc(planned, func(ref *berthv1.ResourceRef) bool { return ref.GetKind() == resource.AddressPool.Name }) {
+		return nil
+	}
+	b := load(view, r, spec)
+	known := slices.ContainsFunc(b.services, func(s service) bool { return s.declared })
+	if b.job == nil && cmp.Or(spec.GetNetwork(), spec.GetAddressPool()) == "" && len(b.services) > 0 && !known {
+		return nil
+	}
+	_, _, err := b.design()
+	return err
+}
+
+// design returns the load balancer's placement and the job of its replicas.
+func (b *balancer) design() (placement, *berthv1.Job, error) {
+	p := placement{network: b.network(), pool: b.spec.GetAddressPool()}
+	if p == (placement{}) && resource.PoolOpen(b.pool(resource.DefaultAddressPool), b.r.GetNamespace()) {
+		p.pool = resource.DefaultAddressPool
+	}
+	switch {
+	case p.network == "" && b.spec.GetExternalNetwork() != "":
+		return p, nil, problem.New(problem.Invalid, "external_network", "external_network needs a tenant network, and no routed service is on one").WithRemedy("set network")
+	case p == (placement{}) && b.spec.GetAddress() != "":
+		return p, nil, problem.New(problem.Invalid, "address", "address needs an address pool or a tenant network").WithRemedy("set address_pool or network, or remove address")
+	}
+	if err := cmp.Or(b.checkPorts(p), b.checkAddresses(p.network)); err != nil {
+		return p, nil, err
+	}
+	job, err := owned.Admit(b.view, b.r, b.build(p))
+	if problem.Is(err, problem.Denied) {
+		err = inOwnTerms(problem.From(err))
+	}
+	return p, job, err
+}
+
+// checkPorts checks the ports of replicas in the nodes' network. A port on a pool's address also
+// keeps other programs from listening on all addresses, so limits apply, except to HTTP and HTTPS.
+func (b *balancer) checkPorts(p placement) error {
+	limits := resource.LimitsFor(b.view.Resource, b.r.GetNamespace(), b.r.GetByTenant())
+	for _, port := range haproxy.Ports(b.spec) {
+		switch {
+		case p.network != "":
+		case firstOwnPort <= port && port <= lastOwnPort:
+			return problem.New(problem.Invalid, "listeners", "port %d is reserved for Berth", port).WithRemedy("use a port outside %d-%d", firstOwnPort, lastOwnPort)
+		case p.pool != "" && port != 80 && port != 443 && !resource.AllowsPort(limits, port):
+			return problem.New(problem.Denied, "listeners", "namespace %q does not allow port %d (allowed: 80, 443, %s)", b.r.GetNamespace(), port, strings.Join(limits.GetStaticPorts(), ", ")).
+				WithRemedy("use another port, or ask an operator to change the namespace's limits")
+		}
+	}
+	return nil
+}
+
+// inOwnTerms rewrites a limit's refusal of the job, which the user has not written.
+func inOwnTerms(refusal *problem.Error) error {
+	if len(refusal.Causes) > 0 {
+		refusal = refusal.Causes[0]
+	}
+	field, remedy := "listeners", "use other ports, an address pool or a tenant network"
+	switch {
+	case strings.HasSuffix(refusal.Field, "node_pool"):
+		field, remedy = "node_pool", "set node_pool"
+	case strings.HasSuffix(refusal.Field, "mode"):
+		field, remedy = "network", "use a tenant network"
+	}
+	return problem.New(problem.Denied, field, "%s", refusal.Reason).WithRemedy("%s, or ask an operator to change the namespace's limits", remedy)
+}
+
+// build returns the job of the replicas. It must not depend on routes, backends or certificates.
+func (b *balancer) build(p placement) *berthv1.Job {
+	name, health := tenantnet.LoadBalancerName(b.r.GetName()), &berthv1.Port{Name: haproxy.HealthPort, Protocol: "tcp"}
+	g := &berthv1.Group{
+		Name: group, Count: new(b.count(p)), DiskMib: 100, Tasks: []*berthv1.Task{haproxy.ReplicaTask(b.spec)},
+		Network:     &berthv1.Network{Ports: []*berthv1.Port{health}},
+		Services:    []*berthv1.Service{{Name: name, Checks: []*berthv1.Check{haproxy.ReplicaCheck()}}},
+		Constraints: []*berthv1.Constraint{{Operator: "distinct_hosts"}},
+		Disruption:  &berthv1.Disruption{MaxUnavailable: "1"},
+		Update:      &berthv1.UpdateStrategy{MinHealthyTime: durationpb.New(handoverDelay)},
+		Reschedule:  &berthv1.ReschedulePolicy{MaxDelay: durationpb.New(time.Minute)},
+	}
+	if p != (placement{}) {
+		g.ShutdownDelay = durationpb.New(handoverDelay)
+	}
+	if p.network != "" {
+		g.Network.Attachments, health.To = []*berthv1.NetworkAttach{{Network: p.network}}, haproxy.HealthTarget(b.spec)
+	} else {
+		g.Network.Mode, health.HostAddress = "host", "node"
+	}
+	for _, port := range haproxy.Ports(b.spec) {
+		granted := &berthv1.Port{Name: fmt.Sprint("p", port), Static: port, Protocol: "tcp", HostAddress: "node"}
+		if p.network != "" {
+			granted = &berthv1.Port{Name: granted.GetName(), To: port, Protocol: "tcp"}
+		}
+		// Sidecars choose a replica themselves, so a service of the mesh is on each replica's own address.
+		service := haproxy.MeshService(b.spec, port)
+		if service != "" {
+			g.Services = append(g.Services, &berthv1.Service{Name: service, Port: granted.GetName(), Checks: []*berthv1.Check{haproxy.ReplicaCheck()}})
+		}
+		if service != "" || p == (placement{}) {
+			g.Network.Ports = append(g.Network.Ports, granted)
+		}
+	}
+	return &berthv1.Job{Name: name, NodePool: b.spec.GetNodePool(), Groups: []*berthv1.Group{g}}
+}
+
+// count returns the number of replicas. The default never drops: a lower count stops the highest
+// index, which may be the only replica that still runs.
+func (b *balancer) count(p placement) uint32 {
+	if n := b.spec.GetReplicas(); n != 0 {
+		return n
+	}
+	if b.job.GroupNamed(group).GetCount() >= defaultReplicas || b.candidates(p.network, defaultReplicas, usable) == defaultReplicas {
+		return defaultReplicas
+	}
+	return 1
+}
+
+// candidates counts, up to a limit, the nodes that pass a test and have what a replica needs.
+func (b *balancer) candidates(network string, limit int, test func(*berthv1.Node) bool) (n int) {
+	for node := range b.view.Nodes("") {
+		if pool := b.spec.GetNodePool(); runsHAProxy(node) && (pool == "all" || pool == node.GetPool()) && (network == "" || tenantnet.Chassis(node) != "") && test(node) {
+			if n++; n == limit {
+				break
+			}
+		}
+	}
+	return n
+}
+
+func runsHAProxy(node *berthv1.Node) bool { return node.GetAttributes()[haproxy.Attribute] == "true" }
+
+// usable reports whether a node accepts new replicas, or will once its agent has restarted.
+func usable(node *berthv1.Node) bool {
+	forbids := func(t *berthv1.Taint) bool { return t.GetEffect() == berthv1.Taint_keep_off }
+	return reachable(node) && node.GetEligibility() == berthv1.Node_eligible && node.GetDrain() == nil &&
+		!slices.ContainsFunc(node.GetTaints(), forbids) && !slices.ContainsFunc(node.GetOperatorTaints(), forbids)
+}
+
+func reachable(node *berthv1.Node) bool {
+	return node != nil && (node.GetStatus() == berthv1.Node_ready || node.GetStatus() == berthv1.Node_initializing)
+}

@@ -1,0 +1,137 @@
+// Package share derives the default quota of a namespace from the limit max_share_percent and the
+// cluster's capacity. The API sets a namespace's first default quota, and a controller on the leader
+// keeps it up to date.
+package share
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/fleet/usage"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// allocsPerNode counts as a node's capacity for allocations.
+	allocsPerNode = 1000
+	// interval spaces out the scans of all nodes.
+	interval = time.Second
+)
+
+// capacities is the capacity of each node pool. It includes nodes that are down, so that an outage
+// does not also lower quotas.
+type capacities map[string]*berthv1.Quota
+
+func capacitiesOf(view *state.View) capacities {
+	pools := capacities{}
+	for node := range view.Nodes("") {
+		q, totals := cmp.Or(pools[node.GetPool()], &berthv1.Quota{DevicesMilli: map[string]uint64{}}), usage.CapacityOf(node.GetHardware())
+		pools[node.GetPool()] = q
+		q.CpuMilli += totals.GetCpuMilli()
+		q.MemoryMib += totals.GetMemoryMib()
+		q.DiskMib += node.GetHardware().GetDiskMib()
+		q.Allocs += allocsPerNode
+		for _, d := range node.GetHardware().GetDevices() {
+			q.DevicesMilli[d.GetKind()] += 1000
+		}
+	}
+	return pools
+}
+
+// quota returns the share of the node pools that the limits allow. Volumes on the nodes' own disks
+// use up part of it.
+func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits) *berthv1.Quota {
+	q := &berthv1.Quota{DevicesMilli: map[string]uint64{}}
+	for pool, capacity := range c {
+		if allowed := l.GetNodePools(); len(allowed) > 0 && !slices.Contains(allowed, "all") && !slices.Contains(allowed, pool) {
+			continue
+		}
+		q.CpuMilli += capacity.GetCpuMilli()
+		q.MemoryMib += capacity.GetMemoryMib()
+		q.DiskMib += capacity.GetDiskMib()
+		q.Allocs += capacity.GetAllocs()
+		for kind, n := range capacity.GetDevicesMilli() {
+			q.DevicesMilli[kind] += n
+		}
+	}
+	percent := uint64(l.GetMaxSharePercent())
+	for _, amount := range []*uint64{&q.CpuMilli, &q.MemoryMib, &q.DiskMib, &q.Allocs} {
+		*amount = max(1, *amount*percent/100) // 0 would be unlimited
+	}
+	for v := range view.Volumes(namespace) {
+		if volumerules.PlaceOf(v).Pool == volumerules.LocalPool {
+			q.DiskMib -= min(q.GetDiskMib()-1, volumerules.Size(v))
+		}
+	}
+	for kind, n := range q.GetDevicesMilli() {
+		q.DevicesMilli[kind] = (n/1000*percent + 99) / 100 * 1000 // whole devices, rounded up
+	}
+	return q
+}
+
+// First returns the entry that must precede new work under the caller's limits, or nil.
+func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.DefaultQuotaSet {
+	if ns := view.Namespace(namespace); l.GetMaxSharePercent() == 0 || ns == nil || ns.EffectiveQuota() != nil {
+		return nil
+	}
+	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(view, namespace, l)}
+}
+
+// outdated returns the changes that bring all default quotas up to date.
+func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
+	var pools capacities
+	for ns := range view.Namespaces() {
+		own := resource.Limits.Spec(view.Resource(resource.Limits.Ref("", ns.GetName())))
+		if ns.GetDefaultQuota() == nil && own.GetMaxSharePercent() == 0 {
+			continue
+		}
+		var want *berthv1.Quota
+		if l := resource.TenantLimits(view.Resource, ns.GetName()); l.GetMaxSharePercent() != 0 {
+			if pools == nil {
+				pools = capacitiesOf(view)
+			}
+			want = pools.quota(view, ns.GetName(), l)
+		}
+		if !proto.Equal(want, ns.GetDefaultQuota()) {
+			changes = append(changes, &berthv1.DefaultQuotaSet{Namespace: ns.GetName(), Quota: want})
+		}
+	}
+	return changes
+}
+
+// Controller returns the controller for one term.
+func Controller(l controllers.Leader) *controller.Controller[struct{}] {
+	var last time.Time
+	return &controller.Controller[struct{}]{
+		Name: "default-quotas", Log: l.Log,
+		Sources: []controller.Source[struct{}]{
+			controllers.OnChange(l.Store, state.TableNodes), controllers.OnChange(l.Store, state.TableNamespaces),
+			controllers.OnChange(l.Store, state.TableResources), controllers.OnChange(l.Store, state.TableVolumes),
+		},
+		Reconcile: func(ctx context.Context, _ struct{}) (time.Duration, error) {
+			if wait := time.Until(last.Add(interval)); wait > 0 {
+				return wait, nil
+			}
+			last = time.Now()
+			for _, change := range outdated(l.Store.View()) {
+				result, err := l.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+					e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: change}
+				}))
+				if err = cmp.Or(err, result.Err); err != nil {
+					return 0, err
+				}
+			}
+			return 0, nil
+		},
+	}
+}
