@@ -4449,9 +4449,10 @@ func (x *DeleteNamespaceRequest) GetName() string {
 	return ""
 }
 
-// DeleteNamespaceResponse is empty.
+// DeleteNamespaceResponse lists what outlives the namespace.
 type DeleteNamespaceResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remnants      []*NamespaceRemnant    `protobuf:"bytes,1,rep,name=remnants,proto3" json:"remnants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4484,6 +4485,13 @@ func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *DeleteNamespaceResponse) GetRemnants() []*NamespaceRemnant {
+	if x != nil {
+		return x.Remnants
+	}
+	return nil
 }
 
 // GetRaftRequest requests the Raft configuration.
@@ -4533,11 +4541,14 @@ func (x *GetRaftRequest) GetStale() bool {
 
 // GetRaftResponse is the Raft configuration.
 type GetRaftResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peers         []*RaftPeer            `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
-	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	Applied       uint64                 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
-	Committed     uint64                 `protobuf:"varint,4,opt,name=committed,proto3" json:"committed,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Peers     []*RaftPeer            `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
+	Term      uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
+	Applied   uint64                 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
+	Committed uint64                 `protobuf:"varint,4,opt,name=committed,proto3" json:"committed,omitempty"`
+	// Dead voters that were removed from the Raft configuration. Automation counts them as unavailable
+	// until they return, are replaced or are forgotten.
+	Absent        []*RaftPeer `protobuf:"bytes,5,rep,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4598,6 +4609,13 @@ func (x *GetRaftResponse) GetCommitted() uint64 {
 		return x.Committed
 	}
 	return 0
+}
+
+func (x *GetRaftResponse) GetAbsent() []*RaftPeer {
+	if x != nil {
+		return x.Absent
+	}
+	return nil
 }
 
 // RaftPeer is a server in the Raft configuration.
@@ -5680,8 +5698,10 @@ type Health struct {
 	// gRPC address of the leader; empty: none is known.
 	LeaderAddress string `protobuf:"bytes,4,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
 	// Time since the last contact with the leader.
-	LastContact   *durationpb.Duration `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
-	Applied       uint64               `protobuf:"varint,6,opt,name=applied,proto3" json:"applied,omitempty"`
+	LastContact *durationpb.Duration `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
+	Applied     uint64               `protobuf:"varint,6,opt,name=applied,proto3" json:"applied,omitempty"`
+	// Faults that do not keep the server from answering, such as missing image files.
+	Warnings      []string `protobuf:"bytes,7,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5756,6 +5776,13 @@ func (x *Health) GetApplied() uint64 {
 		return x.Applied
 	}
 	return 0
+}
+
+func (x *Health) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 // GetVersionRequest is empty.
@@ -6291,7 +6318,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6663,15 +6690,17 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.berth.v1.NamespaceR\tnamespace\x12\x1d\n" +
 	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\",\n" +
 	"\x16DeleteNamespaceRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x19\n" +
-	"\x17DeleteNamespaceResponse\"&\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"Q\n" +
+	"\x17DeleteNamespaceResponse\x126\n" +
+	"\bremnants\x18\x01 \x03(\v2\x1a.berth.v1.NamespaceRemnantR\bremnants\"&\n" +
 	"\x0eGetRaftRequest\x12\x14\n" +
-	"\x05stale\x18g \x01(\bR\x05stale\"\x87\x01\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\"\xb3\x01\n" +
 	"\x0fGetRaftResponse\x12(\n" +
 	"\x05peers\x18\x01 \x03(\v2\x12.berth.v1.RaftPeerR\x05peers\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x12\x1c\n" +
-	"\tcommitted\x18\x04 \x01(\x04R\tcommitted\"\xa5\x02\n" +
+	"\tcommitted\x18\x04 \x01(\x04R\tcommitted\x12*\n" +
+	"\x06absent\x18\x05 \x03(\v2\x12.berth.v1.RaftPeerR\x06absent\"\xa5\x02\n" +
 	"\bRaftPeer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -6735,14 +6764,15 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06joined\x18\x01 \x01(\rR\x06joined\"\x14\n" +
 	"\x12LeaveServerRequest\"\x15\n" +
 	"\x13LeaveServerResponse\"\x12\n" +
-	"\x10GetHealthRequest\"\xd1\x01\n" +
+	"\x10GetHealthRequest\"\xed\x01\n" +
 	"\x06Health\x12\x18\n" +
 	"\ahealthy\x18\x01 \x01(\bR\ahealthy\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\bR\x06leader\x12%\n" +
 	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\x12<\n" +
 	"\flast_contact\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vlastContact\x12\x18\n" +
-	"\aapplied\x18\x06 \x01(\x04R\aapplied\"\x13\n" +
+	"\aapplied\x18\x06 \x01(\x04R\aapplied\x12\x1a\n" +
+	"\bwarnings\x18\a \x03(\tR\bwarnings\"\x13\n" +
 	"\x11GetVersionRequest\"\xf7\x01\n" +
 	"\aVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x16\n" +
@@ -6848,13 +6878,17 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\fGetNamespace\x12\x1d.berth.v1.GetNamespaceRequest\x1a\x13.berth.v1.Namespace\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/namespaces/{name}\x12v\n" +
 	"\x11GetNamespaceUsage\x12\".berth.v1.GetNamespaceUsageRequest\x1a\x18.berth.v1.NamespaceUsage\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/namespaces/{name}/usage\x12v\n" +
 	"\fSetNamespace\x12\x1d.berth.v1.SetNamespaceRequest\x1a\x13.berth.v1.Namespace\"2\x82\xd3\xe4\x93\x02,:\tnamespace\x1a\x1f/v1/namespaces/{namespace.name}\x12u\n" +
-	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\xca\t\n" +
+	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\xfa\f\n" +
 	"\x0fOperatorService\x12Y\n" +
 	"\aGetRaft\x12\x18.berth.v1.GetRaftRequest\x1a\x19.berth.v1.GetRaftResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/operator/raft\x12z\n" +
 	"\x0eRemoveRaftPeer\x12\x1f.berth.v1.RemoveRaftPeerRequest\x1a .berth.v1.RemoveRaftPeerResponse\"%\x82\xd3\xe4\x93\x02\x1f*\x1d/v1/operator/raft/{server_id}\x12\x86\x01\n" +
 	"\x12TransferLeadership\x12#.berth.v1.TransferLeadershipRequest\x1a$.berth.v1.TransferLeadershipResponse\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/operator/raft/transfer\x12g\n" +
 	"\fSaveSnapshot\x12\x1d.berth.v1.SaveSnapshotRequest\x1a\x17.berth.v1.SnapshotChunk\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/operator/snapshot0\x01\x12O\n" +
-	"\x0fRestoreSnapshot\x12\x17.berth.v1.SnapshotChunk\x1a!.berth.v1.RestoreSnapshotResponse(\x01\x12t\n" +
+	"\x0fRestoreSnapshot\x12\x17.berth.v1.SnapshotChunk\x1a!.berth.v1.RestoreSnapshotResponse(\x01\x12i\n" +
+	"\rBackUpCluster\x12\x1e.berth.v1.BackUpClusterRequest\x1a\x17.berth.v1.ClusterBackup\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/operator/backups\x12}\n" +
+	"\x12ListClusterBackups\x12#.berth.v1.ListClusterBackupsRequest\x1a$.berth.v1.ListClusterBackupsResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/operator/backups\x12\x7f\n" +
+	"\x15ListMissingImageFiles\x12&.berth.v1.ListMissingImageFilesRequest\x1a\x14.berth.v1.ImageFiles\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/operator/missing-image-files\x12C\n" +
+	"\x10RestoreImageFile\x12\x17.berth.v1.SnapshotChunk\x1a\x14.berth.v1.ImageFiles(\x01\x12t\n" +
 	"\x12GetSchedulerConfig\x12#.berth.v1.GetSchedulerConfigRequest\x1a\x19.berth.v1.SchedulerConfig\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/operator/scheduler\x12|\n" +
 	"\x12SetSchedulerConfig\x12#.berth.v1.SetSchedulerConfigRequest\x1a\x19.berth.v1.SchedulerConfig\"&\x82\xd3\xe4\x93\x02 :\x06config\x1a\x16/v1/operator/scheduler\x12h\n" +
 	"\rPlanRebalance\x12\x1e.berth.v1.PlanRebalanceRequest\x1a\x17.berth.v1.RebalancePlan\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/operator/rebalance\x12d\n" +
@@ -6888,163 +6922,170 @@ func file_berth_v1_api_proto_rawDescGZIP() []byte {
 var file_berth_v1_api_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_berth_v1_api_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_berth_v1_api_proto_goTypes = []any{
-	(FieldDiff_Kind)(0),                 // 0: berth.v1.FieldDiff.Kind
-	(*ListJobsRequest)(nil),             // 1: berth.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),            // 2: berth.v1.ListJobsResponse
-	(*JobSummary)(nil),                  // 3: berth.v1.JobSummary
-	(*GroupSummary)(nil),                // 4: berth.v1.GroupSummary
-	(*GetJobRequest)(nil),               // 5: berth.v1.GetJobRequest
-	(*RegisterJobRequest)(nil),          // 6: berth.v1.RegisterJobRequest
-	(*RegisterJobResponse)(nil),         // 7: berth.v1.RegisterJobResponse
-	(*PlanJobRequest)(nil),              // 8: berth.v1.PlanJobRequest
-	(*PlanJobResponse)(nil),             // 9: berth.v1.PlanJobResponse
-	(*FieldDiff)(nil),                   // 10: berth.v1.FieldDiff
-	(*ValidateJobRequest)(nil),          // 11: berth.v1.ValidateJobRequest
-	(*ValidateJobResponse)(nil),         // 12: berth.v1.ValidateJobResponse
-	(*ParseJobRequest)(nil),             // 13: berth.v1.ParseJobRequest
-	(*StopJobRequest)(nil),              // 14: berth.v1.StopJobRequest
-	(*StopJobResponse)(nil),             // 15: berth.v1.StopJobResponse
-	(*ScaleJobRequest)(nil),             // 16: berth.v1.ScaleJobRequest
-	(*RevertJobRequest)(nil),            // 17: berth.v1.RevertJobRequest
-	(*DispatchJobRequest)(nil),          // 18: berth.v1.DispatchJobRequest
-	(*DispatchJobResponse)(nil),         // 19: berth.v1.DispatchJobResponse
-	(*ForceScheduleRequest)(nil),        // 20: berth.v1.ForceScheduleRequest
-	(*ForceScheduleResponse)(nil),       // 21: berth.v1.ForceScheduleResponse
-	(*ListScalingEventsRequest)(nil),    // 22: berth.v1.ListScalingEventsRequest
-	(*ListScalingEventsResponse)(nil),   // 23: berth.v1.ListScalingEventsResponse
-	(*EvaluateJobRequest)(nil),          // 24: berth.v1.EvaluateJobRequest
-	(*EvaluateJobResponse)(nil),         // 25: berth.v1.EvaluateJobResponse
-	(*ExplainJobRequest)(nil),           // 26: berth.v1.ExplainJobRequest
-	(*GetJobHistoryRequest)(nil),        // 27: berth.v1.GetJobHistoryRequest
-	(*GetJobHistoryResponse)(nil),       // 28: berth.v1.GetJobHistoryResponse
-	(*JobVersion)(nil),                  // 29: berth.v1.JobVersion
-	(*GetJobStatusRequest)(nil),         // 30: berth.v1.GetJobStatusRequest
-	(*JobStatus)(nil),                   // 31: berth.v1.JobStatus
-	(*ListAllocsRequest)(nil),           // 32: berth.v1.ListAllocsRequest
-	(*ListAllocsResponse)(nil),          // 33: berth.v1.ListAllocsResponse
-	(*GetAllocRequest)(nil),             // 34: berth.v1.GetAllocRequest
-	(*SetAllocHealthRequest)(nil),       // 35: berth.v1.SetAllocHealthRequest
-	(*StopAllocRequest)(nil),            // 36: berth.v1.StopAllocRequest
-	(*MigrateAllocRequest)(nil),         // 37: berth.v1.MigrateAllocRequest
-	(*MigrateAllocResponse)(nil),        // 38: berth.v1.MigrateAllocResponse
-	(*StopAllocResponse)(nil),           // 39: berth.v1.StopAllocResponse
-	(*ListNodesRequest)(nil),            // 40: berth.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),           // 41: berth.v1.ListNodesResponse
-	(*GetNodeRequest)(nil),              // 42: berth.v1.GetNodeRequest
-	(*SetNodeEligibilityRequest)(nil),   // 43: berth.v1.SetNodeEligibilityRequest
-	(*SetNodeEligibilityResponse)(nil),  // 44: berth.v1.SetNodeEligibilityResponse
-	(*SetNodeTaintsRequest)(nil),        // 45: berth.v1.SetNodeTaintsRequest
-	(*DrainNodeRequest)(nil),            // 46: berth.v1.DrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 47: berth.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),          // 48: berth.v1.RemoveNodeResponse
-	(*ListEvaluationsRequest)(nil),      // 49: berth.v1.ListEvaluationsRequest
-	(*ListEvaluationsResponse)(nil),     // 50: berth.v1.ListEvaluationsResponse
-	(*GetEvaluationRequest)(nil),        // 51: berth.v1.GetEvaluationRequest
-	(*ListNamespacesRequest)(nil),       // 52: berth.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),      // 53: berth.v1.ListNamespacesResponse
-	(*GetNamespaceRequest)(nil),         // 54: berth.v1.GetNamespaceRequest
-	(*GetNamespaceUsageRequest)(nil),    // 55: berth.v1.GetNamespaceUsageRequest
-	(*NamespaceUsage)(nil),              // 56: berth.v1.NamespaceUsage
-	(*SetNamespaceRequest)(nil),         // 57: berth.v1.SetNamespaceRequest
-	(*DeleteNamespaceRequest)(nil),      // 58: berth.v1.DeleteNamespaceRequest
-	(*DeleteNamespaceResponse)(nil),     // 59: berth.v1.DeleteNamespaceResponse
-	(*GetRaftRequest)(nil),              // 60: berth.v1.GetRaftRequest
-	(*GetRaftResponse)(nil),             // 61: berth.v1.GetRaftResponse
-	(*RaftPeer)(nil),                    // 62: berth.v1.RaftPeer
-	(*RemoveRaftPeerRequest)(nil),       // 63: berth.v1.RemoveRaftPeerRequest
-	(*RemoveRaftPeerResponse)(nil),      // 64: berth.v1.RemoveRaftPeerResponse
-	(*TransferLeadershipRequest)(nil),   // 65: berth.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil),  // 66: berth.v1.TransferLeadershipResponse
-	(*SaveSnapshotRequest)(nil),         // 67: berth.v1.SaveSnapshotRequest
-	(*SnapshotChunk)(nil),               // 68: berth.v1.SnapshotChunk
-	(*RestoreSnapshotResponse)(nil),     // 69: berth.v1.RestoreSnapshotResponse
-	(*GetSchedulerConfigRequest)(nil),   // 70: berth.v1.GetSchedulerConfigRequest
-	(*SetSchedulerConfigRequest)(nil),   // 71: berth.v1.SetSchedulerConfigRequest
-	(*CollectGarbageRequest)(nil),       // 72: berth.v1.CollectGarbageRequest
-	(*CollectGarbageResponse)(nil),      // 73: berth.v1.CollectGarbageResponse
-	(*GetMembersRequest)(nil),           // 74: berth.v1.GetMembersRequest
-	(*GetMembersResponse)(nil),          // 75: berth.v1.GetMembersResponse
-	(*Member)(nil),                      // 76: berth.v1.Member
-	(*JoinServersRequest)(nil),          // 77: berth.v1.JoinServersRequest
-	(*JoinServersResponse)(nil),         // 78: berth.v1.JoinServersResponse
-	(*LeaveServerRequest)(nil),          // 79: berth.v1.LeaveServerRequest
-	(*LeaveServerResponse)(nil),         // 80: berth.v1.LeaveServerResponse
-	(*GetHealthRequest)(nil),            // 81: berth.v1.GetHealthRequest
-	(*Health)(nil),                      // 82: berth.v1.Health
-	(*GetVersionRequest)(nil),           // 83: berth.v1.GetVersionRequest
-	(*Version)(nil),                     // 84: berth.v1.Version
-	(*StreamEventsRequest)(nil),         // 85: berth.v1.StreamEventsRequest
-	(*Event)(nil),                       // 86: berth.v1.Event
-	nil,                                 // 87: berth.v1.ParseJobRequest.VariablesEntry
-	nil,                                 // 88: berth.v1.DispatchJobRequest.MetaEntry
-	(*durationpb.Duration)(nil),         // 89: google.protobuf.Duration
-	(Job_Type)(0),                       // 90: berth.v1.Job.Type
-	(Job_Status)(0),                     // 91: berth.v1.Job.Status
-	(*timestamppb.Timestamp)(nil),       // 92: google.protobuf.Timestamp
-	(*JobHealth)(nil),                   // 93: berth.v1.JobHealth
-	(*Job)(nil),                         // 94: berth.v1.Job
-	(*GroupOutcome)(nil),                // 95: berth.v1.GroupOutcome
-	(*Problem)(nil),                     // 96: berth.v1.Problem
-	(*ScalingEvent)(nil),                // 97: berth.v1.ScalingEvent
-	(*ScalingDecision)(nil),             // 98: berth.v1.ScalingDecision
-	(*Evaluation)(nil),                  // 99: berth.v1.Evaluation
-	(*Deployment)(nil),                  // 100: berth.v1.Deployment
-	(*SizeRecommendation)(nil),          // 101: berth.v1.SizeRecommendation
-	(*Alloc)(nil),                       // 102: berth.v1.Alloc
-	(*Node)(nil),                        // 103: berth.v1.Node
-	(Node_Eligibility)(0),               // 104: berth.v1.Node.Eligibility
-	(*Taint)(nil),                       // 105: berth.v1.Taint
-	(*Namespace)(nil),                   // 106: berth.v1.Namespace
-	(*Quota)(nil),                       // 107: berth.v1.Quota
-	(*SchedulerConfig)(nil),             // 108: berth.v1.SchedulerConfig
-	(*Reservation)(nil),                 // 109: berth.v1.Reservation
-	(*ServiceInstance)(nil),             // 110: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 111: berth.v1.Variable
-	(*Image)(nil),                       // 112: berth.v1.Image
-	(*Volume)(nil),                      // 113: berth.v1.Volume
-	(*Machine)(nil),                     // 114: berth.v1.Machine
-	(*Resource)(nil),                    // 115: berth.v1.Resource
-	(*RestartAllocRequest)(nil),         // 116: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),          // 117: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                 // 118: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                   // 119: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                 // 120: berth.v1.AttachFrame
-	(*ControlAllocRequest)(nil),         // 121: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 122: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 123: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 124: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 125: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 126: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),            // 127: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 128: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),         // 129: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),             // 130: berth.v1.ReadFileRequest
-	(*ClearNodeConditionsRequest)(nil),  // 131: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),      // 132: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),             // 133: berth.v1.GetQueueRequest
-	(*PlanRebalanceRequest)(nil),        // 134: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),         // 135: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),       // 136: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),        // 137: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 138: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 139: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 140: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 141: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 142: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 143: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 144: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 145: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 146: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 147: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 148: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 149: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 150: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil), // 151: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),     // 152: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                       // 153: berth.v1.Queue
-	(*RebalancePlan)(nil),               // 154: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),               // 155: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                 // 156: berth.v1.Diagnostics
+	(FieldDiff_Kind)(0),                  // 0: berth.v1.FieldDiff.Kind
+	(*ListJobsRequest)(nil),              // 1: berth.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),             // 2: berth.v1.ListJobsResponse
+	(*JobSummary)(nil),                   // 3: berth.v1.JobSummary
+	(*GroupSummary)(nil),                 // 4: berth.v1.GroupSummary
+	(*GetJobRequest)(nil),                // 5: berth.v1.GetJobRequest
+	(*RegisterJobRequest)(nil),           // 6: berth.v1.RegisterJobRequest
+	(*RegisterJobResponse)(nil),          // 7: berth.v1.RegisterJobResponse
+	(*PlanJobRequest)(nil),               // 8: berth.v1.PlanJobRequest
+	(*PlanJobResponse)(nil),              // 9: berth.v1.PlanJobResponse
+	(*FieldDiff)(nil),                    // 10: berth.v1.FieldDiff
+	(*ValidateJobRequest)(nil),           // 11: berth.v1.ValidateJobRequest
+	(*ValidateJobResponse)(nil),          // 12: berth.v1.ValidateJobResponse
+	(*ParseJobRequest)(nil),              // 13: berth.v1.ParseJobRequest
+	(*StopJobRequest)(nil),               // 14: berth.v1.StopJobRequest
+	(*StopJobResponse)(nil),              // 15: berth.v1.StopJobResponse
+	(*ScaleJobRequest)(nil),              // 16: berth.v1.ScaleJobRequest
+	(*RevertJobRequest)(nil),             // 17: berth.v1.RevertJobRequest
+	(*DispatchJobRequest)(nil),           // 18: berth.v1.DispatchJobRequest
+	(*DispatchJobResponse)(nil),          // 19: berth.v1.DispatchJobResponse
+	(*ForceScheduleRequest)(nil),         // 20: berth.v1.ForceScheduleRequest
+	(*ForceScheduleResponse)(nil),        // 21: berth.v1.ForceScheduleResponse
+	(*ListScalingEventsRequest)(nil),     // 22: berth.v1.ListScalingEventsRequest
+	(*ListScalingEventsResponse)(nil),    // 23: berth.v1.ListScalingEventsResponse
+	(*EvaluateJobRequest)(nil),           // 24: berth.v1.EvaluateJobRequest
+	(*EvaluateJobResponse)(nil),          // 25: berth.v1.EvaluateJobResponse
+	(*ExplainJobRequest)(nil),            // 26: berth.v1.ExplainJobRequest
+	(*GetJobHistoryRequest)(nil),         // 27: berth.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),        // 28: berth.v1.GetJobHistoryResponse
+	(*JobVersion)(nil),                   // 29: berth.v1.JobVersion
+	(*GetJobStatusRequest)(nil),          // 30: berth.v1.GetJobStatusRequest
+	(*JobStatus)(nil),                    // 31: berth.v1.JobStatus
+	(*ListAllocsRequest)(nil),            // 32: berth.v1.ListAllocsRequest
+	(*ListAllocsResponse)(nil),           // 33: berth.v1.ListAllocsResponse
+	(*GetAllocRequest)(nil),              // 34: berth.v1.GetAllocRequest
+	(*SetAllocHealthRequest)(nil),        // 35: berth.v1.SetAllocHealthRequest
+	(*StopAllocRequest)(nil),             // 36: berth.v1.StopAllocRequest
+	(*MigrateAllocRequest)(nil),          // 37: berth.v1.MigrateAllocRequest
+	(*MigrateAllocResponse)(nil),         // 38: berth.v1.MigrateAllocResponse
+	(*StopAllocResponse)(nil),            // 39: berth.v1.StopAllocResponse
+	(*ListNodesRequest)(nil),             // 40: berth.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),            // 41: berth.v1.ListNodesResponse
+	(*GetNodeRequest)(nil),               // 42: berth.v1.GetNodeRequest
+	(*SetNodeEligibilityRequest)(nil),    // 43: berth.v1.SetNodeEligibilityRequest
+	(*SetNodeEligibilityResponse)(nil),   // 44: berth.v1.SetNodeEligibilityResponse
+	(*SetNodeTaintsRequest)(nil),         // 45: berth.v1.SetNodeTaintsRequest
+	(*DrainNodeRequest)(nil),             // 46: berth.v1.DrainNodeRequest
+	(*RemoveNodeRequest)(nil),            // 47: berth.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),           // 48: berth.v1.RemoveNodeResponse
+	(*ListEvaluationsRequest)(nil),       // 49: berth.v1.ListEvaluationsRequest
+	(*ListEvaluationsResponse)(nil),      // 50: berth.v1.ListEvaluationsResponse
+	(*GetEvaluationRequest)(nil),         // 51: berth.v1.GetEvaluationRequest
+	(*ListNamespacesRequest)(nil),        // 52: berth.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),       // 53: berth.v1.ListNamespacesResponse
+	(*GetNamespaceRequest)(nil),          // 54: berth.v1.GetNamespaceRequest
+	(*GetNamespaceUsageRequest)(nil),     // 55: berth.v1.GetNamespaceUsageRequest
+	(*NamespaceUsage)(nil),               // 56: berth.v1.NamespaceUsage
+	(*SetNamespaceRequest)(nil),          // 57: berth.v1.SetNamespaceRequest
+	(*DeleteNamespaceRequest)(nil),       // 58: berth.v1.DeleteNamespaceRequest
+	(*DeleteNamespaceResponse)(nil),      // 59: berth.v1.DeleteNamespaceResponse
+	(*GetRaftRequest)(nil),               // 60: berth.v1.GetRaftRequest
+	(*GetRaftResponse)(nil),              // 61: berth.v1.GetRaftResponse
+	(*RaftPeer)(nil),                     // 62: berth.v1.RaftPeer
+	(*RemoveRaftPeerRequest)(nil),        // 63: berth.v1.RemoveRaftPeerRequest
+	(*RemoveRaftPeerResponse)(nil),       // 64: berth.v1.RemoveRaftPeerResponse
+	(*TransferLeadershipRequest)(nil),    // 65: berth.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil),   // 66: berth.v1.TransferLeadershipResponse
+	(*SaveSnapshotRequest)(nil),          // 67: berth.v1.SaveSnapshotRequest
+	(*SnapshotChunk)(nil),                // 68: berth.v1.SnapshotChunk
+	(*RestoreSnapshotResponse)(nil),      // 69: berth.v1.RestoreSnapshotResponse
+	(*GetSchedulerConfigRequest)(nil),    // 70: berth.v1.GetSchedulerConfigRequest
+	(*SetSchedulerConfigRequest)(nil),    // 71: berth.v1.SetSchedulerConfigRequest
+	(*CollectGarbageRequest)(nil),        // 72: berth.v1.CollectGarbageRequest
+	(*CollectGarbageResponse)(nil),       // 73: berth.v1.CollectGarbageResponse
+	(*GetMembersRequest)(nil),            // 74: berth.v1.GetMembersRequest
+	(*GetMembersResponse)(nil),           // 75: berth.v1.GetMembersResponse
+	(*Member)(nil),                       // 76: berth.v1.Member
+	(*JoinServersRequest)(nil),           // 77: berth.v1.JoinServersRequest
+	(*JoinServersResponse)(nil),          // 78: berth.v1.JoinServersResponse
+	(*LeaveServerRequest)(nil),           // 79: berth.v1.LeaveServerRequest
+	(*LeaveServerResponse)(nil),          // 80: berth.v1.LeaveServerResponse
+	(*GetHealthRequest)(nil),             // 81: berth.v1.GetHealthRequest
+	(*Health)(nil),                       // 82: berth.v1.Health
+	(*GetVersionRequest)(nil),            // 83: berth.v1.GetVersionRequest
+	(*Version)(nil),                      // 84: berth.v1.Version
+	(*StreamEventsRequest)(nil),          // 85: berth.v1.StreamEventsRequest
+	(*Event)(nil),                        // 86: berth.v1.Event
+	nil,                                  // 87: berth.v1.ParseJobRequest.VariablesEntry
+	nil,                                  // 88: berth.v1.DispatchJobRequest.MetaEntry
+	(*durationpb.Duration)(nil),          // 89: google.protobuf.Duration
+	(Job_Type)(0),                        // 90: berth.v1.Job.Type
+	(Job_Status)(0),                      // 91: berth.v1.Job.Status
+	(*timestamppb.Timestamp)(nil),        // 92: google.protobuf.Timestamp
+	(*JobHealth)(nil),                    // 93: berth.v1.JobHealth
+	(*Job)(nil),                          // 94: berth.v1.Job
+	(*GroupOutcome)(nil),                 // 95: berth.v1.GroupOutcome
+	(*Problem)(nil),                      // 96: berth.v1.Problem
+	(*ScalingEvent)(nil),                 // 97: berth.v1.ScalingEvent
+	(*ScalingDecision)(nil),              // 98: berth.v1.ScalingDecision
+	(*Evaluation)(nil),                   // 99: berth.v1.Evaluation
+	(*Deployment)(nil),                   // 100: berth.v1.Deployment
+	(*SizeRecommendation)(nil),           // 101: berth.v1.SizeRecommendation
+	(*Alloc)(nil),                        // 102: berth.v1.Alloc
+	(*Node)(nil),                         // 103: berth.v1.Node
+	(Node_Eligibility)(0),                // 104: berth.v1.Node.Eligibility
+	(*Taint)(nil),                        // 105: berth.v1.Taint
+	(*Namespace)(nil),                    // 106: berth.v1.Namespace
+	(*Quota)(nil),                        // 107: berth.v1.Quota
+	(*NamespaceRemnant)(nil),             // 108: berth.v1.NamespaceRemnant
+	(*SchedulerConfig)(nil),              // 109: berth.v1.SchedulerConfig
+	(*Reservation)(nil),                  // 110: berth.v1.Reservation
+	(*ServiceInstance)(nil),              // 111: berth.v1.ServiceInstance
+	(*Variable)(nil),                     // 112: berth.v1.Variable
+	(*Image)(nil),                        // 113: berth.v1.Image
+	(*Volume)(nil),                       // 114: berth.v1.Volume
+	(*Machine)(nil),                      // 115: berth.v1.Machine
+	(*Resource)(nil),                     // 116: berth.v1.Resource
+	(*RestartAllocRequest)(nil),          // 117: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),           // 118: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                  // 119: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                    // 120: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                  // 121: berth.v1.AttachFrame
+	(*ControlAllocRequest)(nil),          // 122: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),       // 123: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),         // 124: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),    // 125: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),           // 126: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),   // 127: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),             // 128: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),              // 129: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),          // 130: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),              // 131: berth.v1.ReadFileRequest
+	(*ClearNodeConditionsRequest)(nil),   // 132: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),       // 133: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),              // 134: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),         // 135: berth.v1.BackUpClusterRequest
+	(*ListClusterBackupsRequest)(nil),    // 136: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil), // 137: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),         // 138: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),          // 139: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),        // 140: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),         // 141: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),          // 142: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                     // 143: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),         // 144: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),      // 145: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                // 146: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),   // 147: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),          // 148: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),  // 149: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),            // 150: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                     // 151: berth.v1.FileInfo
+	(*DiskUsage)(nil),                    // 152: berth.v1.DiskUsage
+	(*FileChunk)(nil),                    // 153: berth.v1.FileChunk
+	(*NodeUsage)(nil),                    // 154: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil),  // 155: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),      // 156: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                        // 157: berth.v1.Queue
+	(*ClusterBackup)(nil),                // 158: berth.v1.ClusterBackup
+	(*ListClusterBackupsResponse)(nil),   // 159: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                   // 160: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                // 161: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                // 162: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                  // 163: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7102,170 +7143,180 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	107, // 52: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
 	107, // 53: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
 	106, // 54: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	62,  // 55: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	89,  // 56: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	108, // 57: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 58: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 59: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 60: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 61: berth.v1.Event.job:type_name -> berth.v1.Job
-	102, // 62: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	103, // 63: berth.v1.Event.node:type_name -> berth.v1.Node
-	99,  // 64: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	106, // 65: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	109, // 66: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	110, // 67: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	100, // 68: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	111, // 69: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	112, // 70: berth.v1.Event.image:type_name -> berth.v1.Image
-	113, // 71: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	114, // 72: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	115, // 73: berth.v1.Event.resource:type_name -> berth.v1.Resource
-	1,   // 74: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 75: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 76: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 77: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 78: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 79: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 80: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 81: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 82: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 83: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 84: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 85: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 86: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 87: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 88: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 89: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 90: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 91: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 92: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 93: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	35,  // 94: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	116, // 95: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	117, // 96: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	118, // 97: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	119, // 98: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	120, // 99: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	121, // 100: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	122, // 101: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	123, // 102: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	124, // 103: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	125, // 104: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	126, // 105: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	127, // 106: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	128, // 107: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	129, // 108: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	130, // 109: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 110: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 111: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 112: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 113: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 114: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 115: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	131, // 116: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	132, // 117: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 118: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 119: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 120: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	133, // 121: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 122: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 123: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 124: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 125: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 126: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 127: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 128: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 129: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 130: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 131: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 132: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 133: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	134, // 134: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	135, // 135: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	136, // 136: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 137: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 138: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 139: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 140: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 141: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 142: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 143: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 144: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 145: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 146: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 147: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 148: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 149: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 150: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 151: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 152: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 153: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 154: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 155: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 156: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 157: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 158: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 159: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 160: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 161: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 162: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 163: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 164: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	137, // 165: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	138, // 166: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	139, // 167: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	119, // 168: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	120, // 169: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	140, // 170: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	141, // 171: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	142, // 172: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	143, // 173: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	144, // 174: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	145, // 175: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	146, // 176: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	147, // 177: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	148, // 178: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	149, // 179: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 180: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 181: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	150, // 182: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 183: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 184: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 185: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	151, // 186: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	152, // 187: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 188: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 189: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 190: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	153, // 191: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 192: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 193: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 194: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 195: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 196: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 197: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 198: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 199: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 200: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 201: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	108, // 202: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	108, // 203: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	154, // 204: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	155, // 205: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	156, // 206: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 207: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 208: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 209: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 210: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 211: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 212: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 213: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	144, // [144:214] is the sub-list for method output_type
-	74,  // [74:144] is the sub-list for method input_type
-	74,  // [74:74] is the sub-list for extension type_name
-	74,  // [74:74] is the sub-list for extension extendee
-	0,   // [0:74] is the sub-list for field type_name
+	108, // 55: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
+	62,  // 56: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	62,  // 57: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
+	89,  // 58: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	109, // 59: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	76,  // 60: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	89,  // 61: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	92,  // 62: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	94,  // 63: berth.v1.Event.job:type_name -> berth.v1.Job
+	102, // 64: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	103, // 65: berth.v1.Event.node:type_name -> berth.v1.Node
+	99,  // 66: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	106, // 67: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	110, // 68: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	111, // 69: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	100, // 70: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	112, // 71: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	113, // 72: berth.v1.Event.image:type_name -> berth.v1.Image
+	114, // 73: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	115, // 74: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	116, // 75: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	1,   // 76: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 77: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 78: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 79: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 80: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 81: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 82: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 83: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 84: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 85: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 86: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 87: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 88: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 89: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 90: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 91: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 92: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 93: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 94: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 95: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	35,  // 96: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	117, // 97: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	118, // 98: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	119, // 99: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	120, // 100: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	121, // 101: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	122, // 102: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	123, // 103: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	124, // 104: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	125, // 105: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	126, // 106: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	127, // 107: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	128, // 108: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	129, // 109: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	130, // 110: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	131, // 111: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 112: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 113: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 114: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 115: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 116: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 117: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	132, // 118: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	133, // 119: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 120: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 121: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 122: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	134, // 123: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 124: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 125: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 126: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 127: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 128: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 129: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 130: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 131: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 132: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 133: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	135, // 134: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	136, // 135: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	137, // 136: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 137: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 138: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 139: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	138, // 140: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	139, // 141: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	140, // 142: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 143: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 144: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 145: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 146: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 147: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 148: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 149: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 150: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 151: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 152: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 153: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 154: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 155: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 156: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 157: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 158: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 159: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 160: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 161: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 162: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 163: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 164: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 165: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 166: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 167: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 168: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 169: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 170: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	141, // 171: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	142, // 172: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	143, // 173: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	120, // 174: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	121, // 175: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	144, // 176: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	145, // 177: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	146, // 178: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	147, // 179: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	148, // 180: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	149, // 181: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	150, // 182: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	151, // 183: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	152, // 184: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	153, // 185: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 186: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 187: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	154, // 188: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 189: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 190: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 191: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	155, // 192: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	156, // 193: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 194: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 195: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 196: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	157, // 197: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 198: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 199: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 200: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 201: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 202: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 203: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 204: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 205: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 206: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 207: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	158, // 208: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	159, // 209: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	160, // 210: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	160, // 211: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	109, // 212: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	109, // 213: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	161, // 214: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	162, // 215: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	163, // 216: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 217: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 218: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 219: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 220: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 221: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 222: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 223: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	150, // [150:224] is the sub-list for method output_type
+	76,  // [76:150] is the sub-list for method input_type
+	76,  // [76:76] is the sub-list for extension type_name
+	76,  // [76:76] is the sub-list for extension extendee
+	0,   // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -7275,6 +7326,7 @@ func file_berth_v1_api_proto_init() {
 	}
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_cluster_backup_proto_init()
 	file_berth_v1_condition_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_diagnostics_proto_init()

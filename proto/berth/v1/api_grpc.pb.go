@@ -2241,7 +2241,8 @@ type NamespaceServiceClient interface {
 	GetNamespaceUsage(ctx context.Context, in *GetNamespaceUsageRequest, opts ...grpc.CallOption) (*NamespaceUsage, error)
 	// SetNamespace creates or updates a namespace.
 	SetNamespace(ctx context.Context, in *SetNamespaceRequest, opts ...grpc.CallOption) (*Namespace, error)
-	// DeleteNamespace deletes a namespace that has no jobs.
+	// DeleteNamespace deletes an empty namespace, ends all access that was granted by its name, and lists
+	// what remains.
 	DeleteNamespace(ctx context.Context, in *DeleteNamespaceRequest, opts ...grpc.CallOption) (*DeleteNamespaceResponse, error)
 }
 
@@ -2317,7 +2318,8 @@ type NamespaceServiceServer interface {
 	GetNamespaceUsage(context.Context, *GetNamespaceUsageRequest) (*NamespaceUsage, error)
 	// SetNamespace creates or updates a namespace.
 	SetNamespace(context.Context, *SetNamespaceRequest) (*Namespace, error)
-	// DeleteNamespace deletes a namespace that has no jobs.
+	// DeleteNamespace deletes an empty namespace, ends all access that was granted by its name, and lists
+	// what remains.
 	DeleteNamespace(context.Context, *DeleteNamespaceRequest) (*DeleteNamespaceResponse, error)
 	mustEmbedUnimplementedNamespaceServiceServer()
 }
@@ -2488,17 +2490,21 @@ var NamespaceService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	OperatorService_GetRaft_FullMethodName            = "/berth.v1.OperatorService/GetRaft"
-	OperatorService_RemoveRaftPeer_FullMethodName     = "/berth.v1.OperatorService/RemoveRaftPeer"
-	OperatorService_TransferLeadership_FullMethodName = "/berth.v1.OperatorService/TransferLeadership"
-	OperatorService_SaveSnapshot_FullMethodName       = "/berth.v1.OperatorService/SaveSnapshot"
-	OperatorService_RestoreSnapshot_FullMethodName    = "/berth.v1.OperatorService/RestoreSnapshot"
-	OperatorService_GetSchedulerConfig_FullMethodName = "/berth.v1.OperatorService/GetSchedulerConfig"
-	OperatorService_SetSchedulerConfig_FullMethodName = "/berth.v1.OperatorService/SetSchedulerConfig"
-	OperatorService_PlanRebalance_FullMethodName      = "/berth.v1.OperatorService/PlanRebalance"
-	OperatorService_CheckUpgrade_FullMethodName       = "/berth.v1.OperatorService/CheckUpgrade"
-	OperatorService_GetDiagnostics_FullMethodName     = "/berth.v1.OperatorService/GetDiagnostics"
-	OperatorService_CollectGarbage_FullMethodName     = "/berth.v1.OperatorService/CollectGarbage"
+	OperatorService_GetRaft_FullMethodName               = "/berth.v1.OperatorService/GetRaft"
+	OperatorService_RemoveRaftPeer_FullMethodName        = "/berth.v1.OperatorService/RemoveRaftPeer"
+	OperatorService_TransferLeadership_FullMethodName    = "/berth.v1.OperatorService/TransferLeadership"
+	OperatorService_SaveSnapshot_FullMethodName          = "/berth.v1.OperatorService/SaveSnapshot"
+	OperatorService_RestoreSnapshot_FullMethodName       = "/berth.v1.OperatorService/RestoreSnapshot"
+	OperatorService_BackUpCluster_FullMethodName         = "/berth.v1.OperatorService/BackUpCluster"
+	OperatorService_ListClusterBackups_FullMethodName    = "/berth.v1.OperatorService/ListClusterBackups"
+	OperatorService_ListMissingImageFiles_FullMethodName = "/berth.v1.OperatorService/ListMissingImageFiles"
+	OperatorService_RestoreImageFile_FullMethodName      = "/berth.v1.OperatorService/RestoreImageFile"
+	OperatorService_GetSchedulerConfig_FullMethodName    = "/berth.v1.OperatorService/GetSchedulerConfig"
+	OperatorService_SetSchedulerConfig_FullMethodName    = "/berth.v1.OperatorService/SetSchedulerConfig"
+	OperatorService_PlanRebalance_FullMethodName         = "/berth.v1.OperatorService/PlanRebalance"
+	OperatorService_CheckUpgrade_FullMethodName          = "/berth.v1.OperatorService/CheckUpgrade"
+	OperatorService_GetDiagnostics_FullMethodName        = "/berth.v1.OperatorService/GetDiagnostics"
+	OperatorService_CollectGarbage_FullMethodName        = "/berth.v1.OperatorService/CollectGarbage"
 )
 
 // OperatorServiceClient is the client API for OperatorService service.
@@ -2517,6 +2523,14 @@ type OperatorServiceClient interface {
 	SaveSnapshot(ctx context.Context, in *SaveSnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotChunk], error)
 	// RestoreSnapshot replaces the whole state. Over HTTP: PUT /v1/operator/snapshot with the file as body.
 	RestoreSnapshot(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotChunk, RestoreSnapshotResponse], error)
+	// BackUpCluster creates a backup as the cluster_backup resource specifies, outside its schedule.
+	BackUpCluster(ctx context.Context, in *BackUpClusterRequest, opts ...grpc.CallOption) (*ClusterBackup, error)
+	// ListClusterBackups lists the backups at the target of the cluster_backup resource.
+	ListClusterBackups(ctx context.Context, in *ListClusterBackupsRequest, opts ...grpc.CallOption) (*ListClusterBackupsResponse, error)
+	// ListMissingImageFiles lists the files of VM and container images that no reachable server has.
+	ListMissingImageFiles(ctx context.Context, in *ListMissingImageFilesRequest, opts ...grpc.CallOption) (*ImageFiles, error)
+	// RestoreImageFile uploads the content of one missing image file, and returns its digest.
+	RestoreImageFile(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotChunk, ImageFiles], error)
 	// GetSchedulerConfig returns the cluster's scheduler settings.
 	GetSchedulerConfig(ctx context.Context, in *GetSchedulerConfigRequest, opts ...grpc.CallOption) (*SchedulerConfig, error)
 	// SetSchedulerConfig updates the cluster's scheduler settings.
@@ -2601,6 +2615,49 @@ func (c *operatorServiceClient) RestoreSnapshot(ctx context.Context, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type OperatorService_RestoreSnapshotClient = grpc.ClientStreamingClient[SnapshotChunk, RestoreSnapshotResponse]
 
+func (c *operatorServiceClient) BackUpCluster(ctx context.Context, in *BackUpClusterRequest, opts ...grpc.CallOption) (*ClusterBackup, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClusterBackup)
+	err := c.cc.Invoke(ctx, OperatorService_BackUpCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorServiceClient) ListClusterBackups(ctx context.Context, in *ListClusterBackupsRequest, opts ...grpc.CallOption) (*ListClusterBackupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListClusterBackupsResponse)
+	err := c.cc.Invoke(ctx, OperatorService_ListClusterBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorServiceClient) ListMissingImageFiles(ctx context.Context, in *ListMissingImageFilesRequest, opts ...grpc.CallOption) (*ImageFiles, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImageFiles)
+	err := c.cc.Invoke(ctx, OperatorService_ListMissingImageFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorServiceClient) RestoreImageFile(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotChunk, ImageFiles], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &OperatorService_ServiceDesc.Streams[2], OperatorService_RestoreImageFile_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[SnapshotChunk, ImageFiles]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type OperatorService_RestoreImageFileClient = grpc.ClientStreamingClient[SnapshotChunk, ImageFiles]
+
 func (c *operatorServiceClient) GetSchedulerConfig(ctx context.Context, in *GetSchedulerConfigRequest, opts ...grpc.CallOption) (*SchedulerConfig, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SchedulerConfig)
@@ -2677,6 +2734,14 @@ type OperatorServiceServer interface {
 	SaveSnapshot(*SaveSnapshotRequest, grpc.ServerStreamingServer[SnapshotChunk]) error
 	// RestoreSnapshot replaces the whole state. Over HTTP: PUT /v1/operator/snapshot with the file as body.
 	RestoreSnapshot(grpc.ClientStreamingServer[SnapshotChunk, RestoreSnapshotResponse]) error
+	// BackUpCluster creates a backup as the cluster_backup resource specifies, outside its schedule.
+	BackUpCluster(context.Context, *BackUpClusterRequest) (*ClusterBackup, error)
+	// ListClusterBackups lists the backups at the target of the cluster_backup resource.
+	ListClusterBackups(context.Context, *ListClusterBackupsRequest) (*ListClusterBackupsResponse, error)
+	// ListMissingImageFiles lists the files of VM and container images that no reachable server has.
+	ListMissingImageFiles(context.Context, *ListMissingImageFilesRequest) (*ImageFiles, error)
+	// RestoreImageFile uploads the content of one missing image file, and returns its digest.
+	RestoreImageFile(grpc.ClientStreamingServer[SnapshotChunk, ImageFiles]) error
 	// GetSchedulerConfig returns the cluster's scheduler settings.
 	GetSchedulerConfig(context.Context, *GetSchedulerConfigRequest) (*SchedulerConfig, error)
 	// SetSchedulerConfig updates the cluster's scheduler settings.
@@ -2713,6 +2778,18 @@ func (UnimplementedOperatorServiceServer) SaveSnapshot(*SaveSnapshotRequest, grp
 }
 func (UnimplementedOperatorServiceServer) RestoreSnapshot(grpc.ClientStreamingServer[SnapshotChunk, RestoreSnapshotResponse]) error {
 	return status.Error(codes.Unimplemented, "method RestoreSnapshot not implemented")
+}
+func (UnimplementedOperatorServiceServer) BackUpCluster(context.Context, *BackUpClusterRequest) (*ClusterBackup, error) {
+	return nil, status.Error(codes.Unimplemented, "method BackUpCluster not implemented")
+}
+func (UnimplementedOperatorServiceServer) ListClusterBackups(context.Context, *ListClusterBackupsRequest) (*ListClusterBackupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListClusterBackups not implemented")
+}
+func (UnimplementedOperatorServiceServer) ListMissingImageFiles(context.Context, *ListMissingImageFilesRequest) (*ImageFiles, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListMissingImageFiles not implemented")
+}
+func (UnimplementedOperatorServiceServer) RestoreImageFile(grpc.ClientStreamingServer[SnapshotChunk, ImageFiles]) error {
+	return status.Error(codes.Unimplemented, "method RestoreImageFile not implemented")
 }
 func (UnimplementedOperatorServiceServer) GetSchedulerConfig(context.Context, *GetSchedulerConfigRequest) (*SchedulerConfig, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetSchedulerConfig not implemented")
@@ -2824,6 +2901,67 @@ func _OperatorService_RestoreSnapshot_Handler(srv interface{}, stream grpc.Serve
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type OperatorService_RestoreSnapshotServer = grpc.ClientStreamingServer[SnapshotChunk, RestoreSnapshotResponse]
+
+func _OperatorService_BackUpCluster_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BackUpClusterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).BackUpCluster(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_BackUpCluster_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).BackUpCluster(ctx, req.(*BackUpClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _OperatorService_ListClusterBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListClusterBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).ListClusterBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_ListClusterBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).ListClusterBackups(ctx, req.(*ListClusterBackupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _OperatorService_ListMissingImageFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListMissingImageFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).ListMissingImageFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_ListMissingImageFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).ListMissingImageFiles(ctx, req.(*ListMissingImageFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _OperatorService_RestoreImageFile_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(OperatorServiceServer).RestoreImageFile(&grpc.GenericServerStream[SnapshotChunk, ImageFiles]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type OperatorService_RestoreImageFileServer = grpc.ClientStreamingServer[SnapshotChunk, ImageFiles]
 
 func _OperatorService_GetSchedulerConfig_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetSchedulerConfigRequest)
@@ -2953,6 +3091,18 @@ var OperatorService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _OperatorService_TransferLeadership_Handler,
 		},
 		{
+			MethodName: "BackUpCluster",
+			Handler:    _OperatorService_BackUpCluster_Handler,
+		},
+		{
+			MethodName: "ListClusterBackups",
+			Handler:    _OperatorService_ListClusterBackups_Handler,
+		},
+		{
+			MethodName: "ListMissingImageFiles",
+			Handler:    _OperatorService_ListMissingImageFiles_Handler,
+		},
+		{
 			MethodName: "GetSchedulerConfig",
 			Handler:    _OperatorService_GetSchedulerConfig_Handler,
 		},
@@ -2986,6 +3136,11 @@ var OperatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "RestoreSnapshot",
 			Handler:       _OperatorService_RestoreSnapshot_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "RestoreImageFile",
+			Handler:       _OperatorService_RestoreImageFile_Handler,
 			ClientStreams: true,
 		},
 	},

@@ -40,11 +40,13 @@ type Token struct {
 	// Requests per second on each server; 0: the server's default.
 	RateLimit uint32 `protobuf:"varint,8,opt,name=rate_limit,json=rateLimit,proto3" json:"rate_limit,omitempty"`
 	// "token:ID", "oidc:SUBJECT" or "host".
-	CreatedBy      string `protobuf:"bytes,9,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
-	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	CreatedBy string `protobuf:"bytes,9,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	// Deleted namespaces that the token had access to by name. It has none to their successors.
+	DeletedNamespaces []string `protobuf:"bytes,10,rep,name=deleted_namespaces,json=deletedNamespaces,proto3" json:"deleted_namespaces,omitempty"`
+	CreateRevision    uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision    uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Token) Reset() {
@@ -138,6 +140,13 @@ func (x *Token) GetCreatedBy() string {
 		return x.CreatedBy
 	}
 	return ""
+}
+
+func (x *Token) GetDeletedNamespaces() []string {
+	if x != nil {
+		return x.DeletedNamespaces
+	}
+	return nil
 }
 
 func (x *Token) GetCreateRevision() uint64 {
@@ -1246,6 +1255,97 @@ func (*DeletePolicyResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_auth_proto_rawDescGZIP(), []int{19}
 }
 
+// AllowGroupRequest names an OIDC group that lost its roles when a namespace was deleted.
+type AllowGroupRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the namespace.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Group         string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowGroupRequest) Reset() {
+	*x = AllowGroupRequest{}
+	mi := &file_berth_v1_auth_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowGroupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowGroupRequest) ProtoMessage() {}
+
+func (x *AllowGroupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowGroupRequest.ProtoReflect.Descriptor instead.
+func (*AllowGroupRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *AllowGroupRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AllowGroupRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+// AllowGroupResponse is empty.
+type AllowGroupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AllowGroupResponse) Reset() {
+	*x = AllowGroupResponse{}
+	mi := &file_berth_v1_auth_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AllowGroupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AllowGroupResponse) ProtoMessage() {}
+
+func (x *AllowGroupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_auth_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AllowGroupResponse.ProtoReflect.Descriptor instead.
+func (*AllowGroupResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{21}
+}
+
 // AccessChanged is the log entry that changes a token or a policy.
 type AccessChanged struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1255,6 +1355,7 @@ type AccessChanged struct {
 	//	*AccessChanged_RevokeToken
 	//	*AccessChanged_SetPolicy
 	//	*AccessChanged_DeletePolicy
+	//	*AccessChanged_AllowGroup
 	Change        isAccessChanged_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1262,7 +1363,7 @@ type AccessChanged struct {
 
 func (x *AccessChanged) Reset() {
 	*x = AccessChanged{}
-	mi := &file_berth_v1_auth_proto_msgTypes[20]
+	mi := &file_berth_v1_auth_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1375,7 @@ func (x *AccessChanged) String() string {
 func (*AccessChanged) ProtoMessage() {}
 
 func (x *AccessChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_auth_proto_msgTypes[20]
+	mi := &file_berth_v1_auth_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1388,7 @@ func (x *AccessChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessChanged.ProtoReflect.Descriptor instead.
 func (*AccessChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_auth_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_auth_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AccessChanged) GetChange() isAccessChanged_Change {
@@ -1333,6 +1434,15 @@ func (x *AccessChanged) GetDeletePolicy() string {
 	return ""
 }
 
+func (x *AccessChanged) GetAllowGroup() *AllowGroupRequest {
+	if x != nil {
+		if x, ok := x.Change.(*AccessChanged_AllowGroup); ok {
+			return x.AllowGroup
+		}
+	}
+	return nil
+}
+
 type isAccessChanged_Change interface {
 	isAccessChanged_Change()
 }
@@ -1353,6 +1463,10 @@ type AccessChanged_DeletePolicy struct {
 	DeletePolicy string `protobuf:"bytes,4,opt,name=delete_policy,json=deletePolicy,proto3,oneof"`
 }
 
+type AccessChanged_AllowGroup struct {
+	AllowGroup *AllowGroupRequest `protobuf:"bytes,5,opt,name=allow_group,json=allowGroup,proto3,oneof"`
+}
+
 func (*AccessChanged_CreateToken) isAccessChanged_Change() {}
 
 func (*AccessChanged_RevokeToken) isAccessChanged_Change() {}
@@ -1361,11 +1475,13 @@ func (*AccessChanged_SetPolicy) isAccessChanged_Change() {}
 
 func (*AccessChanged_DeletePolicy) isAccessChanged_Change() {}
 
+func (*AccessChanged_AllowGroup) isAccessChanged_Change() {}
+
 var File_berth_v1_auth_proto protoreflect.FileDescriptor
 
 const file_berth_v1_auth_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaf\x03\n" +
+	"\x13berth/v1/auth.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\x03\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1381,7 +1497,9 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"rate_limit\x18\b \x01(\rR\trateLimit\x12\x1d\n" +
 	"\n" +
-	"created_by\x18\t \x01(\tR\tcreatedBy\x12'\n" +
+	"created_by\x18\t \x01(\tR\tcreatedBy\x12-\n" +
+	"\x12deleted_namespaces\x18\n" +
+	" \x03(\tR\x11deletedNamespaces\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xfd\x01\n" +
 	"\x06Policy\x12\x12\n" +
@@ -1452,14 +1570,20 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\")\n" +
 	"\x13DeletePolicyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x16\n" +
-	"\x14DeletePolicyResponse\"\xce\x01\n" +
+	"\x14DeletePolicyResponse\"C\n" +
+	"\x11AllowGroupRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\x05group\x18\x02 \x01(\tB\x04\xf0\xe0\x18\x04R\x05group\"\x14\n" +
+	"\x12AllowGroupResponse\"\x94\x02\n" +
 	"\rAccessChanged\x124\n" +
 	"\fcreate_token\x18\x01 \x01(\v2\x0f.berth.v1.TokenH\x00R\vcreateToken\x12#\n" +
 	"\frevoke_token\x18\x02 \x01(\tH\x00R\vrevokeToken\x121\n" +
 	"\n" +
 	"set_policy\x18\x03 \x01(\v2\x10.berth.v1.PolicyH\x00R\tsetPolicy\x12%\n" +
-	"\rdelete_policy\x18\x04 \x01(\tH\x00R\fdeletePolicyB\b\n" +
-	"\x06change2\xb0\b\n" +
+	"\rdelete_policy\x18\x04 \x01(\tH\x00R\fdeletePolicy\x12D\n" +
+	"\vallow_group\x18\x05 \x01(\v2\x1b.berth.v1.AllowGroupRequestB\x04\xf0\xe0\x18\x04H\x00R\n" +
+	"allowGroupB\b\n" +
+	"\x06change2\x9a\t\n" +
 	"\vAuthService\x12R\n" +
 	"\tGetCaller\x12\x1a.berth.v1.GetCallerRequest\x1a\x10.berth.v1.Caller\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/caller\x12b\n" +
 	"\n" +
@@ -1475,7 +1599,9 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\fListPolicies\x12\x1d.berth.v1.ListPoliciesRequest\x1a\x1e.berth.v1.ListPoliciesResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/policies\x12V\n" +
 	"\tGetPolicy\x12\x1a.berth.v1.GetPolicyRequest\x1a\x10.berth.v1.Policy\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/policies/{name}\x12W\n" +
 	"\tSetPolicy\x12\x1a.berth.v1.SetPolicyRequest\x1a\x10.berth.v1.Policy\"\x1c\x82\xd3\xe4\x93\x02\x16:\x06policy\"\f/v1/policies\x12j\n" +
-	"\fDeletePolicy\x12\x1d.berth.v1.DeletePolicyRequest\x1a\x1e.berth.v1.DeletePolicyResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/policies/{name}\x12/\n" +
+	"\fDeletePolicy\x12\x1d.berth.v1.DeletePolicyRequest\x1a\x1e.berth.v1.DeletePolicyResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/policies/{name}\x12h\n" +
+	"\n" +
+	"AllowGroup\x12\x1b.berth.v1.AllowGroupRequest\x1a\x1c.berth.v1.AllowGroupResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/auth/allow-group\x12/\n" +
 	"\vImportToken\x12\x0f.berth.v1.Token\x1a\x0f.berth.v1.TokenB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
@@ -1490,7 +1616,7 @@ func file_berth_v1_auth_proto_rawDescGZIP() []byte {
 	return file_berth_v1_auth_proto_rawDescData
 }
 
-var file_berth_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_berth_v1_auth_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_berth_v1_auth_proto_goTypes = []any{
 	(*Token)(nil),                 // 0: berth.v1.Token
 	(*Policy)(nil),                // 1: berth.v1.Policy
@@ -1512,53 +1638,58 @@ var file_berth_v1_auth_proto_goTypes = []any{
 	(*SetPolicyRequest)(nil),      // 17: berth.v1.SetPolicyRequest
 	(*DeletePolicyRequest)(nil),   // 18: berth.v1.DeletePolicyRequest
 	(*DeletePolicyResponse)(nil),  // 19: berth.v1.DeletePolicyResponse
-	(*AccessChanged)(nil),         // 20: berth.v1.AccessChanged
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(*AllowGroupRequest)(nil),     // 20: berth.v1.AllowGroupRequest
+	(*AllowGroupResponse)(nil),    // 21: berth.v1.AllowGroupResponse
+	(*AccessChanged)(nil),         // 22: berth.v1.AccessChanged
+	(*timestamppb.Timestamp)(nil), // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
 }
 var file_berth_v1_auth_proto_depIdxs = []int32{
-	21, // 0: berth.v1.Token.create_time:type_name -> google.protobuf.Timestamp
-	21, // 1: berth.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
-	21, // 2: berth.v1.Token.revoke_time:type_name -> google.protobuf.Timestamp
+	23, // 0: berth.v1.Token.create_time:type_name -> google.protobuf.Timestamp
+	23, // 1: berth.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
+	23, // 2: berth.v1.Token.revoke_time:type_name -> google.protobuf.Timestamp
 	2,  // 3: berth.v1.Policy.namespaces:type_name -> berth.v1.NamespaceRule
 	0,  // 4: berth.v1.Caller.token:type_name -> berth.v1.Token
 	1,  // 5: berth.v1.Caller.permissions:type_name -> berth.v1.Policy
-	22, // 6: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	24, // 6: berth.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
 	0,  // 7: berth.v1.IssuedToken.token:type_name -> berth.v1.Token
 	0,  // 8: berth.v1.ListTokensResponse.tokens:type_name -> berth.v1.Token
 	1,  // 9: berth.v1.ListPoliciesResponse.policies:type_name -> berth.v1.Policy
 	1,  // 10: berth.v1.SetPolicyRequest.policy:type_name -> berth.v1.Policy
 	0,  // 11: berth.v1.AccessChanged.create_token:type_name -> berth.v1.Token
 	1,  // 12: berth.v1.AccessChanged.set_policy:type_name -> berth.v1.Policy
-	3,  // 13: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
-	5,  // 14: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
-	7,  // 15: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
-	8,  // 16: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
-	9,  // 17: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
-	11, // 18: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
-	13, // 19: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
-	14, // 20: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
-	16, // 21: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
-	17, // 22: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
-	18, // 23: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
-	0,  // 24: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
-	4,  // 25: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
-	6,  // 26: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
-	10, // 27: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
-	0,  // 28: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
-	10, // 29: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
-	12, // 30: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
-	0,  // 31: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
-	15, // 32: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
-	1,  // 33: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
-	1,  // 34: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
-	19, // 35: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
-	0,  // 36: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
-	25, // [25:37] is the sub-list for method output_type
-	13, // [13:25] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	20, // 13: berth.v1.AccessChanged.allow_group:type_name -> berth.v1.AllowGroupRequest
+	3,  // 14: berth.v1.AuthService.GetCaller:input_type -> berth.v1.GetCallerRequest
+	5,  // 15: berth.v1.AuthService.StartLogin:input_type -> berth.v1.StartLoginRequest
+	7,  // 16: berth.v1.AuthService.Login:input_type -> berth.v1.LoginRequest
+	8,  // 17: berth.v1.AuthService.Logout:input_type -> berth.v1.LogoutRequest
+	9,  // 18: berth.v1.AuthService.CreateToken:input_type -> berth.v1.CreateTokenRequest
+	11, // 19: berth.v1.AuthService.ListTokens:input_type -> berth.v1.ListTokensRequest
+	13, // 20: berth.v1.AuthService.RevokeToken:input_type -> berth.v1.RevokeTokenRequest
+	14, // 21: berth.v1.AuthService.ListPolicies:input_type -> berth.v1.ListPoliciesRequest
+	16, // 22: berth.v1.AuthService.GetPolicy:input_type -> berth.v1.GetPolicyRequest
+	17, // 23: berth.v1.AuthService.SetPolicy:input_type -> berth.v1.SetPolicyRequest
+	18, // 24: berth.v1.AuthService.DeletePolicy:input_type -> berth.v1.DeletePolicyRequest
+	20, // 25: berth.v1.AuthService.AllowGroup:input_type -> berth.v1.AllowGroupRequest
+	0,  // 26: berth.v1.AuthService.ImportToken:input_type -> berth.v1.Token
+	4,  // 27: berth.v1.AuthService.GetCaller:output_type -> berth.v1.Caller
+	6,  // 28: berth.v1.AuthService.StartLogin:output_type -> berth.v1.StartLoginResponse
+	10, // 29: berth.v1.AuthService.Login:output_type -> berth.v1.IssuedToken
+	0,  // 30: berth.v1.AuthService.Logout:output_type -> berth.v1.Token
+	10, // 31: berth.v1.AuthService.CreateToken:output_type -> berth.v1.IssuedToken
+	12, // 32: berth.v1.AuthService.ListTokens:output_type -> berth.v1.ListTokensResponse
+	0,  // 33: berth.v1.AuthService.RevokeToken:output_type -> berth.v1.Token
+	15, // 34: berth.v1.AuthService.ListPolicies:output_type -> berth.v1.ListPoliciesResponse
+	1,  // 35: berth.v1.AuthService.GetPolicy:output_type -> berth.v1.Policy
+	1,  // 36: berth.v1.AuthService.SetPolicy:output_type -> berth.v1.Policy
+	19, // 37: berth.v1.AuthService.DeletePolicy:output_type -> berth.v1.DeletePolicyResponse
+	21, // 38: berth.v1.AuthService.AllowGroup:output_type -> berth.v1.AllowGroupResponse
+	0,  // 39: berth.v1.AuthService.ImportToken:output_type -> berth.v1.Token
+	27, // [27:40] is the sub-list for method output_type
+	14, // [14:27] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_auth_proto_init() }
@@ -1567,11 +1698,12 @@ func file_berth_v1_auth_proto_init() {
 		return
 	}
 	file_berth_v1_spec_proto_init()
-	file_berth_v1_auth_proto_msgTypes[20].OneofWrappers = []any{
+	file_berth_v1_auth_proto_msgTypes[22].OneofWrappers = []any{
 		(*AccessChanged_CreateToken)(nil),
 		(*AccessChanged_RevokeToken)(nil),
 		(*AccessChanged_SetPolicy)(nil),
 		(*AccessChanged_DeletePolicy)(nil),
+		(*AccessChanged_AllowGroup)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1579,7 +1711,7 @@ func file_berth_v1_auth_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_auth_proto_rawDesc), len(file_berth_v1_auth_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

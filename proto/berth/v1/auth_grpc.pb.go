@@ -30,6 +30,7 @@ const (
 	AuthService_GetPolicy_FullMethodName    = "/berth.v1.AuthService/GetPolicy"
 	AuthService_SetPolicy_FullMethodName    = "/berth.v1.AuthService/SetPolicy"
 	AuthService_DeletePolicy_FullMethodName = "/berth.v1.AuthService/DeletePolicy"
+	AuthService_AllowGroup_FullMethodName   = "/berth.v1.AuthService/AllowGroup"
 	AuthService_ImportToken_FullMethodName  = "/berth.v1.AuthService/ImportToken"
 )
 
@@ -61,6 +62,8 @@ type AuthServiceClient interface {
 	SetPolicy(ctx context.Context, in *SetPolicyRequest, opts ...grpc.CallOption) (*Policy, error)
 	// DeletePolicy deletes a policy that no active token uses.
 	DeletePolicy(ctx context.Context, in *DeletePolicyRequest, opts ...grpc.CallOption) (*DeletePolicyResponse, error)
+	// AllowGroup lets an OIDC group's roles apply to a namespace that has the name of a deleted one.
+	AllowGroup(ctx context.Context, in *AllowGroupRequest, opts ...grpc.CallOption) (*AllowGroupResponse, error)
 	// ImportToken stores an admin token that was issued on a server's host. Only servers may call it.
 	ImportToken(ctx context.Context, in *Token, opts ...grpc.CallOption) (*Token, error)
 }
@@ -183,6 +186,16 @@ func (c *authServiceClient) DeletePolicy(ctx context.Context, in *DeletePolicyRe
 	return out, nil
 }
 
+func (c *authServiceClient) AllowGroup(ctx context.Context, in *AllowGroupRequest, opts ...grpc.CallOption) (*AllowGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AllowGroupResponse)
+	err := c.cc.Invoke(ctx, AuthService_AllowGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *authServiceClient) ImportToken(ctx context.Context, in *Token, opts ...grpc.CallOption) (*Token, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Token)
@@ -221,6 +234,8 @@ type AuthServiceServer interface {
 	SetPolicy(context.Context, *SetPolicyRequest) (*Policy, error)
 	// DeletePolicy deletes a policy that no active token uses.
 	DeletePolicy(context.Context, *DeletePolicyRequest) (*DeletePolicyResponse, error)
+	// AllowGroup lets an OIDC group's roles apply to a namespace that has the name of a deleted one.
+	AllowGroup(context.Context, *AllowGroupRequest) (*AllowGroupResponse, error)
 	// ImportToken stores an admin token that was issued on a server's host. Only servers may call it.
 	ImportToken(context.Context, *Token) (*Token, error)
 	mustEmbedUnimplementedAuthServiceServer()
@@ -265,6 +280,9 @@ func (UnimplementedAuthServiceServer) SetPolicy(context.Context, *SetPolicyReque
 }
 func (UnimplementedAuthServiceServer) DeletePolicy(context.Context, *DeletePolicyRequest) (*DeletePolicyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeletePolicy not implemented")
+}
+func (UnimplementedAuthServiceServer) AllowGroup(context.Context, *AllowGroupRequest) (*AllowGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AllowGroup not implemented")
 }
 func (UnimplementedAuthServiceServer) ImportToken(context.Context, *Token) (*Token, error) {
 	return nil, status.Error(codes.Unimplemented, "method ImportToken not implemented")
@@ -488,6 +506,24 @@ func _AuthService_DeletePolicy_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AuthService_AllowGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AllowGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AuthServiceServer).AllowGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AuthService_AllowGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AuthServiceServer).AllowGroup(ctx, req.(*AllowGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AuthService_ImportToken_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(Token)
 	if err := dec(in); err != nil {
@@ -556,6 +592,10 @@ var AuthService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeletePolicy",
 			Handler:    _AuthService_DeletePolicy_Handler,
+		},
+		{
+			MethodName: "AllowGroup",
+			Handler:    _AuthService_AllowGroup_Handler,
 		},
 		{
 			MethodName: "ImportToken",

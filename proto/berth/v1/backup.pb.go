@@ -607,6 +607,17 @@ type Backup struct {
 	Removed []string `protobuf:"bytes,11,rep,name=removed,proto3" json:"removed,omitempty"`
 	// Version of the manifest format. Manifests without one are version 1.
 	FormatVersion uint32 `protobuf:"varint,20,opt,name=format_version,json=formatVersion,proto3" json:"format_version,omitempty"`
+	// The cluster and the namespace that the VM was in. Both are empty in backups from before feature
+	// level 4, and a namespace from that time has no ID.
+	ClusterId   string `protobuf:"bytes,30,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	NamespaceId string `protobuf:"bytes,31,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// Identifies the VM through restarts, updates and moves. VMs that have had the same name differ
+	// in it. Empty if it is unknown.
+	VmId string `protobuf:"bytes,32,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
+	// How the backup relates to the request: "this-vm" (the VM of the allocation), "other-vm",
+	// "earlier-namespace" or "other-cluster". Empty for a backup of this namespace if the request
+	// names no running VM. Set in responses.
+	Origin        string `protobuf:"bytes,33,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -746,6 +757,98 @@ func (x *Backup) GetFormatVersion() uint32 {
 	return 0
 }
 
+func (x *Backup) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *Backup) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
+}
+
+func (x *Backup) GetVmId() string {
+	if x != nil {
+		return x.VmId
+	}
+	return ""
+}
+
+func (x *Backup) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+// VMBackupScope tells an agent whose VM backups an order is about.
+type VMBackupScope struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The owner of new backups.
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// IDs of the cluster's namespaces that the order concerns, by name.
+	NamespaceIds map[string]string `protobuf:"bytes,2,rep,name=namespace_ids,json=namespaceIds,proto3" json:"namespace_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The caller may also read the backups of other clusters and of deleted namespaces.
+	AllOwners     bool `protobuf:"varint,3,opt,name=all_owners,json=allOwners,proto3" json:"all_owners,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VMBackupScope) Reset() {
+	*x = VMBackupScope{}
+	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VMBackupScope) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VMBackupScope) ProtoMessage() {}
+
+func (x *VMBackupScope) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VMBackupScope.ProtoReflect.Descriptor instead.
+func (*VMBackupScope) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *VMBackupScope) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *VMBackupScope) GetNamespaceIds() map[string]string {
+	if x != nil {
+		return x.NamespaceIds
+	}
+	return nil
+}
+
+func (x *VMBackupScope) GetAllOwners() bool {
+	if x != nil {
+		return x.AllOwners
+	}
+	return false
+}
+
 type BackupDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -764,7 +867,7 @@ type BackupDisk struct {
 
 func (x *BackupDisk) Reset() {
 	*x = BackupDisk{}
-	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +879,7 @@ func (x *BackupDisk) String() string {
 func (*BackupDisk) ProtoMessage() {}
 
 func (x *BackupDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +892,7 @@ func (x *BackupDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupDisk.ProtoReflect.Descriptor instead.
 func (*BackupDisk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BackupDisk) GetName() string {
@@ -854,7 +957,7 @@ type BackupRef struct {
 
 func (x *BackupRef) Reset() {
 	*x = BackupRef{}
-	mi := &file_berth_v1_backup_proto_msgTypes[8]
+	mi := &file_berth_v1_backup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -866,7 +969,7 @@ func (x *BackupRef) String() string {
 func (*BackupRef) ProtoMessage() {}
 
 func (x *BackupRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[8]
+	mi := &file_berth_v1_backup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -879,7 +982,7 @@ func (x *BackupRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRef.ProtoReflect.Descriptor instead.
 func (*BackupRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BackupRef) GetAllocId() string {
@@ -933,7 +1036,7 @@ type ListBackupsResponse struct {
 
 func (x *ListBackupsResponse) Reset() {
 	*x = ListBackupsResponse{}
-	mi := &file_berth_v1_backup_proto_msgTypes[9]
+	mi := &file_berth_v1_backup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1048,7 @@ func (x *ListBackupsResponse) String() string {
 func (*ListBackupsResponse) ProtoMessage() {}
 
 func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[9]
+	mi := &file_berth_v1_backup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1061,7 @@ func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListBackupsResponse) GetBackups() []*Backup {
@@ -983,7 +1086,7 @@ type RestoreAllocRequest struct {
 
 func (x *RestoreAllocRequest) Reset() {
 	*x = RestoreAllocRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[10]
+	mi := &file_berth_v1_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1098,7 @@ func (x *RestoreAllocRequest) String() string {
 func (*RestoreAllocRequest) ProtoMessage() {}
 
 func (x *RestoreAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[10]
+	mi := &file_berth_v1_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1111,7 @@ func (x *RestoreAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreAllocRequest.ProtoReflect.Descriptor instead.
 func (*RestoreAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestoreAllocRequest) GetAllocId() string {
@@ -1058,7 +1161,7 @@ type BackupOrder struct {
 
 func (x *BackupOrder) Reset() {
 	*x = BackupOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[11]
+	mi := &file_berth_v1_backup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1173,7 @@ func (x *BackupOrder) String() string {
 func (*BackupOrder) ProtoMessage() {}
 
 func (x *BackupOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[11]
+	mi := &file_berth_v1_backup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1186,7 @@ func (x *BackupOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrder.ProtoReflect.Descriptor instead.
 func (*BackupOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *BackupOrder) GetRequest() *BackupAllocRequest {
@@ -1121,7 +1224,7 @@ type CaptureOrder struct {
 
 func (x *CaptureOrder) Reset() {
 	*x = CaptureOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[12]
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1133,7 +1236,7 @@ func (x *CaptureOrder) String() string {
 func (*CaptureOrder) ProtoMessage() {}
 
 func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[12]
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1146,7 +1249,7 @@ func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaptureOrder.ProtoReflect.Descriptor instead.
 func (*CaptureOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CaptureOrder) GetFrom() isCaptureOrder_From {
@@ -1194,7 +1297,7 @@ var File_berth_v1_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x01\n" +
+	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x01\n" +
 	"\x12ExportAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1235,7 +1338,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xc8\x03\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xb7\x04\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1254,7 +1357,21 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x06broken\x18\n" +
 	" \x01(\tR\x06broken\x12\x18\n" +
 	"\aremoved\x18\v \x03(\tR\aremoved\x12%\n" +
-	"\x0eformat_version\x18\x14 \x01(\rR\rformatVersion\"\x97\x01\n" +
+	"\x0eformat_version\x18\x14 \x01(\rR\rformatVersion\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x1e \x01(\tR\tclusterId\x12!\n" +
+	"\fnamespace_id\x18\x1f \x01(\tR\vnamespaceId\x12\x13\n" +
+	"\x05vm_id\x18  \x01(\tR\x04vmId\x12\x16\n" +
+	"\x06origin\x18! \x01(\tR\x06origin\"\xde\x01\n" +
+	"\rVMBackupScope\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12N\n" +
+	"\rnamespace_ids\x18\x02 \x03(\v2).berth.v1.VMBackupScope.NamespaceIdsEntryR\fnamespaceIds\x12\x1d\n" +
+	"\n" +
+	"all_owners\x18\x03 \x01(\bR\tallOwners\x1a?\n" +
+	"\x11NamespaceIdsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x01\n" +
 	"\n" +
 	"BackupDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -1285,12 +1402,15 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\fCaptureOrder\x124\n" +
 	"\x05alloc\x18\x01 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
 	"\x06backup\x18\x02 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backupB\x06\n" +
-	"\x04from2\xd1\x05\n" +
+	"\x04from2\xc3\b\n" +
 	"\rBackupService\x12h\n" +
 	"\vExportAlloc\x12\x1c.berth.v1.ExportAllocRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/allocs/{alloc_id}/export0\x01\x12l\n" +
 	"\rCaptureImages\x12\x1e.berth.v1.CaptureImagesRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/images/{name}/capture0\x01\x12l\n" +
 	"\vBackupAlloc\x12\x1c.berth.v1.BackupAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/backups0\x01\x12V\n" +
-	"\vListBackups\x12\x13.berth.v1.BackupRef\x1a\x1d.berth.v1.ListBackupsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/backups\x12Y\n" +
+	"\vListBackups\x12\x13.berth.v1.BackupRef\x1a\x1d.berth.v1.ListBackupsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/backups\x12x\n" +
+	"\x11ListStoredBackups\x12\".berth.v1.ListStoredBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/stored-backups\x12w\n" +
+	"\fAdoptBackups\x12\x1d.berth.v1.AdoptBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/stored-backups/adopt\x12}\n" +
+	"\x12VerifyBackupTarget\x12#.berth.v1.VerifyBackupTargetRequest\x1a\x1c.berth.v1.BackupTargetStatus\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/stored-backups/verify\x12Y\n" +
 	"\fVerifyBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/backups/verify0\x01\x12n\n" +
 	"\fRestoreAlloc\x12\x1d.berth.v1.RestoreAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/restore0\x01\x12W\n" +
 	"\vStageBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backups/stage0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
@@ -1307,64 +1427,78 @@ func file_berth_v1_backup_proto_rawDescGZIP() []byte {
 	return file_berth_v1_backup_proto_rawDescData
 }
 
-var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_berth_v1_backup_proto_goTypes = []any{
-	(*ExportAllocRequest)(nil),    // 0: berth.v1.ExportAllocRequest
-	(*CopyFrame)(nil),             // 1: berth.v1.CopyFrame
-	(*CopyChunk)(nil),             // 2: berth.v1.CopyChunk
-	(*CaptureImagesRequest)(nil),  // 3: berth.v1.CaptureImagesRequest
-	(*CapturedImage)(nil),         // 4: berth.v1.CapturedImage
-	(*BackupAllocRequest)(nil),    // 5: berth.v1.BackupAllocRequest
-	(*Backup)(nil),                // 6: berth.v1.Backup
-	(*BackupDisk)(nil),            // 7: berth.v1.BackupDisk
-	(*BackupRef)(nil),             // 8: berth.v1.BackupRef
-	(*ListBackupsResponse)(nil),   // 9: berth.v1.ListBackupsResponse
-	(*RestoreAllocRequest)(nil),   // 10: berth.v1.RestoreAllocRequest
-	(*BackupOrder)(nil),           // 11: berth.v1.BackupOrder
-	(*CaptureOrder)(nil),          // 12: berth.v1.CaptureOrder
-	(*CopyProgress)(nil),          // 13: berth.v1.CopyProgress
-	(*RetainedDisk)(nil),          // 14: berth.v1.RetainedDisk
-	(*Image)(nil),                 // 15: berth.v1.Image
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*Job)(nil),                   // 17: berth.v1.Job
+	(*ExportAllocRequest)(nil),        // 0: berth.v1.ExportAllocRequest
+	(*CopyFrame)(nil),                 // 1: berth.v1.CopyFrame
+	(*CopyChunk)(nil),                 // 2: berth.v1.CopyChunk
+	(*CaptureImagesRequest)(nil),      // 3: berth.v1.CaptureImagesRequest
+	(*CapturedImage)(nil),             // 4: berth.v1.CapturedImage
+	(*BackupAllocRequest)(nil),        // 5: berth.v1.BackupAllocRequest
+	(*Backup)(nil),                    // 6: berth.v1.Backup
+	(*VMBackupScope)(nil),             // 7: berth.v1.VMBackupScope
+	(*BackupDisk)(nil),                // 8: berth.v1.BackupDisk
+	(*BackupRef)(nil),                 // 9: berth.v1.BackupRef
+	(*ListBackupsResponse)(nil),       // 10: berth.v1.ListBackupsResponse
+	(*RestoreAllocRequest)(nil),       // 11: berth.v1.RestoreAllocRequest
+	(*BackupOrder)(nil),               // 12: berth.v1.BackupOrder
+	(*CaptureOrder)(nil),              // 13: berth.v1.CaptureOrder
+	nil,                               // 14: berth.v1.VMBackupScope.NamespaceIdsEntry
+	(*CopyProgress)(nil),              // 15: berth.v1.CopyProgress
+	(*RetainedDisk)(nil),              // 16: berth.v1.RetainedDisk
+	(*Image)(nil),                     // 17: berth.v1.Image
+	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
+	(*Job)(nil),                       // 19: berth.v1.Job
+	(*ListStoredBackupsRequest)(nil),  // 20: berth.v1.ListStoredBackupsRequest
+	(*AdoptBackupsRequest)(nil),       // 21: berth.v1.AdoptBackupsRequest
+	(*VerifyBackupTargetRequest)(nil), // 22: berth.v1.VerifyBackupTargetRequest
+	(*ListStoredBackupsResponse)(nil), // 23: berth.v1.ListStoredBackupsResponse
+	(*BackupTargetStatus)(nil),        // 24: berth.v1.BackupTargetStatus
 }
 var file_berth_v1_backup_proto_depIdxs = []int32{
-	13, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
+	15, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
 	2,  // 1: berth.v1.CopyFrame.chunk:type_name -> berth.v1.CopyChunk
 	4,  // 2: berth.v1.CopyFrame.image:type_name -> berth.v1.CapturedImage
 	6,  // 3: berth.v1.CopyFrame.backup:type_name -> berth.v1.Backup
-	14, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
+	16, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
 	0,  // 5: berth.v1.CaptureImagesRequest.alloc:type_name -> berth.v1.ExportAllocRequest
-	8,  // 6: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
-	15, // 7: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
-	16, // 8: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
-	7,  // 9: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
-	17, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
-	7,  // 11: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
-	6,  // 12: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
-	5,  // 13: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
-	17, // 14: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
-	0,  // 15: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
-	8,  // 16: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	0,  // 17: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
-	3,  // 18: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
-	5,  // 19: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
-	8,  // 20: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	8,  // 21: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	10, // 22: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	8,  // 23: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	1,  // 24: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 25: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 26: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	9,  // 27: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	1,  // 28: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 29: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 30: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	24, // [24:31] is the sub-list for method output_type
-	17, // [17:24] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	9,  // 6: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
+	17, // 7: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
+	18, // 8: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
+	8,  // 9: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
+	19, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
+	8,  // 11: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
+	14, // 12: berth.v1.VMBackupScope.namespace_ids:type_name -> berth.v1.VMBackupScope.NamespaceIdsEntry
+	6,  // 13: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
+	5,  // 14: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
+	19, // 15: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
+	0,  // 16: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
+	9,  // 17: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
+	0,  // 18: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
+	3,  // 19: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
+	5,  // 20: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
+	9,  // 21: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
+	20, // 22: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	21, // 23: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	22, // 24: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	9,  // 25: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	11, // 26: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	9,  // 27: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	1,  // 28: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 29: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 30: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	10, // 31: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	23, // 32: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	23, // 33: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	24, // 34: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 35: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 36: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 37: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	28, // [28:38] is the sub-list for method output_type
+	18, // [18:28] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_backup_proto_init() }
@@ -1373,6 +1507,7 @@ func file_berth_v1_backup_proto_init() {
 		return
 	}
 	file_berth_v1_access_proto_init()
+	file_berth_v1_backup_target_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_recycle_proto_init()
@@ -1387,7 +1522,7 @@ func file_berth_v1_backup_proto_init() {
 		(*CaptureImagesRequest_Alloc)(nil),
 		(*CaptureImagesRequest_Backup)(nil),
 	}
-	file_berth_v1_backup_proto_msgTypes[12].OneofWrappers = []any{
+	file_berth_v1_backup_proto_msgTypes[13].OneofWrappers = []any{
 		(*CaptureOrder_Alloc)(nil),
 		(*CaptureOrder_Backup)(nil),
 	}
@@ -1397,7 +1532,7 @@ func file_berth_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_backup_proto_rawDesc), len(file_berth_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

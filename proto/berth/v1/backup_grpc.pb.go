@@ -21,13 +21,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	BackupService_ExportAlloc_FullMethodName   = "/berth.v1.BackupService/ExportAlloc"
-	BackupService_CaptureImages_FullMethodName = "/berth.v1.BackupService/CaptureImages"
-	BackupService_BackupAlloc_FullMethodName   = "/berth.v1.BackupService/BackupAlloc"
-	BackupService_ListBackups_FullMethodName   = "/berth.v1.BackupService/ListBackups"
-	BackupService_VerifyBackup_FullMethodName  = "/berth.v1.BackupService/VerifyBackup"
-	BackupService_RestoreAlloc_FullMethodName  = "/berth.v1.BackupService/RestoreAlloc"
-	BackupService_StageBackup_FullMethodName   = "/berth.v1.BackupService/StageBackup"
+	BackupService_ExportAlloc_FullMethodName        = "/berth.v1.BackupService/ExportAlloc"
+	BackupService_CaptureImages_FullMethodName      = "/berth.v1.BackupService/CaptureImages"
+	BackupService_BackupAlloc_FullMethodName        = "/berth.v1.BackupService/BackupAlloc"
+	BackupService_ListBackups_FullMethodName        = "/berth.v1.BackupService/ListBackups"
+	BackupService_ListStoredBackups_FullMethodName  = "/berth.v1.BackupService/ListStoredBackups"
+	BackupService_AdoptBackups_FullMethodName       = "/berth.v1.BackupService/AdoptBackups"
+	BackupService_VerifyBackupTarget_FullMethodName = "/berth.v1.BackupService/VerifyBackupTarget"
+	BackupService_VerifyBackup_FullMethodName       = "/berth.v1.BackupService/VerifyBackup"
+	BackupService_RestoreAlloc_FullMethodName       = "/berth.v1.BackupService/RestoreAlloc"
+	BackupService_StageBackup_FullMethodName        = "/berth.v1.BackupService/StageBackup"
 )
 
 // BackupServiceClient is the client API for BackupService service.
@@ -45,6 +48,14 @@ type BackupServiceClient interface {
 	BackupAlloc(ctx context.Context, in *BackupAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
 	// ListBackups lists the backups of a VM, oldest first.
 	ListBackups(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (*ListBackupsResponse, error)
+	// ListStoredBackups lists the backups of volumes and VMs at backup targets. Only administrators see
+	// those of other clusters and of deleted namespaces.
+	ListStoredBackups(ctx context.Context, in *ListStoredBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
+	// AdoptBackups gives a namespace the backups that its namesake in another cluster, or an earlier
+	// namespace of the same name, has created. It returns them.
+	AdoptBackups(ctx context.Context, in *AdoptBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
+	// VerifyBackupTarget reads and checks all data at a backup target.
+	VerifyBackupTarget(ctx context.Context, in *VerifyBackupTargetRequest, opts ...grpc.CallOption) (*BackupTargetStatus, error)
 	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
 	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
@@ -129,6 +140,36 @@ func (c *backupServiceClient) ListBackups(ctx context.Context, in *BackupRef, op
 	return out, nil
 }
 
+func (c *backupServiceClient) ListStoredBackups(ctx context.Context, in *ListStoredBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListStoredBackupsResponse)
+	err := c.cc.Invoke(ctx, BackupService_ListStoredBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backupServiceClient) AdoptBackups(ctx context.Context, in *AdoptBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListStoredBackupsResponse)
+	err := c.cc.Invoke(ctx, BackupService_AdoptBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *backupServiceClient) VerifyBackupTarget(ctx context.Context, in *VerifyBackupTargetRequest, opts ...grpc.CallOption) (*BackupTargetStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BackupTargetStatus)
+	err := c.cc.Invoke(ctx, BackupService_VerifyBackupTarget_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *backupServiceClient) VerifyBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &BackupService_ServiceDesc.Streams[3], BackupService_VerifyBackup_FullMethodName, cOpts...)
@@ -201,6 +242,14 @@ type BackupServiceServer interface {
 	BackupAlloc(*BackupAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error
 	// ListBackups lists the backups of a VM, oldest first.
 	ListBackups(context.Context, *BackupRef) (*ListBackupsResponse, error)
+	// ListStoredBackups lists the backups of volumes and VMs at backup targets. Only administrators see
+	// those of other clusters and of deleted namespaces.
+	ListStoredBackups(context.Context, *ListStoredBackupsRequest) (*ListStoredBackupsResponse, error)
+	// AdoptBackups gives a namespace the backups that its namesake in another cluster, or an earlier
+	// namespace of the same name, has created. It returns them.
+	AdoptBackups(context.Context, *AdoptBackupsRequest) (*ListStoredBackupsResponse, error)
+	// VerifyBackupTarget reads and checks all data at a backup target.
+	VerifyBackupTarget(context.Context, *VerifyBackupTargetRequest) (*BackupTargetStatus, error)
 	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error
 	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
@@ -229,6 +278,15 @@ func (UnimplementedBackupServiceServer) BackupAlloc(*BackupAllocRequest, grpc.Se
 }
 func (UnimplementedBackupServiceServer) ListBackups(context.Context, *BackupRef) (*ListBackupsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListBackups not implemented")
+}
+func (UnimplementedBackupServiceServer) ListStoredBackups(context.Context, *ListStoredBackupsRequest) (*ListStoredBackupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListStoredBackups not implemented")
+}
+func (UnimplementedBackupServiceServer) AdoptBackups(context.Context, *AdoptBackupsRequest) (*ListStoredBackupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AdoptBackups not implemented")
+}
+func (UnimplementedBackupServiceServer) VerifyBackupTarget(context.Context, *VerifyBackupTargetRequest) (*BackupTargetStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method VerifyBackupTarget not implemented")
 }
 func (UnimplementedBackupServiceServer) VerifyBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error {
 	return status.Error(codes.Unimplemented, "method VerifyBackup not implemented")
@@ -311,6 +369,60 @@ func _BackupService_ListBackups_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _BackupService_ListStoredBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListStoredBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServiceServer).ListStoredBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupService_ListStoredBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServiceServer).ListStoredBackups(ctx, req.(*ListStoredBackupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _BackupService_AdoptBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AdoptBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServiceServer).AdoptBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupService_AdoptBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServiceServer).AdoptBackups(ctx, req.(*AdoptBackupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _BackupService_VerifyBackupTarget_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifyBackupTargetRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServiceServer).VerifyBackupTarget(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupService_VerifyBackupTarget_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServiceServer).VerifyBackupTarget(ctx, req.(*VerifyBackupTargetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _BackupService_VerifyBackup_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BackupRef)
 	if err := stream.RecvMsg(m); err != nil {
@@ -354,6 +466,18 @@ var BackupService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListBackups",
 			Handler:    _BackupService_ListBackups_Handler,
+		},
+		{
+			MethodName: "ListStoredBackups",
+			Handler:    _BackupService_ListStoredBackups_Handler,
+		},
+		{
+			MethodName: "AdoptBackups",
+			Handler:    _BackupService_AdoptBackups_Handler,
+		},
+		{
+			MethodName: "VerifyBackupTarget",
+			Handler:    _BackupService_VerifyBackupTarget_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -147,7 +147,7 @@ func (x *UpgradeReport) GetFindings() []*UpgradeFinding {
 // UpgradeFinding is one result of a check.
 type UpgradeFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "versions", "quorum", "nodes", "disk", "certificates", "backups" or "workloads".
+	// "versions", "quorum", "nodes", "disk", "certificates", "backups", "images" or "workloads".
 	Check string `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`
 	// "ok", "warning" or "failed".
 	Result        string `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`

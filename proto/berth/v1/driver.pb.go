@@ -708,8 +708,10 @@ type DriverTask struct {
 	Volumes         []*DriverVolume      `protobuf:"bytes,28,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Standby         *DriverStandby       `protobuf:"bytes,29,opt,name=standby,proto3" json:"standby,omitempty"`
 	BestEffort      *DriverBestEffort    `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As Job.namespace_id.
+	NamespaceId   string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DriverTask) Reset() {
@@ -950,6 +952,13 @@ func (x *DriverTask) GetBestEffort() *DriverBestEffort {
 		return x.BestEffort
 	}
 	return nil
+}
+
+func (x *DriverTask) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
 }
 
 // DriverBestEffort is drivers.BestEffort.
@@ -4052,7 +4061,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\x82\n" +
+	"\x12ProbeDriverRequest\"\xa6\n" +
 	"\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
@@ -4090,7 +4099,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\avolumes\x18\x1c \x03(\v2\x16.berth.v1.DriverVolumeR\avolumes\x121\n" +
 	"\astandby\x18\x1d \x01(\v2\x17.berth.v1.DriverStandbyR\astandby\x12<\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x1a.berth.v1.DriverBestEffortR\n" +
-	"bestEffort\x1a6\n" +
+	"bestEffort\x12\"\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"6\n" +

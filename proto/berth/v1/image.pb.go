@@ -51,9 +51,11 @@ type Image struct {
 	Jobs []string `protobuf:"bytes,12,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// The other disks of the OVA that the image was imported from. They are attached to every VM
 	// that boots from the image.
-	ExtraDisks     []*ImageDisk `protobuf:"bytes,13,rep,name=extra_disks,json=extraDisks,proto3" json:"extra_disks,omitempty"`
-	CreateRevision uint64       `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64       `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	ExtraDisks []*ImageDisk `protobuf:"bytes,13,rep,name=extra_disks,json=extraDisks,proto3" json:"extra_disks,omitempty"`
+	// No reachable server has the image's file. Set in responses.
+	Missing        bool   `protobuf:"varint,14,opt,name=missing,proto3" json:"missing,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -177,6 +179,13 @@ func (x *Image) GetExtraDisks() []*ImageDisk {
 		return x.ExtraDisks
 	}
 	return nil
+}
+
+func (x *Image) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
 }
 
 func (x *Image) GetCreateRevision() uint64 {
@@ -956,7 +965,7 @@ var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x03\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -973,7 +982,8 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\x06newest\x18\v \x01(\bR\x06newest\x12\x12\n" +
 	"\x04jobs\x18\f \x03(\tR\x04jobs\x12:\n" +
 	"\vextra_disks\x18\r \x03(\v2\x13.berth.v1.ImageDiskB\x04\xf0\xe0\x18\x02R\n" +
-	"extraDisks\x12'\n" +
+	"extraDisks\x12\x18\n" +
+	"\amissing\x18\x0e \x01(\bR\amissing\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"X\n" +
 	"\tImageDisk\x12\x12\n" +

@@ -667,7 +667,7 @@ var File_berth_v1_internal_proto protoreflect.FileDescriptor
 
 const file_berth_v1_internal_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
+	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x1dberth/v1/cluster_backup.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
 	"\x13RegisterNodeRequest\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
@@ -702,7 +702,7 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\x9e\b\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xdc\b\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
@@ -719,7 +719,8 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"LocateNode\x12\x1b.berth.v1.LocateNodeRequest\x1a\x1c.berth.v1.LocateNodeResponse\x129\n" +
 	"\x05Relay\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12E\n" +
 	"\tCopyImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x1b.berth.v1.CopyImageResponse\x12@\n" +
-	"\tSendImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\tSendImage\x12\x1b.berth.v1.FetchImageRequest\x1a\x14.berth.v1.ImageChunk0\x01\x12<\n" +
+	"\x0eFindImageFiles\x12\x14.berth.v1.ImageFiles\x1a\x14.berth.v1.ImageFilesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_internal_proto_rawDescOnce sync.Once
@@ -756,13 +757,14 @@ var file_berth_v1_internal_proto_goTypes = []any{
 	(*AnnounceBlobsRequest)(nil),    // 18: berth.v1.AnnounceBlobsRequest
 	(*StreamFrame)(nil),             // 19: berth.v1.StreamFrame
 	(*FetchImageRequest)(nil),       // 20: berth.v1.FetchImageRequest
-	(*AnnounceRestartResponse)(nil), // 21: berth.v1.AnnounceRestartResponse
-	(*VolumeAccess)(nil),            // 22: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),     // 23: berth.v1.CloseVolumeResponse
-	(*FindPeersResponse)(nil),       // 24: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),   // 25: berth.v1.AnnounceBlobsResponse
-	(*CopyImageResponse)(nil),       // 26: berth.v1.CopyImageResponse
-	(*ImageChunk)(nil),              // 27: berth.v1.ImageChunk
+	(*ImageFiles)(nil),              // 21: berth.v1.ImageFiles
+	(*AnnounceRestartResponse)(nil), // 22: berth.v1.AnnounceRestartResponse
+	(*VolumeAccess)(nil),            // 23: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),     // 24: berth.v1.CloseVolumeResponse
+	(*FindPeersResponse)(nil),       // 25: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),   // 26: berth.v1.AnnounceBlobsResponse
+	(*CopyImageResponse)(nil),       // 27: berth.v1.CopyImageResponse
+	(*ImageChunk)(nil),              // 28: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	13, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -784,22 +786,24 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	19, // 16: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
 	20, // 17: berth.v1.InternalService.CopyImage:input_type -> berth.v1.FetchImageRequest
 	20, // 18: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 19: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 20: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 21: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 22: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	10, // 23: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
-	21, // 24: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	22, // 25: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
-	23, // 26: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
-	24, // 27: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
-	25, // 28: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	12, // 29: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	19, // 30: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	26, // 31: berth.v1.InternalService.CopyImage:output_type -> berth.v1.CopyImageResponse
-	27, // 32: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	19, // [19:33] is the sub-list for method output_type
-	5,  // [5:19] is the sub-list for method input_type
+	21, // 19: berth.v1.InternalService.FindImageFiles:input_type -> berth.v1.ImageFiles
+	1,  // 20: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 21: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 22: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 23: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 24: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
+	22, // 25: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	23, // 26: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	24, // 27: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	25, // 28: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
+	26, // 29: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	12, // 30: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	19, // 31: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	27, // 32: berth.v1.InternalService.CopyImage:output_type -> berth.v1.CopyImageResponse
+	28, // 33: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	21, // 34: berth.v1.InternalService.FindImageFiles:output_type -> berth.v1.ImageFiles
+	20, // [20:35] is the sub-list for method output_type
+	5,  // [5:20] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -810,6 +814,7 @@ func file_berth_v1_internal_proto_init() {
 	if File_berth_v1_internal_proto != nil {
 		return
 	}
+	file_berth_v1_cluster_backup_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_image_peer_proto_init()
 	file_berth_v1_node_proto_init()

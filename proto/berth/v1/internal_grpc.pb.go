@@ -35,6 +35,7 @@ const (
 	InternalService_Relay_FullMethodName              = "/berth.v1.InternalService/Relay"
 	InternalService_CopyImage_FullMethodName          = "/berth.v1.InternalService/CopyImage"
 	InternalService_SendImage_FullMethodName          = "/berth.v1.InternalService/SendImage"
+	InternalService_FindImageFiles_FullMethodName     = "/berth.v1.InternalService/FindImageFiles"
 )
 
 // InternalServiceClient is the client API for InternalService service.
@@ -71,6 +72,8 @@ type InternalServiceClient interface {
 	CopyImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (*CopyImageResponse, error)
 	// SendImage streams an image that the responding server stores.
 	SendImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error)
+	// FindImageFiles returns those of the files that the responding server stores.
+	FindImageFiles(ctx context.Context, in *ImageFiles, opts ...grpc.CallOption) (*ImageFiles, error)
 }
 
 type internalServiceClient struct {
@@ -233,6 +236,16 @@ func (c *internalServiceClient) SendImage(ctx context.Context, in *FetchImageReq
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type InternalService_SendImageClient = grpc.ServerStreamingClient[ImageChunk]
 
+func (c *internalServiceClient) FindImageFiles(ctx context.Context, in *ImageFiles, opts ...grpc.CallOption) (*ImageFiles, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImageFiles)
+	err := c.cc.Invoke(ctx, InternalService_FindImageFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // InternalServiceServer is the server API for InternalService service.
 // All implementations must embed UnimplementedInternalServiceServer
 // for forward compatibility.
@@ -267,6 +280,8 @@ type InternalServiceServer interface {
 	CopyImage(context.Context, *FetchImageRequest) (*CopyImageResponse, error)
 	// SendImage streams an image that the responding server stores.
 	SendImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error
+	// FindImageFiles returns those of the files that the responding server stores.
+	FindImageFiles(context.Context, *ImageFiles) (*ImageFiles, error)
 	mustEmbedUnimplementedInternalServiceServer()
 }
 
@@ -318,6 +333,9 @@ func (UnimplementedInternalServiceServer) CopyImage(context.Context, *FetchImage
 }
 func (UnimplementedInternalServiceServer) SendImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error {
 	return status.Error(codes.Unimplemented, "method SendImage not implemented")
+}
+func (UnimplementedInternalServiceServer) FindImageFiles(context.Context, *ImageFiles) (*ImageFiles, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindImageFiles not implemented")
 }
 func (UnimplementedInternalServiceServer) mustEmbedUnimplementedInternalServiceServer() {}
 func (UnimplementedInternalServiceServer) testEmbeddedByValue()                         {}
@@ -574,6 +592,24 @@ func _InternalService_SendImage_Handler(srv interface{}, stream grpc.ServerStrea
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type InternalService_SendImageServer = grpc.ServerStreamingServer[ImageChunk]
 
+func _InternalService_FindImageFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImageFiles)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).FindImageFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_FindImageFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).FindImageFiles(ctx, req.(*ImageFiles))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // InternalService_ServiceDesc is the grpc.ServiceDesc for InternalService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -628,6 +664,10 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CopyImage",
 			Handler:    _InternalService_CopyImage_Handler,
+		},
+		{
+			MethodName: "FindImageFiles",
+			Handler:    _InternalService_FindImageFiles_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

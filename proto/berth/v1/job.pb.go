@@ -233,6 +233,9 @@ type Job struct {
 	Discarded bool `protobuf:"varint,68,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	// Disks that one instance of this version starts with. Set by berth alloc backup restore.
 	Restore *DiskRestore `protobuf:"bytes,80,opt,name=restore,proto3" json:"restore,omitempty"`
+	// ID of the namespace, if that has the name of a deleted one. Nodes use it to keep the data of the
+	// two namespaces apart.
+	NamespaceId string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// Resource of the job's namespace or of the cluster that manages the job, as "KIND/NAME".
 	Owner string `protobuf:"bytes,81,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Resource, as "KIND/NAME", that created this version to update the tasks that it injects.
@@ -598,6 +601,13 @@ func (x *Job) GetRestore() *DiskRestore {
 		return x.Restore
 	}
 	return nil
+}
+
+func (x *Job) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
 }
 
 func (x *Job) GetOwner() string {
@@ -3660,7 +3670,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x13\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/mesh.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x85\x14\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3729,7 +3739,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\flast_skipped\x18C \x01(\v2\x14.berth.v1.SkippedRunB\x06\xea\xe0\x18\x02(\x01R\vlastSkipped\x12$\n" +
 	"\tdiscarded\x18D \x01(\bB\x06\xea\xe0\x18\x02(\x01R\tdiscarded\x12;\n" +
 	"\arestore\x18P \x01(\v2\x15.berth.v1.DiskRestoreB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\arestore\x12 \n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\arestore\x12.\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\vnamespaceId\x12 \n" +
 	"\x05owner\x18Q \x01(\tB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03R\x05owner\x12*\n" +
 	"\n" +

@@ -50,9 +50,11 @@ type LoadBalancer struct {
 	// Memory of each replica.
 	MemoryMib uint64 `protobuf:"varint,9,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	// Write one line of JSON for each request or connection to the replicas' logs.
-	AccessLog     bool `protobuf:"varint,10,opt,name=access_log,json=accessLog,proto3" json:"access_log,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AccessLog bool `protobuf:"varint,10,opt,name=access_log,json=accessLog,proto3" json:"access_log,omitempty"`
+	// With a tenant network: the virtual IP's addresses, at most one per family. Default: free ones.
+	VirtualAddresses []string `protobuf:"bytes,20,rep,name=virtual_addresses,json=virtualAddresses,proto3" json:"virtual_addresses,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LoadBalancer) Reset() {
@@ -153,6 +155,13 @@ func (x *LoadBalancer) GetAccessLog() bool {
 		return x.AccessLog
 	}
 	return false
+}
+
+func (x *LoadBalancer) GetVirtualAddresses() []string {
+	if x != nil {
+		return x.VirtualAddresses
+	}
+	return nil
 }
 
 // Listener accepts connections on one port.
@@ -1293,7 +1302,7 @@ var File_berth_v1_load_balancer_proto protoreflect.FileDescriptor
 
 const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\n" +
-	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x03\n" +
+	"\x1cberth/v1/load_balancer.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe3\x03\n" +
 	"\fLoadBalancer\x12B\n" +
 	"\tlisteners\x18\x01 \x03(\v2\x12.berth.v1.ListenerB\x10\xea\xe0\x18\f\n" +
 	"\blistener \x01R\tlisteners\x12\"\n" +
@@ -1310,7 +1319,8 @@ const file_berth_v1_load_balancer_proto_rawDesc = "" +
 	"\x06memory\x10\x01:\b\"256MiB\"R\tmemoryMib\x12\x1d\n" +
 	"\n" +
 	"access_log\x18\n" +
-	" \x01(\bR\taccessLog\"\x91\x04\n" +
+	" \x01(\bR\taccessLog\x121\n" +
+	"\x11virtual_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x10virtualAddresses\"\x91\x04\n" +
 	"\bListener\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12 \n" +
 	"\x04port\x18\x02 \x01(\rB\f\xea\xe0\x18\b \x01@\x01H\xff\xff\x03R\x04port\x128\n" +

@@ -37,6 +37,7 @@ type LogEntry struct {
 	//	*LogEntry_ClusterCreated
 	//	*LogEntry_FeatureLevelRaised
 	//	*LogEntry_TrustChanged
+	//	*LogEntry_ServerRosterSet
 	//	*LogEntry_JobRegistered
 	//	*LogEntry_JobStopped
 	//	*LogEntry_NodeRegistered
@@ -68,6 +69,7 @@ type LogEntry struct {
 	//	*LogEntry_ResourceChanged
 	//	*LogEntry_DefaultQuotaSet
 	//	*LogEntry_PoolVolumeChanged
+	//	*LogEntry_ResourcesChanged
 	//	*LogEntry_GroupScaled
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
@@ -147,6 +149,15 @@ func (x *LogEntry) GetTrustChanged() *TrustChanged {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_TrustChanged); ok {
 			return x.TrustChanged
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetServerRosterSet() *ServerRoster {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_ServerRosterSet); ok {
+			return x.ServerRosterSet
 		}
 	}
 	return nil
@@ -431,6 +442,15 @@ func (x *LogEntry) GetPoolVolumeChanged() *PoolVolumeChanged {
 	return nil
 }
 
+func (x *LogEntry) GetResourcesChanged() *ResourcesChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_ResourcesChanged); ok {
+			return x.ResourcesChanged
+		}
+	}
+	return nil
+}
+
 func (x *LogEntry) GetGroupScaled() *GroupScaled {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_GroupScaled); ok {
@@ -454,6 +474,10 @@ type LogEntry_FeatureLevelRaised struct {
 
 type LogEntry_TrustChanged struct {
 	TrustChanged *TrustChanged `protobuf:"bytes,7,opt,name=trust_changed,json=trustChanged,proto3,oneof"`
+}
+
+type LogEntry_ServerRosterSet struct {
+	ServerRosterSet *ServerRoster `protobuf:"bytes,8,opt,name=server_roster_set,json=serverRosterSet,proto3,oneof"`
 }
 
 type LogEntry_JobRegistered struct {
@@ -582,6 +606,10 @@ type LogEntry_PoolVolumeChanged struct {
 	PoolVolumeChanged *PoolVolumeChanged `protobuf:"bytes,132,opt,name=pool_volume_changed,json=poolVolumeChanged,proto3,oneof"`
 }
 
+type LogEntry_ResourcesChanged struct {
+	ResourcesChanged *ResourcesChanged `protobuf:"bytes,137,opt,name=resources_changed,json=resourcesChanged,proto3,oneof"`
+}
+
 type LogEntry_GroupScaled struct {
 	GroupScaled *GroupScaled `protobuf:"bytes,140,opt,name=group_scaled,json=groupScaled,proto3,oneof"`
 }
@@ -591,6 +619,8 @@ func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
 
 func (*LogEntry_TrustChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_ServerRosterSet) isLogEntry_Fact() {}
 
 func (*LogEntry_JobRegistered) isLogEntry_Fact() {}
 
@@ -653,6 +683,8 @@ func (*LogEntry_ResourceChanged) isLogEntry_Fact() {}
 func (*LogEntry_DefaultQuotaSet) isLogEntry_Fact() {}
 
 func (*LogEntry_PoolVolumeChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_ResourcesChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_GroupScaled) isLogEntry_Fact() {}
 
@@ -765,6 +797,61 @@ func (x *FeatureLevelRaised) GetLevel() uint32 {
 	return 0
 }
 
+// ServerRoster lists the voters that the cluster should have, including dead ones that are no longer
+// in the Raft configuration.
+type ServerRoster struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the Raft cluster. The roster does not apply after a recovery, or a restore into another cluster.
+	PeerSet       string                 `protobuf:"bytes,1,opt,name=peer_set,json=peerSet,proto3" json:"peer_set,omitempty"`
+	Servers       []*ServerRoster_Server `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerRoster) Reset() {
+	*x = ServerRoster{}
+	mi := &file_berth_v1_log_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerRoster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerRoster) ProtoMessage() {}
+
+func (x *ServerRoster) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_log_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerRoster.ProtoReflect.Descriptor instead.
+func (*ServerRoster) Descriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ServerRoster) GetPeerSet() string {
+	if x != nil {
+		return x.PeerSet
+	}
+	return ""
+}
+
+func (x *ServerRoster) GetServers() []*ServerRoster_Server {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
 // JobRegistered is a new job, or a new version of one.
 type JobRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -788,7 +875,7 @@ type JobRegistered struct {
 
 func (x *JobRegistered) Reset() {
 	*x = JobRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[3]
+	mi := &file_berth_v1_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +887,7 @@ func (x *JobRegistered) String() string {
 func (*JobRegistered) ProtoMessage() {}
 
 func (x *JobRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[3]
+	mi := &file_berth_v1_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +900,7 @@ func (x *JobRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRegistered.ProtoReflect.Descriptor instead.
 func (*JobRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JobRegistered) GetJob() *Job {
@@ -879,7 +966,7 @@ type GroupScaled struct {
 
 func (x *GroupScaled) Reset() {
 	*x = GroupScaled{}
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +978,7 @@ func (x *GroupScaled) String() string {
 func (*GroupScaled) ProtoMessage() {}
 
 func (x *GroupScaled) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +991,7 @@ func (x *GroupScaled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupScaled.ProtoReflect.Descriptor instead.
 func (*GroupScaled) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GroupScaled) GetEvent() *ScalingEvent {
@@ -950,7 +1037,7 @@ type ScheduleRun struct {
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1049,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1062,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ScheduleRun) GetNamespace() string {
@@ -1046,7 +1133,7 @@ type DeploymentChanged struct {
 
 func (x *DeploymentChanged) Reset() {
 	*x = DeploymentChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1145,7 @@ func (x *DeploymentChanged) String() string {
 func (*DeploymentChanged) ProtoMessage() {}
 
 func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1158,7 @@ func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeploymentChanged.ProtoReflect.Descriptor instead.
 func (*DeploymentChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeploymentChanged) GetDeploymentId() string {
@@ -1106,7 +1193,7 @@ type AllocHealthSet struct {
 
 func (x *AllocHealthSet) Reset() {
 	*x = AllocHealthSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1205,7 @@ func (x *AllocHealthSet) String() string {
 func (*AllocHealthSet) ProtoMessage() {}
 
 func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1218,7 @@ func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocHealthSet.ProtoReflect.Descriptor instead.
 func (*AllocHealthSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AllocHealthSet) GetAllocIds() []string {
@@ -1161,7 +1248,7 @@ type VariableDeleted struct {
 
 func (x *VariableDeleted) Reset() {
 	*x = VariableDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1260,7 @@ func (x *VariableDeleted) String() string {
 func (*VariableDeleted) ProtoMessage() {}
 
 func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1273,7 @@ func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableDeleted.ProtoReflect.Descriptor instead.
 func (*VariableDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *VariableDeleted) GetNamespace() string {
@@ -1229,7 +1316,7 @@ type VariableSet struct {
 
 func (x *VariableSet) Reset() {
 	*x = VariableSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1328,7 @@ func (x *VariableSet) String() string {
 func (*VariableSet) ProtoMessage() {}
 
 func (x *VariableSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1341,7 @@ func (x *VariableSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableSet.ProtoReflect.Descriptor instead.
 func (*VariableSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *VariableSet) GetVariable() *Variable {
@@ -1296,7 +1383,7 @@ type JobStopped struct {
 
 func (x *JobStopped) Reset() {
 	*x = JobStopped{}
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1395,7 @@ func (x *JobStopped) String() string {
 func (*JobStopped) ProtoMessage() {}
 
 func (x *JobStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1408,7 @@ func (x *JobStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStopped.ProtoReflect.Descriptor instead.
 func (*JobStopped) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JobStopped) GetNamespace() string {
@@ -1385,7 +1472,7 @@ type NodeRegistered struct {
 
 func (x *NodeRegistered) Reset() {
 	*x = NodeRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1484,7 @@ func (x *NodeRegistered) String() string {
 func (*NodeRegistered) ProtoMessage() {}
 
 func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1497,7 @@ func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRegistered.ProtoReflect.Descriptor instead.
 func (*NodeRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeRegistered) GetNode() *Node {
@@ -1449,7 +1536,7 @@ type NodesChanged struct {
 
 func (x *NodesChanged) Reset() {
 	*x = NodesChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1548,7 @@ func (x *NodesChanged) String() string {
 func (*NodesChanged) ProtoMessage() {}
 
 func (x *NodesChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1561,7 @@ func (x *NodesChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesChanged.ProtoReflect.Descriptor instead.
 func (*NodesChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NodesChanged) GetNodeIds() []string {
@@ -1574,7 +1661,7 @@ type AllocsReported struct {
 
 func (x *AllocsReported) Reset() {
 	*x = AllocsReported{}
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1673,7 @@ func (x *AllocsReported) String() string {
 func (*AllocsReported) ProtoMessage() {}
 
 func (x *AllocsReported) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1686,7 @@ func (x *AllocsReported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocsReported.ProtoReflect.Descriptor instead.
 func (*AllocsReported) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AllocsReported) GetUpdates() []*AllocStatusUpdate {
@@ -1626,7 +1713,7 @@ type EvaluationsCreated struct {
 
 func (x *EvaluationsCreated) Reset() {
 	*x = EvaluationsCreated{}
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1725,7 @@ func (x *EvaluationsCreated) String() string {
 func (*EvaluationsCreated) ProtoMessage() {}
 
 func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1738,7 @@ func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationsCreated.ProtoReflect.Descriptor instead.
 func (*EvaluationsCreated) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
@@ -1663,15 +1750,17 @@ func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
 
 // NamespaceDeleted deletes a namespace. It is rejected while the namespace has jobs.
 type NamespaceDeleted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// OIDC groups that the leader's configuration maps to roles in the namespace.
+	OidcGroups    []string `protobuf:"bytes,2,rep,name=oidc_groups,json=oidcGroups,proto3" json:"oidc_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NamespaceDeleted) Reset() {
 	*x = NamespaceDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1772,7 @@ func (x *NamespaceDeleted) String() string {
 func (*NamespaceDeleted) ProtoMessage() {}
 
 func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1785,7 @@ func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDeleted.ProtoReflect.Descriptor instead.
 func (*NamespaceDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NamespaceDeleted) GetName() string {
@@ -1704,6 +1793,13 @@ func (x *NamespaceDeleted) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *NamespaceDeleted) GetOidcGroups() []string {
+	if x != nil {
+		return x.OidcGroups
+	}
+	return nil
 }
 
 // ReservationDeleted deletes a reservation and releases its nodes.
@@ -1716,7 +1812,7 @@ type ReservationDeleted struct {
 
 func (x *ReservationDeleted) Reset() {
 	*x = ReservationDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +1824,7 @@ func (x *ReservationDeleted) String() string {
 func (*ReservationDeleted) ProtoMessage() {}
 
 func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +1837,7 @@ func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationDeleted.ProtoReflect.Descriptor instead.
 func (*ReservationDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReservationDeleted) GetName() string {
@@ -1764,7 +1860,7 @@ type Collected struct {
 
 func (x *Collected) Reset() {
 	*x = Collected{}
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1872,7 @@ func (x *Collected) String() string {
 func (*Collected) ProtoMessage() {}
 
 func (x *Collected) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1885,7 @@ func (x *Collected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collected.ProtoReflect.Descriptor instead.
 func (*Collected) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Collected) GetAllocIds() []string {
@@ -1836,7 +1932,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1944,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1957,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobRef) GetNamespace() string {
@@ -1909,7 +2005,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2017,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2030,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -1985,6 +2081,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_JoinToken
 	//	*SnapshotRecord_NodeCertificate
 	//	*SnapshotRecord_Conductors
+	//	*SnapshotRecord_ServerRoster
 	//	*SnapshotRecord_StagedGang
 	//	*SnapshotRecord_Deployment
 	//	*SnapshotRecord_ServiceInstance
@@ -2001,6 +2098,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_FencingPolicy
 	//	*SnapshotRecord_Resource
 	//	*SnapshotRecord_NetworkPort
+	//	*SnapshotRecord_DeletedNamespace
 	//	*SnapshotRecord_End
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -2009,7 +2107,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2119,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[20]
+	mi := &file_berth_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2132,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -2165,6 +2263,15 @@ func (x *SnapshotRecord) GetConductors() *Conductors {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_Conductors); ok {
 			return x.Conductors
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetServerRoster() *ServerRoster {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_ServerRoster); ok {
+			return x.ServerRoster
 		}
 	}
 	return nil
@@ -2314,6 +2421,15 @@ func (x *SnapshotRecord) GetNetworkPort() *NetworkPort {
 	return nil
 }
 
+func (x *SnapshotRecord) GetDeletedNamespace() *DeletedNamespace {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_DeletedNamespace); ok {
+			return x.DeletedNamespace
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_End); ok {
@@ -2385,6 +2501,10 @@ type SnapshotRecord_Conductors struct {
 	Conductors *Conductors `protobuf:"bytes,15,opt,name=conductors,proto3,oneof"`
 }
 
+type SnapshotRecord_ServerRoster struct {
+	ServerRoster *ServerRoster `protobuf:"bytes,16,opt,name=server_roster,json=serverRoster,proto3,oneof"`
+}
+
 type SnapshotRecord_StagedGang struct {
 	StagedGang *StagedGang `protobuf:"bytes,20,opt,name=staged_gang,json=stagedGang,proto3,oneof"`
 }
@@ -2449,6 +2569,10 @@ type SnapshotRecord_NetworkPort struct {
 	NetworkPort *NetworkPort `protobuf:"bytes,75,opt,name=network_port,json=networkPort,proto3,oneof"`
 }
 
+type SnapshotRecord_DeletedNamespace struct {
+	DeletedNamespace *DeletedNamespace `protobuf:"bytes,300,opt,name=deleted_namespace,json=deletedNamespace,proto3,oneof"`
+}
+
 type SnapshotRecord_End struct {
 	End *SnapshotEnd `protobuf:"bytes,100,opt,name=end,proto3,oneof"`
 }
@@ -2480,6 +2604,8 @@ func (*SnapshotRecord_JoinToken) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_NodeCertificate) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Conductors) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_ServerRoster) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_StagedGang) isSnapshotRecord_Record() {}
 
@@ -2513,6 +2639,8 @@ func (*SnapshotRecord_Resource) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_NetworkPort) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_DeletedNamespace) isSnapshotRecord_Record() {}
+
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
 // SnapshotEnd is the last record. A snapshot without it is truncated.
@@ -2527,7 +2655,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_berth_v1_log_proto_msgTypes[21]
+	mi := &file_berth_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2667,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[21]
+	mi := &file_berth_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2680,7 @@ func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEnd.ProtoReflect.Descriptor instead.
 func (*SnapshotEnd) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SnapshotEnd) GetRecords() uint64 {
@@ -2569,17 +2697,80 @@ func (x *SnapshotEnd) GetHash() []byte {
 	return nil
 }
 
+// Server is a voter.
+type ServerRoster_Server struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Raft address.
+	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerRoster_Server) Reset() {
+	*x = ServerRoster_Server{}
+	mi := &file_berth_v1_log_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerRoster_Server) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerRoster_Server) ProtoMessage() {}
+
+func (x *ServerRoster_Server) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_log_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerRoster_Server.ProtoReflect.Descriptor instead.
+func (*ServerRoster_Server) Descriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *ServerRoster_Server) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ServerRoster_Server) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ServerRoster_Server) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x13\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x15\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
 	"\x0fcluster_created\x18\x05 \x01(\v2\x18.berth.v1.ClusterCreatedH\x00R\x0eclusterCreated\x12P\n" +
 	"\x14feature_level_raised\x18\x06 \x01(\v2\x1c.berth.v1.FeatureLevelRaisedH\x00R\x12featureLevelRaised\x12C\n" +
-	"\rtrust_changed\x18\a \x01(\v2\x16.berth.v1.TrustChangedB\x04\xf0\xe0\x18\x02H\x00R\ftrustChanged\x12@\n" +
+	"\rtrust_changed\x18\a \x01(\v2\x16.berth.v1.TrustChangedB\x04\xf0\xe0\x18\x02H\x00R\ftrustChanged\x12J\n" +
+	"\x11server_roster_set\x18\b \x01(\v2\x16.berth.v1.ServerRosterB\x04\xf0\xe0\x18\x04H\x00R\x0fserverRosterSet\x12@\n" +
 	"\x0ejob_registered\x18\n" +
 	" \x01(\v2\x17.berth.v1.JobRegisteredH\x00R\rjobRegistered\x127\n" +
 	"\vjob_stopped\x18\v \x01(\v2\x14.berth.v1.JobStoppedH\x00R\n" +
@@ -2613,7 +2804,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChanged\x12M\n" +
 	"\x10resource_changed\x18\x82\x01 \x01(\v2\x19.berth.v1.ResourceChangedB\x04\xf0\xe0\x18\x03H\x00R\x0fresourceChanged\x12N\n" +
 	"\x11default_quota_set\x18\x83\x01 \x01(\v2\x19.berth.v1.DefaultQuotaSetB\x04\xf0\xe0\x18\x03H\x00R\x0fdefaultQuotaSet\x12T\n" +
-	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChanged\x12A\n" +
+	"\x13pool_volume_changed\x18\x84\x01 \x01(\v2\x1b.berth.v1.PoolVolumeChangedB\x04\xf0\xe0\x18\x03H\x00R\x11poolVolumeChanged\x12P\n" +
+	"\x11resources_changed\x18\x89\x01 \x01(\v2\x1a.berth.v1.ResourcesChangedB\x04\xf0\xe0\x18\x04H\x00R\x10resourcesChanged\x12A\n" +
 	"\fgroup_scaled\x18\x8c\x01 \x01(\v2\x15.berth.v1.GroupScaledB\x04\xf0\xe0\x18\x03H\x00R\vgroupScaledB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
@@ -2624,7 +2816,14 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\tresources\x18\n" +
 	" \x03(\v2\x19.berth.v1.ResourceChangedR\tresources\"*\n" +
 	"\x12FeatureLevelRaised\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"\x9c\x02\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\xaa\x01\n" +
+	"\fServerRoster\x12\x19\n" +
+	"\bpeer_set\x18\x01 \x01(\tR\apeerSet\x127\n" +
+	"\aservers\x18\x02 \x03(\v2\x1d.berth.v1.ServerRoster.ServerR\aservers\x1aF\n" +
+	"\x06Server\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x9c\x02\n" +
 	"\rJobRegistered\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
@@ -2704,9 +2903,11 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\aupdates\x18\x01 \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\aupdates\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\fR\x04rows\"L\n" +
 	"\x12EvaluationsCreated\x126\n" +
-	"\vevaluations\x18\x01 \x03(\v2\x14.berth.v1.EvaluationR\vevaluations\"&\n" +
+	"\vevaluations\x18\x01 \x03(\v2\x14.berth.v1.EvaluationR\vevaluations\"M\n" +
 	"\x10NamespaceDeleted\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"(\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
+	"\voidc_groups\x18\x02 \x03(\tB\x04\xf0\xe0\x18\x04R\n" +
+	"oidcGroups\"(\n" +
 	"\x12ReservationDeleted\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x90\x01\n" +
 	"\tCollected\x12\x1b\n" +
@@ -2724,7 +2925,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xf8\f\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\x83\x0e\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2746,7 +2947,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10node_certificate\x18\x0e \x01(\v2\x19.berth.v1.NodeCertificateH\x00R\x0fnodeCertificate\x126\n" +
 	"\n" +
 	"conductors\x18\x0f \x01(\v2\x14.berth.v1.ConductorsH\x00R\n" +
-	"conductors\x127\n" +
+	"conductors\x12=\n" +
+	"\rserver_roster\x18\x10 \x01(\v2\x16.berth.v1.ServerRosterH\x00R\fserverRoster\x127\n" +
 	"\vstaged_gang\x18\x14 \x01(\v2\x14.berth.v1.StagedGangH\x00R\n" +
 	"stagedGang\x126\n" +
 	"\n" +
@@ -2766,7 +2968,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\amachine\x18< \x01(\v2\x11.berth.v1.MachineH\x00R\amachine\x12@\n" +
 	"\x0efencing_policy\x18= \x01(\v2\x17.berth.v1.FencingPolicyH\x00R\rfencingPolicy\x120\n" +
 	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceH\x00R\bresource\x12:\n" +
-	"\fnetwork_port\x18K \x01(\v2\x15.berth.v1.NetworkPortH\x00R\vnetworkPort\x12)\n" +
+	"\fnetwork_port\x18K \x01(\v2\x15.berth.v1.NetworkPortH\x00R\vnetworkPort\x12J\n" +
+	"\x11deleted_namespace\x18\xac\x02 \x01(\v2\x1a.berth.v1.DeletedNamespaceH\x00R\x10deletedNamespace\x12)\n" +
 	"\x03end\x18d \x01(\v2\x15.berth.v1.SnapshotEndH\x00R\x03endB\b\n" +
 	"\x06record\";\n" +
 	"\vSnapshotEnd\x12\x18\n" +
@@ -2785,180 +2988,189 @@ func file_berth_v1_log_proto_rawDescGZIP() []byte {
 	return file_berth_v1_log_proto_rawDescData
 }
 
-var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_berth_v1_log_proto_goTypes = []any{
 	(*LogEntry)(nil),                // 0: berth.v1.LogEntry
 	(*ClusterCreated)(nil),          // 1: berth.v1.ClusterCreated
 	(*FeatureLevelRaised)(nil),      // 2: berth.v1.FeatureLevelRaised
-	(*JobRegistered)(nil),           // 3: berth.v1.JobRegistered
-	(*GroupScaled)(nil),             // 4: berth.v1.GroupScaled
-	(*ScheduleRun)(nil),             // 5: berth.v1.ScheduleRun
-	(*DeploymentChanged)(nil),       // 6: berth.v1.DeploymentChanged
-	(*AllocHealthSet)(nil),          // 7: berth.v1.AllocHealthSet
-	(*VariableDeleted)(nil),         // 8: berth.v1.VariableDeleted
-	(*VariableSet)(nil),             // 9: berth.v1.VariableSet
-	(*JobStopped)(nil),              // 10: berth.v1.JobStopped
-	(*NodeRegistered)(nil),          // 11: berth.v1.NodeRegistered
-	(*NodesChanged)(nil),            // 12: berth.v1.NodesChanged
-	(*AllocsReported)(nil),          // 13: berth.v1.AllocsReported
-	(*EvaluationsCreated)(nil),      // 14: berth.v1.EvaluationsCreated
-	(*NamespaceDeleted)(nil),        // 15: berth.v1.NamespaceDeleted
-	(*ReservationDeleted)(nil),      // 16: berth.v1.ReservationDeleted
-	(*Collected)(nil),               // 17: berth.v1.Collected
-	(*JobRef)(nil),                  // 18: berth.v1.JobRef
-	(*SnapshotHeader)(nil),          // 19: berth.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),          // 20: berth.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),             // 21: berth.v1.SnapshotEnd
-	(*timestamppb.Timestamp)(nil),   // 22: google.protobuf.Timestamp
-	(*TrustChanged)(nil),            // 23: berth.v1.TrustChanged
-	(*Plan)(nil),                    // 24: berth.v1.Plan
-	(*Namespace)(nil),               // 25: berth.v1.Namespace
-	(*SchedulerConfig)(nil),         // 26: berth.v1.SchedulerConfig
-	(*Reservation)(nil),             // 27: berth.v1.Reservation
-	(*ReservationAdvanced)(nil),     // 28: berth.v1.ReservationAdvanced
-	(*GangsDropped)(nil),            // 29: berth.v1.GangsDropped
-	(*Keyring)(nil),                 // 30: berth.v1.Keyring
-	(*Variable)(nil),                // 31: berth.v1.Variable
-	(*ImageRegistered)(nil),         // 32: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),            // 33: berth.v1.ImageDeleted
-	(*RegistryChanged)(nil),         // 34: berth.v1.RegistryChanged
-	(*VolumeChanged)(nil),           // 35: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),           // 36: berth.v1.AccessChanged
-	(*MachineChanged)(nil),          // 37: berth.v1.MachineChanged
-	(*ResourceChanged)(nil),         // 38: berth.v1.ResourceChanged
-	(*DefaultQuotaSet)(nil),         // 39: berth.v1.DefaultQuotaSet
-	(*PoolVolumeChanged)(nil),       // 40: berth.v1.PoolVolumeChanged
-	(*Job)(nil),                     // 41: berth.v1.Job
-	(*Evaluation)(nil),              // 42: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 43: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 44: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 45: berth.v1.Alloc.Health
-	(*Node)(nil),                    // 46: berth.v1.Node
-	(Node_Status)(0),                // 47: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 48: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 49: berth.v1.Taint
-	(*Drain)(nil),                   // 50: berth.v1.Drain
-	(*HoldChange)(nil),              // 51: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 52: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 53: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 54: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 55: berth.v1.Alloc
-	(*Authority)(nil),               // 56: berth.v1.Authority
-	(*JoinToken)(nil),               // 57: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 58: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 59: berth.v1.Conductors
-	(*StagedGang)(nil),              // 60: berth.v1.StagedGang
-	(*Deployment)(nil),              // 61: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 62: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 63: berth.v1.Image
-	(*ContainerImage)(nil),          // 64: berth.v1.ContainerImage
-	(*ImageBlob)(nil),               // 65: berth.v1.ImageBlob
-	(*Volume)(nil),                  // 66: berth.v1.Volume
-	(*Token)(nil),                   // 67: berth.v1.Token
-	(*Policy)(nil),                  // 68: berth.v1.Policy
-	(*Machine)(nil),                 // 69: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 70: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 71: berth.v1.Resource
-	(*NetworkPort)(nil),             // 72: berth.v1.NetworkPort
+	(*ServerRoster)(nil),            // 3: berth.v1.ServerRoster
+	(*JobRegistered)(nil),           // 4: berth.v1.JobRegistered
+	(*GroupScaled)(nil),             // 5: berth.v1.GroupScaled
+	(*ScheduleRun)(nil),             // 6: berth.v1.ScheduleRun
+	(*DeploymentChanged)(nil),       // 7: berth.v1.DeploymentChanged
+	(*AllocHealthSet)(nil),          // 8: berth.v1.AllocHealthSet
+	(*VariableDeleted)(nil),         // 9: berth.v1.VariableDeleted
+	(*VariableSet)(nil),             // 10: berth.v1.VariableSet
+	(*JobStopped)(nil),              // 11: berth.v1.JobStopped
+	(*NodeRegistered)(nil),          // 12: berth.v1.NodeRegistered
+	(*NodesChanged)(nil),            // 13: berth.v1.NodesChanged
+	(*AllocsReported)(nil),          // 14: berth.v1.AllocsReported
+	(*EvaluationsCreated)(nil),      // 15: berth.v1.EvaluationsCreated
+	(*NamespaceDeleted)(nil),        // 16: berth.v1.NamespaceDeleted
+	(*ReservationDeleted)(nil),      // 17: berth.v1.ReservationDeleted
+	(*Collected)(nil),               // 18: berth.v1.Collected
+	(*JobRef)(nil),                  // 19: berth.v1.JobRef
+	(*SnapshotHeader)(nil),          // 20: berth.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),          // 21: berth.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),             // 22: berth.v1.SnapshotEnd
+	(*ServerRoster_Server)(nil),     // 23: berth.v1.ServerRoster.Server
+	(*timestamppb.Timestamp)(nil),   // 24: google.protobuf.Timestamp
+	(*TrustChanged)(nil),            // 25: berth.v1.TrustChanged
+	(*Plan)(nil),                    // 26: berth.v1.Plan
+	(*Namespace)(nil),               // 27: berth.v1.Namespace
+	(*SchedulerConfig)(nil),         // 28: berth.v1.SchedulerConfig
+	(*Reservation)(nil),             // 29: berth.v1.Reservation
+	(*ReservationAdvanced)(nil),     // 30: berth.v1.ReservationAdvanced
+	(*GangsDropped)(nil),            // 31: berth.v1.GangsDropped
+	(*Keyring)(nil),                 // 32: berth.v1.Keyring
+	(*Variable)(nil),                // 33: berth.v1.Variable
+	(*ImageRegistered)(nil),         // 34: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),            // 35: berth.v1.ImageDeleted
+	(*RegistryChanged)(nil),         // 36: berth.v1.RegistryChanged
+	(*VolumeChanged)(nil),           // 37: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),           // 38: berth.v1.AccessChanged
+	(*MachineChanged)(nil),          // 39: berth.v1.MachineChanged
+	(*ResourceChanged)(nil),         // 40: berth.v1.ResourceChanged
+	(*DefaultQuotaSet)(nil),         // 41: berth.v1.DefaultQuotaSet
+	(*PoolVolumeChanged)(nil),       // 42: berth.v1.PoolVolumeChanged
+	(*ResourcesChanged)(nil),        // 43: berth.v1.ResourcesChanged
+	(*Job)(nil),                     // 44: berth.v1.Job
+	(*Evaluation)(nil),              // 45: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 46: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 47: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 48: berth.v1.Alloc.Health
+	(*Node)(nil),                    // 49: berth.v1.Node
+	(Node_Status)(0),                // 50: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 51: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 52: berth.v1.Taint
+	(*Drain)(nil),                   // 53: berth.v1.Drain
+	(*HoldChange)(nil),              // 54: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 55: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 56: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 57: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 58: berth.v1.Alloc
+	(*Authority)(nil),               // 59: berth.v1.Authority
+	(*JoinToken)(nil),               // 60: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 61: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 62: berth.v1.Conductors
+	(*StagedGang)(nil),              // 63: berth.v1.StagedGang
+	(*Deployment)(nil),              // 64: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 65: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 66: berth.v1.Image
+	(*ContainerImage)(nil),          // 67: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 68: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 69: berth.v1.Volume
+	(*Token)(nil),                   // 70: berth.v1.Token
+	(*Policy)(nil),                  // 71: berth.v1.Policy
+	(*Machine)(nil),                 // 72: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 73: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 74: berth.v1.Resource
+	(*NetworkPort)(nil),             // 75: berth.v1.NetworkPort
+	(*DeletedNamespace)(nil),        // 76: berth.v1.DeletedNamespace
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
-	22, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	24, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
 	2,  // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
-	23, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
-	3,  // 4: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	10, // 5: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	11, // 6: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	12, // 7: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	13, // 8: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	24, // 9: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	14, // 10: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	25, // 11: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	15, // 12: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	26, // 13: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	27, // 14: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	16, // 15: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	28, // 16: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
-	17, // 17: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	29, // 18: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	6,  // 19: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	7,  // 20: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	9,  // 21: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	8,  // 22: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	30, // 23: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
-	31, // 24: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
-	5,  // 25: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	32, // 26: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	33, // 27: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	34, // 28: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
-	35, // 29: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	36, // 30: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	37, // 31: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
-	38, // 32: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
-	39, // 33: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
-	40, // 34: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
-	4,  // 35: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
-	38, // 36: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	41, // 37: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	42, // 38: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	43, // 39: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	24, // 40: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	43, // 41: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	42, // 42: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	22, // 43: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	41, // 44: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	42, // 45: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	42, // 46: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	44, // 47: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	45, // 48: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	31, // 49: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	42, // 50: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	46, // 51: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	47, // 52: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	48, // 53: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	49, // 54: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	50, // 55: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	51, // 56: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	52, // 57: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	53, // 58: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	54, // 59: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	42, // 60: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	18, // 61: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	19, // 62: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	25, // 63: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	26, // 64: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	41, // 65: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	41, // 66: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	46, // 67: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	42, // 68: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	55, // 69: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	27, // 70: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	56, // 71: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	57, // 72: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	58, // 73: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	59, // 74: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	60, // 75: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	61, // 76: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	62, // 77: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	31, // 78: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	30, // 79: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	43, // 80: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	63, // 81: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	64, // 82: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
-	65, // 83: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
-	66, // 84: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	67, // 85: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	68, // 86: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	69, // 87: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	70, // 88: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	71, // 89: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	72, // 90: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	21, // 91: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	92, // [92:92] is the sub-list for method output_type
-	92, // [92:92] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	25, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
+	3,  // 4: berth.v1.LogEntry.server_roster_set:type_name -> berth.v1.ServerRoster
+	4,  // 5: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
+	11, // 6: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	12, // 7: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	13, // 8: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	14, // 9: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	26, // 10: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	15, // 11: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	27, // 12: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	16, // 13: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	28, // 14: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	29, // 15: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	17, // 16: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	30, // 17: berth.v1.LogEntry.reservation_advanced:type_name -> berth.v1.ReservationAdvanced
+	18, // 18: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	31, // 19: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	7,  // 20: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	8,  // 21: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	10, // 22: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	9,  // 23: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	32, // 24: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	33, // 25: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	6,  // 26: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	34, // 27: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	35, // 28: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	36, // 29: berth.v1.LogEntry.registry_changed:type_name -> berth.v1.RegistryChanged
+	37, // 30: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	38, // 31: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	39, // 32: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	40, // 33: berth.v1.LogEntry.resource_changed:type_name -> berth.v1.ResourceChanged
+	41, // 34: berth.v1.LogEntry.default_quota_set:type_name -> berth.v1.DefaultQuotaSet
+	42, // 35: berth.v1.LogEntry.pool_volume_changed:type_name -> berth.v1.PoolVolumeChanged
+	43, // 36: berth.v1.LogEntry.resources_changed:type_name -> berth.v1.ResourcesChanged
+	5,  // 37: berth.v1.LogEntry.group_scaled:type_name -> berth.v1.GroupScaled
+	40, // 38: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	23, // 39: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
+	44, // 40: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	45, // 41: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	46, // 42: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	26, // 43: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	46, // 44: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	45, // 45: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	24, // 46: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	44, // 47: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	45, // 48: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	45, // 49: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	47, // 50: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	48, // 51: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	33, // 52: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	45, // 53: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	49, // 54: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	50, // 55: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	51, // 56: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	52, // 57: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	53, // 58: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	54, // 59: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	55, // 60: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	56, // 61: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	57, // 62: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	45, // 63: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	19, // 64: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	20, // 65: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	27, // 66: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	28, // 67: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	44, // 68: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	44, // 69: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	49, // 70: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	45, // 71: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	58, // 72: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	29, // 73: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	59, // 74: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	60, // 75: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	61, // 76: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	62, // 77: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	3,  // 78: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
+	63, // 79: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	64, // 80: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	65, // 81: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	33, // 82: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	32, // 83: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	46, // 84: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	66, // 85: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	67, // 86: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	68, // 87: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	69, // 88: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	70, // 89: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	71, // 90: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	72, // 91: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	73, // 92: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	74, // 93: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	75, // 94: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	76, // 95: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
+	22, // 96: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	97, // [97:97] is the sub-list for method output_type
+	97, // [97:97] is the sub-list for method input_type
+	97, // [97:97] is the sub-list for extension type_name
+	97, // [97:97] is the sub-list for extension extendee
+	0,  // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2991,6 +3203,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ClusterCreated)(nil),
 		(*LogEntry_FeatureLevelRaised)(nil),
 		(*LogEntry_TrustChanged)(nil),
+		(*LogEntry_ServerRosterSet)(nil),
 		(*LogEntry_JobRegistered)(nil),
 		(*LogEntry_JobStopped)(nil),
 		(*LogEntry_NodeRegistered)(nil),
@@ -3022,10 +3235,11 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ResourceChanged)(nil),
 		(*LogEntry_DefaultQuotaSet)(nil),
 		(*LogEntry_PoolVolumeChanged)(nil),
+		(*LogEntry_ResourcesChanged)(nil),
 		(*LogEntry_GroupScaled)(nil),
 	}
-	file_berth_v1_log_proto_msgTypes[12].OneofWrappers = []any{}
-	file_berth_v1_log_proto_msgTypes[20].OneofWrappers = []any{
+	file_berth_v1_log_proto_msgTypes[13].OneofWrappers = []any{}
+	file_berth_v1_log_proto_msgTypes[21].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_SchedulerConfig)(nil),
@@ -3040,6 +3254,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_JoinToken)(nil),
 		(*SnapshotRecord_NodeCertificate)(nil),
 		(*SnapshotRecord_Conductors)(nil),
+		(*SnapshotRecord_ServerRoster)(nil),
 		(*SnapshotRecord_StagedGang)(nil),
 		(*SnapshotRecord_Deployment)(nil),
 		(*SnapshotRecord_ServiceInstance)(nil),
@@ -3056,6 +3271,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_FencingPolicy)(nil),
 		(*SnapshotRecord_Resource)(nil),
 		(*SnapshotRecord_NetworkPort)(nil),
+		(*SnapshotRecord_DeletedNamespace)(nil),
 		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}
@@ -3064,7 +3280,7 @@ func file_berth_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_log_proto_rawDesc), len(file_berth_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

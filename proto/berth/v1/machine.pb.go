@@ -1085,7 +1085,9 @@ type MachineOperation struct {
 	// For power_off, deploy and inspect: how long the system may take to shut down.
 	Grace *durationpb.Duration `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
 	// For deploy and boot: the VLAN on which the installed system runs. 0: untagged.
-	Vlan          uint32           `protobuf:"varint,10,opt,name=vlan,proto3" json:"vlan,omitempty"`
+	Vlan uint32 `protobuf:"varint,10,opt,name=vlan,proto3" json:"vlan,omitempty"`
+	// Remediation has started the operation, so it waits while the servers' quorum needs the host.
+	Repair        bool             `protobuf:"varint,11,opt,name=repair,proto3" json:"repair,omitempty"`
 	Progress      *MachineProgress `protobuf:"bytes,20,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1189,6 +1191,13 @@ func (x *MachineOperation) GetVlan() uint32 {
 		return x.Vlan
 	}
 	return 0
+}
+
+func (x *MachineOperation) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
 }
 
 func (x *MachineOperation) GetProgress() *MachineProgress {
@@ -2326,7 +2335,7 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\aadopted\x18\a \x01(\bR\aadopted\x12?\n" +
 	"\n" +
 	"attachment\x18\b \x01(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\n" +
-	"attachment\"\xd1\x04\n" +
+	"attachment\"\xef\x04\n" +
 	"\x10MachineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1f.berth.v1.MachineOperation.KindR\x04kind\x12;\n" +
@@ -2340,7 +2349,8 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\arestart\x18\b \x01(\bR\arestart\x12/\n" +
 	"\x05grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12\x18\n" +
 	"\x04vlan\x18\n" +
-	" \x01(\rB\x04\xf0\xe0\x18\x03R\x04vlan\x125\n" +
+	" \x01(\rB\x04\xf0\xe0\x18\x03R\x04vlan\x12\x1c\n" +
+	"\x06repair\x18\v \x01(\bB\x04\xf0\xe0\x18\x04R\x06repair\x125\n" +
 	"\bprogress\x18\x14 \x01(\v2\x19.berth.v1.MachineProgressR\bprogress\"p\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04none\x10\x00\x12\n" +

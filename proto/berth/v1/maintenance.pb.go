@@ -61,7 +61,10 @@ type Maintenance struct {
 	// Names of nodes to leave out, including failed ones; at most 1000.
 	Skip []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
 	// Raising the number above that in the status retries the failed steps.
-	Retry         uint32 `protobuf:"varint,17,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry uint32 `protobuf:"varint,17,opt,name=retry,proto3" json:"retry,omitempty"`
+	// Also stop service instances that fit on no other node, within their disruption budgets, until their node
+	// returns. Instances that a local volume binds to the node are always stopped that way.
+	StopUnmovable bool `protobuf:"varint,18,opt,name=stop_unmovable,json=stopUnmovable,proto3" json:"stop_unmovable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -213,6 +216,13 @@ func (x *Maintenance) GetRetry() uint32 {
 		return x.Retry
 	}
 	return 0
+}
+
+func (x *Maintenance) GetStopUnmovable() bool {
+	if x != nil {
+		return x.StopUnmovable
+	}
+	return false
 }
 
 // MaintenanceStatus is the progress of a maintenance. Its size does not depend on the number of nodes.
@@ -399,7 +409,9 @@ type NodeMaintenance struct {
 	// Number of retries.
 	Attempt uint32 `protobuf:"varint,13,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// A job or a reboot may have changed the host.
-	Changed       bool `protobuf:"varint,14,opt,name=changed,proto3" json:"changed,omitempty"`
+	Changed bool `protobuf:"varint,14,opt,name=changed,proto3" json:"changed,omitempty"`
+	// IDs of allocations that were stopped in place; at most 200 / max_nodes. Their instances must run again in the step return.
+	StoppedAllocs []string `protobuf:"bytes,15,rep,name=stopped_allocs,json=stoppedAllocs,proto3" json:"stopped_allocs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -532,11 +544,18 @@ func (x *NodeMaintenance) GetChanged() bool {
 	return false
 }
 
+func (x *NodeMaintenance) GetStoppedAllocs() []string {
+	if x != nil {
+		return x.StoppedAllocs
+	}
+	return nil
+}
+
 var File_berth_v1_maintenance_proto protoreflect.FileDescriptor
 
 const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb7\x05\n" +
+	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe4\x05\n" +
 	"\vMaintenance\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12H\n" +
@@ -562,7 +581,8 @@ const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\x06paused\x18\x0e \x01(\bR\x06paused\x12\x1c\n" +
 	"\tcancelled\x18\x0f \x01(\bR\tcancelled\x12\x12\n" +
 	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x14\n" +
-	"\x05retry\x18\x11 \x01(\rR\x05retry\"\xd8\x03\n" +
+	"\x05retry\x18\x11 \x01(\rR\x05retry\x12+\n" +
+	"\x0estop_unmovable\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x04R\rstopUnmovable\"\xd8\x03\n" +
 	"\x11MaintenanceStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1a\n" +
@@ -579,7 +599,7 @@ const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
 	"start_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
 	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x14\n" +
-	"\x05retry\x18\x0e \x01(\rR\x05retry\"\xc4\x03\n" +
+	"\x05retry\x18\x0e \x01(\rR\x05retry\"\xeb\x03\n" +
 	"\x0fNodeMaintenance\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -596,7 +616,8 @@ const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\adrivers\x18\v \x03(\tR\adrivers\x12=\n" +
 	"\fhealthy_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\vhealthyTime\x12\x18\n" +
 	"\aattempt\x18\r \x01(\rR\aattempt\x12\x18\n" +
-	"\achanged\x18\x0e \x01(\bR\achangedB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\achanged\x18\x0e \x01(\bR\achanged\x12%\n" +
+	"\x0estopped_allocs\x18\x0f \x03(\tR\rstoppedAllocsB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_maintenance_proto_rawDescOnce sync.Once

@@ -668,6 +668,106 @@ func (x *VolumeManifest) GetFollow() bool {
 	return false
 }
 
+// InstallationManifest is an installed pack. Its secrets are the variables INSTALLATION/SECRET.
+type InstallationManifest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of a built-in pack.
+	Catalogue string `protobuf:"bytes,1,opt,name=catalogue,proto3" json:"catalogue,omitempty"`
+	// The files of any other pack, by relative path.
+	Files map[string]string `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Like files, in base64.
+	BinaryFiles map[string]string `protobuf:"bytes,3,rep,name=binary_files,json=binaryFiles,proto3" json:"binary_files,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Where the files came from. A source that starts with "oci://" must satisfy the image policies.
+	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	// Values of the pack's variables: a string as it is, and other types in JSON or HCL.
+	Values map[string]string `protobuf:"bytes,5,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Numbers of the pack's static ports. Default: the current ones, or else free ones.
+	Ports map[string]uint32 `protobuf:"bytes,6,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Addresses for the objects that the installation creates, as an export lists them.
+	Addresses     map[string]string `protobuf:"bytes,7,rep,name=addresses,proto3" json:"addresses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InstallationManifest) Reset() {
+	*x = InstallationManifest{}
+	mi := &file_berth_v1_manifest_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InstallationManifest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InstallationManifest) ProtoMessage() {}
+
+func (x *InstallationManifest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_manifest_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InstallationManifest.ProtoReflect.Descriptor instead.
+func (*InstallationManifest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_manifest_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *InstallationManifest) GetCatalogue() string {
+	if x != nil {
+		return x.Catalogue
+	}
+	return ""
+}
+
+func (x *InstallationManifest) GetFiles() map[string]string {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *InstallationManifest) GetBinaryFiles() map[string]string {
+	if x != nil {
+		return x.BinaryFiles
+	}
+	return nil
+}
+
+func (x *InstallationManifest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *InstallationManifest) GetValues() map[string]string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *InstallationManifest) GetPorts() map[string]uint32 {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *InstallationManifest) GetAddresses() map[string]string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
 // MachineManifest is a bare-metal machine.
 type MachineManifest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -682,7 +782,7 @@ type MachineManifest struct {
 
 func (x *MachineManifest) Reset() {
 	*x = MachineManifest{}
-	mi := &file_berth_v1_manifest_proto_msgTypes[7]
+	mi := &file_berth_v1_manifest_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +794,7 @@ func (x *MachineManifest) String() string {
 func (*MachineManifest) ProtoMessage() {}
 
 func (x *MachineManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_manifest_proto_msgTypes[7]
+	mi := &file_berth_v1_manifest_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +807,7 @@ func (x *MachineManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineManifest.ProtoReflect.Descriptor instead.
 func (*MachineManifest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_manifest_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_manifest_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MachineManifest) GetSettings() *MachineSpec {
@@ -747,7 +847,7 @@ type SchedulerManifest struct {
 
 func (x *SchedulerManifest) Reset() {
 	*x = SchedulerManifest{}
-	mi := &file_berth_v1_manifest_proto_msgTypes[8]
+	mi := &file_berth_v1_manifest_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -759,7 +859,7 @@ func (x *SchedulerManifest) String() string {
 func (*SchedulerManifest) ProtoMessage() {}
 
 func (x *SchedulerManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_manifest_proto_msgTypes[8]
+	mi := &file_berth_v1_manifest_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -772,7 +872,7 @@ func (x *SchedulerManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerManifest.ProtoReflect.Descriptor instead.
 func (*SchedulerManifest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_manifest_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_manifest_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SchedulerManifest) GetStrategy() SchedulerConfig_Strategy {
@@ -884,7 +984,32 @@ const file_berth_v1_manifest_proto_rawDesc = "" +
 	"\tbandwidth\x10\x01R\fbandwidthMib\x124\n" +
 	"\bsnapshot\x18\x0e \x01(\v2\x18.berth.v1.SnapshotPolicyR\bsnapshot\x12.\n" +
 	"\x06backup\x18\x0f \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x16\n" +
-	"\x06follow\x18\x10 \x01(\bR\x06follow\"~\n" +
+	"\x06follow\x18\x10 \x01(\bR\x06follow\"\xe0\x05\n" +
+	"\x14InstallationManifest\x12\x1c\n" +
+	"\tcatalogue\x18\x01 \x01(\tR\tcatalogue\x12?\n" +
+	"\x05files\x18\x02 \x03(\v2).berth.v1.InstallationManifest.FilesEntryR\x05files\x12R\n" +
+	"\fbinary_files\x18\x03 \x03(\v2/.berth.v1.InstallationManifest.BinaryFilesEntryR\vbinaryFiles\x12\x16\n" +
+	"\x06source\x18\x04 \x01(\tR\x06source\x12B\n" +
+	"\x06values\x18\x05 \x03(\v2*.berth.v1.InstallationManifest.ValuesEntryR\x06values\x12?\n" +
+	"\x05ports\x18\x06 \x03(\v2).berth.v1.InstallationManifest.PortsEntryR\x05ports\x12K\n" +
+	"\taddresses\x18\a \x03(\v2-.berth.v1.InstallationManifest.AddressesEntryR\taddresses\x1a8\n" +
+	"\n" +
+	"FilesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
+	"\x10BinaryFilesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
+	"\n" +
+	"PortsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a<\n" +
+	"\x0eAddressesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"~\n" +
 	"\x0fMachineManifest\x129\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.berth.v1.MachineSpecB\x06\xea\xe0\x18\x02 \x01R\bsettings\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x14\n" +
@@ -910,7 +1035,7 @@ func file_berth_v1_manifest_proto_rawDescGZIP() []byte {
 	return file_berth_v1_manifest_proto_rawDescData
 }
 
-var file_berth_v1_manifest_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_manifest_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_berth_v1_manifest_proto_goTypes = []any{
 	(*NamespaceManifest)(nil),     // 0: berth.v1.NamespaceManifest
 	(*QuotaManifest)(nil),         // 1: berth.v1.QuotaManifest
@@ -919,33 +1044,44 @@ var file_berth_v1_manifest_proto_goTypes = []any{
 	(*ReservationManifest)(nil),   // 4: berth.v1.ReservationManifest
 	(*VariableManifest)(nil),      // 5: berth.v1.VariableManifest
 	(*VolumeManifest)(nil),        // 6: berth.v1.VolumeManifest
-	(*MachineManifest)(nil),       // 7: berth.v1.MachineManifest
-	(*SchedulerManifest)(nil),     // 8: berth.v1.SchedulerManifest
-	nil,                           // 9: berth.v1.NamespaceManifest.MetaEntry
-	nil,                           // 10: berth.v1.QuotaManifest.DevicesEntry
-	nil,                           // 11: berth.v1.VariableManifest.ItemsEntry
-	(*ReservationSchedule)(nil),   // 12: berth.v1.ReservationSchedule
-	(*SnapshotPolicy)(nil),        // 13: berth.v1.SnapshotPolicy
-	(*BackupPolicy)(nil),          // 14: berth.v1.BackupPolicy
-	(*MachineSpec)(nil),           // 15: berth.v1.MachineSpec
-	(SchedulerConfig_Strategy)(0), // 16: berth.v1.SchedulerConfig.Strategy
+	(*InstallationManifest)(nil),  // 7: berth.v1.InstallationManifest
+	(*MachineManifest)(nil),       // 8: berth.v1.MachineManifest
+	(*SchedulerManifest)(nil),     // 9: berth.v1.SchedulerManifest
+	nil,                           // 10: berth.v1.NamespaceManifest.MetaEntry
+	nil,                           // 11: berth.v1.QuotaManifest.DevicesEntry
+	nil,                           // 12: berth.v1.VariableManifest.ItemsEntry
+	nil,                           // 13: berth.v1.InstallationManifest.FilesEntry
+	nil,                           // 14: berth.v1.InstallationManifest.BinaryFilesEntry
+	nil,                           // 15: berth.v1.InstallationManifest.ValuesEntry
+	nil,                           // 16: berth.v1.InstallationManifest.PortsEntry
+	nil,                           // 17: berth.v1.InstallationManifest.AddressesEntry
+	(*ReservationSchedule)(nil),   // 18: berth.v1.ReservationSchedule
+	(*SnapshotPolicy)(nil),        // 19: berth.v1.SnapshotPolicy
+	(*BackupPolicy)(nil),          // 20: berth.v1.BackupPolicy
+	(*MachineSpec)(nil),           // 21: berth.v1.MachineSpec
+	(SchedulerConfig_Strategy)(0), // 22: berth.v1.SchedulerConfig.Strategy
 }
 var file_berth_v1_manifest_proto_depIdxs = []int32{
-	9,  // 0: berth.v1.NamespaceManifest.meta:type_name -> berth.v1.NamespaceManifest.MetaEntry
+	10, // 0: berth.v1.NamespaceManifest.meta:type_name -> berth.v1.NamespaceManifest.MetaEntry
 	1,  // 1: berth.v1.NamespaceManifest.quota:type_name -> berth.v1.QuotaManifest
-	10, // 2: berth.v1.QuotaManifest.devices:type_name -> berth.v1.QuotaManifest.DevicesEntry
+	11, // 2: berth.v1.QuotaManifest.devices:type_name -> berth.v1.QuotaManifest.DevicesEntry
 	3,  // 3: berth.v1.PolicyManifest.rules:type_name -> berth.v1.PolicyRuleManifest
-	12, // 4: berth.v1.ReservationManifest.schedule:type_name -> berth.v1.ReservationSchedule
-	11, // 5: berth.v1.VariableManifest.items:type_name -> berth.v1.VariableManifest.ItemsEntry
-	13, // 6: berth.v1.VolumeManifest.snapshot:type_name -> berth.v1.SnapshotPolicy
-	14, // 7: berth.v1.VolumeManifest.backup:type_name -> berth.v1.BackupPolicy
-	15, // 8: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
-	16, // 9: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	18, // 4: berth.v1.ReservationManifest.schedule:type_name -> berth.v1.ReservationSchedule
+	12, // 5: berth.v1.VariableManifest.items:type_name -> berth.v1.VariableManifest.ItemsEntry
+	19, // 6: berth.v1.VolumeManifest.snapshot:type_name -> berth.v1.SnapshotPolicy
+	20, // 7: berth.v1.VolumeManifest.backup:type_name -> berth.v1.BackupPolicy
+	13, // 8: berth.v1.InstallationManifest.files:type_name -> berth.v1.InstallationManifest.FilesEntry
+	14, // 9: berth.v1.InstallationManifest.binary_files:type_name -> berth.v1.InstallationManifest.BinaryFilesEntry
+	15, // 10: berth.v1.InstallationManifest.values:type_name -> berth.v1.InstallationManifest.ValuesEntry
+	16, // 11: berth.v1.InstallationManifest.ports:type_name -> berth.v1.InstallationManifest.PortsEntry
+	17, // 12: berth.v1.InstallationManifest.addresses:type_name -> berth.v1.InstallationManifest.AddressesEntry
+	21, // 13: berth.v1.MachineManifest.settings:type_name -> berth.v1.MachineSpec
+	22, // 14: berth.v1.SchedulerManifest.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_manifest_proto_init() }
@@ -957,14 +1093,14 @@ func file_berth_v1_manifest_proto_init() {
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
-	file_berth_v1_manifest_proto_msgTypes[8].OneofWrappers = []any{}
+	file_berth_v1_manifest_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_manifest_proto_rawDesc), len(file_berth_v1_manifest_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

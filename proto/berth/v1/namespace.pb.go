@@ -67,7 +67,7 @@ func (x SchedulerConfig_Strategy) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SchedulerConfig_Strategy.Descriptor instead.
 func (SchedulerConfig_Strategy) EnumDescriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8, 0}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // Namespace is a scope for job names.
@@ -86,7 +86,10 @@ type Namespace struct {
 	// preemption.
 	Borrow bool `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
 	// The quota that applies if quota is absent. Servers derive it from the limit max_share_percent.
-	DefaultQuota   *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
+	DefaultQuota *Quota `protobuf:"bytes,8,opt,name=default_quota,json=defaultQuota,proto3" json:"default_quota,omitempty"`
+	// Permanent ID, which tells the namespace apart from others that had its name. Servers assign it. It
+	// is empty for "default" and for a namespace that was created before feature level 4.
+	Id             string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -179,6 +182,13 @@ func (x *Namespace) GetDefaultQuota() *Quota {
 	return nil
 }
 
+func (x *Namespace) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 func (x *Namespace) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -191,6 +201,151 @@ func (x *Namespace) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+// DeletedNamespace records that a name was in use, so that its next namespace inherits nothing.
+type DeletedNamespace struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// When the latest namespace of this name was deleted.
+	DeleteTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
+	// OIDC groups whose roles were limited to a deleted namespace of this name. Logins omit those roles.
+	OidcGroups    []string `protobuf:"bytes,3,rep,name=oidc_groups,json=oidcGroups,proto3" json:"oidc_groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeletedNamespace) Reset() {
+	*x = DeletedNamespace{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeletedNamespace) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeletedNamespace) ProtoMessage() {}
+
+func (x *DeletedNamespace) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeletedNamespace.ProtoReflect.Descriptor instead.
+func (*DeletedNamespace) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *DeletedNamespace) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DeletedNamespace) GetDeleteTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeleteTime
+	}
+	return nil
+}
+
+func (x *DeletedNamespace) GetOidcGroups() []string {
+	if x != nil {
+		return x.OidcGroups
+	}
+	return nil
+}
+
+// NamespaceRemnant is an object that outlives a deleted namespace.
+type NamespaceRemnant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Such as "token", "policy", "oidc_group", "reservation", "disk", "backups" or a kind of resource.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Name of the object. For "backups": the backup target.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// ID of a token or a disk.
+	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// Human-readable effect of the deletion on the object.
+	Effect string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
+	// Command that inspects the object or gives it to a new namespace. May be empty.
+	Command       string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamespaceRemnant) Reset() {
+	*x = NamespaceRemnant{}
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamespaceRemnant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamespaceRemnant) ProtoMessage() {}
+
+func (x *NamespaceRemnant) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamespaceRemnant.ProtoReflect.Descriptor instead.
+func (*NamespaceRemnant) Descriptor() ([]byte, []int) {
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NamespaceRemnant) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *NamespaceRemnant) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NamespaceRemnant) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *NamespaceRemnant) GetEffect() string {
+	if x != nil {
+		return x.Effect
+	}
+	return ""
+}
+
+func (x *NamespaceRemnant) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
 }
 
 // Quota limits the total resources of a namespace's allocations. 0 or absent: unlimited.
@@ -215,7 +370,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -227,7 +382,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[1]
+	mi := &file_berth_v1_namespace_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -240,7 +395,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Quota) GetCpuMilli() uint64 {
@@ -310,7 +465,7 @@ type DefaultQuotaSet struct {
 
 func (x *DefaultQuotaSet) Reset() {
 	*x = DefaultQuotaSet{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -322,7 +477,7 @@ func (x *DefaultQuotaSet) String() string {
 func (*DefaultQuotaSet) ProtoMessage() {}
 
 func (x *DefaultQuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[2]
+	mi := &file_berth_v1_namespace_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -335,7 +490,7 @@ func (x *DefaultQuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DefaultQuotaSet.ProtoReflect.Descriptor instead.
 func (*DefaultQuotaSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DefaultQuotaSet) GetNamespace() string {
@@ -377,7 +532,7 @@ type Reservation struct {
 
 func (x *Reservation) Reset() {
 	*x = Reservation{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +544,7 @@ func (x *Reservation) String() string {
 func (*Reservation) ProtoMessage() {}
 
 func (x *Reservation) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[3]
+	mi := &file_berth_v1_namespace_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +557,7 @@ func (x *Reservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reservation.ProtoReflect.Descriptor instead.
 func (*Reservation) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Reservation) GetName() string {
@@ -501,7 +656,7 @@ type ReservationSchedule struct {
 
 func (x *ReservationSchedule) Reset() {
 	*x = ReservationSchedule{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -513,7 +668,7 @@ func (x *ReservationSchedule) String() string {
 func (*ReservationSchedule) ProtoMessage() {}
 
 func (x *ReservationSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[4]
+	mi := &file_berth_v1_namespace_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -526,7 +681,7 @@ func (x *ReservationSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationSchedule.ProtoReflect.Descriptor instead.
 func (*ReservationSchedule) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReservationSchedule) GetBegin() string {
@@ -570,7 +725,7 @@ type ReservationPeriods struct {
 
 func (x *ReservationPeriods) Reset() {
 	*x = ReservationPeriods{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -582,7 +737,7 @@ func (x *ReservationPeriods) String() string {
 func (*ReservationPeriods) ProtoMessage() {}
 
 func (x *ReservationPeriods) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[5]
+	mi := &file_berth_v1_namespace_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -595,7 +750,7 @@ func (x *ReservationPeriods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationPeriods.ProtoReflect.Descriptor instead.
 func (*ReservationPeriods) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReservationPeriods) GetPeriods() []*ReservationPeriod {
@@ -623,7 +778,7 @@ type ReservationPeriod struct {
 
 func (x *ReservationPeriod) Reset() {
 	*x = ReservationPeriod{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +790,7 @@ func (x *ReservationPeriod) String() string {
 func (*ReservationPeriod) ProtoMessage() {}
 
 func (x *ReservationPeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[6]
+	mi := &file_berth_v1_namespace_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +803,7 @@ func (x *ReservationPeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationPeriod.ProtoReflect.Descriptor instead.
 func (*ReservationPeriod) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReservationPeriod) GetStartTime() *timestamppb.Timestamp {
@@ -678,7 +833,7 @@ type ReservationAdvanced struct {
 
 func (x *ReservationAdvanced) Reset() {
 	*x = ReservationAdvanced{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	mi := &file_berth_v1_namespace_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -690,7 +845,7 @@ func (x *ReservationAdvanced) String() string {
 func (*ReservationAdvanced) ProtoMessage() {}
 
 func (x *ReservationAdvanced) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[7]
+	mi := &file_berth_v1_namespace_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -703,7 +858,7 @@ func (x *ReservationAdvanced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationAdvanced.ProtoReflect.Descriptor instead.
 func (*ReservationAdvanced) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReservationAdvanced) GetName() string {
@@ -745,7 +900,7 @@ type SchedulerConfig struct {
 
 func (x *SchedulerConfig) Reset() {
 	*x = SchedulerConfig{}
-	mi := &file_berth_v1_namespace_proto_msgTypes[8]
+	mi := &file_berth_v1_namespace_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +912,7 @@ func (x *SchedulerConfig) String() string {
 func (*SchedulerConfig) ProtoMessage() {}
 
 func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_namespace_proto_msgTypes[8]
+	mi := &file_berth_v1_namespace_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +925,7 @@ func (x *SchedulerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SchedulerConfig.ProtoReflect.Descriptor instead.
 func (*SchedulerConfig) Descriptor() ([]byte, []int) {
-	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SchedulerConfig) GetStrategy() SchedulerConfig_Strategy {
@@ -812,7 +967,7 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc1\x03\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
@@ -821,12 +976,25 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\x0fallowed_drivers\x18\x05 \x03(\tR\x0eallowedDrivers\x12\x1c\n" +
 	"\x06weight\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x02R\x06weight\x12\x1c\n" +
 	"\x06borrow\x18\a \x01(\bB\x04\xf0\xe0\x18\x02R\x06borrow\x124\n" +
-	"\rdefault_quota\x18\b \x01(\v2\x0f.berth.v1.QuotaR\fdefaultQuota\x12'\n" +
+	"\rdefault_quota\x18\b \x01(\v2\x0f.berth.v1.QuotaR\fdefaultQuota\x12\x0e\n" +
+	"\x02id\x18\t \x01(\tR\x02id\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9c\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x01\n" +
+	"\x10DeletedNamespace\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
+	"\vdelete_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"deleteTime\x12\x1f\n" +
+	"\voidc_groups\x18\x03 \x03(\tR\n" +
+	"oidcGroups\"|\n" +
+	"\x10NamespaceRemnant\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x16\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect\x12\x18\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\"\x9c\x03\n" +
 	"\x05Quota\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\x04R\bcpuMilli\x12\x1d\n" +
 	"\n" +
@@ -900,42 +1068,45 @@ func file_berth_v1_namespace_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_namespace_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_berth_v1_namespace_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_namespace_proto_goTypes = []any{
 	(SchedulerConfig_Strategy)(0), // 0: berth.v1.SchedulerConfig.Strategy
 	(*Namespace)(nil),             // 1: berth.v1.Namespace
-	(*Quota)(nil),                 // 2: berth.v1.Quota
-	(*DefaultQuotaSet)(nil),       // 3: berth.v1.DefaultQuotaSet
-	(*Reservation)(nil),           // 4: berth.v1.Reservation
-	(*ReservationSchedule)(nil),   // 5: berth.v1.ReservationSchedule
-	(*ReservationPeriods)(nil),    // 6: berth.v1.ReservationPeriods
-	(*ReservationPeriod)(nil),     // 7: berth.v1.ReservationPeriod
-	(*ReservationAdvanced)(nil),   // 8: berth.v1.ReservationAdvanced
-	(*SchedulerConfig)(nil),       // 9: berth.v1.SchedulerConfig
-	nil,                           // 10: berth.v1.Namespace.MetaEntry
-	nil,                           // 11: berth.v1.Quota.DevicesMilliEntry
-	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
+	(*DeletedNamespace)(nil),      // 2: berth.v1.DeletedNamespace
+	(*NamespaceRemnant)(nil),      // 3: berth.v1.NamespaceRemnant
+	(*Quota)(nil),                 // 4: berth.v1.Quota
+	(*DefaultQuotaSet)(nil),       // 5: berth.v1.DefaultQuotaSet
+	(*Reservation)(nil),           // 6: berth.v1.Reservation
+	(*ReservationSchedule)(nil),   // 7: berth.v1.ReservationSchedule
+	(*ReservationPeriods)(nil),    // 8: berth.v1.ReservationPeriods
+	(*ReservationPeriod)(nil),     // 9: berth.v1.ReservationPeriod
+	(*ReservationAdvanced)(nil),   // 10: berth.v1.ReservationAdvanced
+	(*SchedulerConfig)(nil),       // 11: berth.v1.SchedulerConfig
+	nil,                           // 12: berth.v1.Namespace.MetaEntry
+	nil,                           // 13: berth.v1.Quota.DevicesMilliEntry
+	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
 }
 var file_berth_v1_namespace_proto_depIdxs = []int32{
-	10, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
-	2,  // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
-	2,  // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
-	11, // 3: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
-	2,  // 4: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
-	12, // 5: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
-	12, // 6: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
-	5,  // 7: berth.v1.Reservation.schedule:type_name -> berth.v1.ReservationSchedule
-	6,  // 8: berth.v1.Reservation.upcoming:type_name -> berth.v1.ReservationPeriods
-	7,  // 9: berth.v1.ReservationPeriods.periods:type_name -> berth.v1.ReservationPeriod
-	12, // 10: berth.v1.ReservationPeriod.start_time:type_name -> google.protobuf.Timestamp
-	12, // 11: berth.v1.ReservationPeriod.end_time:type_name -> google.protobuf.Timestamp
-	6,  // 12: berth.v1.ReservationAdvanced.upcoming:type_name -> berth.v1.ReservationPeriods
-	0,  // 13: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	12, // 0: berth.v1.Namespace.meta:type_name -> berth.v1.Namespace.MetaEntry
+	4,  // 1: berth.v1.Namespace.quota:type_name -> berth.v1.Quota
+	4,  // 2: berth.v1.Namespace.default_quota:type_name -> berth.v1.Quota
+	14, // 3: berth.v1.DeletedNamespace.delete_time:type_name -> google.protobuf.Timestamp
+	13, // 4: berth.v1.Quota.devices_milli:type_name -> berth.v1.Quota.DevicesMilliEntry
+	4,  // 5: berth.v1.DefaultQuotaSet.quota:type_name -> berth.v1.Quota
+	14, // 6: berth.v1.Reservation.start_time:type_name -> google.protobuf.Timestamp
+	14, // 7: berth.v1.Reservation.end_time:type_name -> google.protobuf.Timestamp
+	7,  // 8: berth.v1.Reservation.schedule:type_name -> berth.v1.ReservationSchedule
+	8,  // 9: berth.v1.Reservation.upcoming:type_name -> berth.v1.ReservationPeriods
+	9,  // 10: berth.v1.ReservationPeriods.periods:type_name -> berth.v1.ReservationPeriod
+	14, // 11: berth.v1.ReservationPeriod.start_time:type_name -> google.protobuf.Timestamp
+	14, // 12: berth.v1.ReservationPeriod.end_time:type_name -> google.protobuf.Timestamp
+	8,  // 13: berth.v1.ReservationAdvanced.upcoming:type_name -> berth.v1.ReservationPeriods
+	0,  // 14: berth.v1.SchedulerConfig.strategy:type_name -> berth.v1.SchedulerConfig.Strategy
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_namespace_proto_init() }
@@ -950,7 +1121,7 @@ func file_berth_v1_namespace_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_namespace_proto_rawDesc), len(file_berth_v1_namespace_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

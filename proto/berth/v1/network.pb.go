@@ -274,9 +274,11 @@ type TenantNetwork struct {
 	// default routes instead of the subnets' first addresses.
 	RouterAddresses []string `protobuf:"bytes,6,rep,name=router_addresses,json=routerAddresses,proto3" json:"router_addresses,omitempty"`
 	// DNS servers for workloads, instead of Berth's.
-	DnsServers    []string `protobuf:"bytes,7,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DnsServers []string `protobuf:"bytes,7,rep,name=dns_servers,json=dnsServers,proto3" json:"dns_servers,omitempty"`
+	// With gateway: the addresses on the external network, at most one per family. Default: free ones.
+	ExternalAddresses []string `protobuf:"bytes,20,rep,name=external_addresses,json=externalAddresses,proto3" json:"external_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TenantNetwork) Reset() {
@@ -354,6 +356,13 @@ func (x *TenantNetwork) GetRouterAddresses() []string {
 func (x *TenantNetwork) GetDnsServers() []string {
 	if x != nil {
 		return x.DnsServers
+	}
+	return nil
+}
+
+func (x *TenantNetwork) GetExternalAddresses() []string {
+	if x != nil {
+		return x.ExternalAddresses
 	}
 	return nil
 }
@@ -625,9 +634,11 @@ type Router struct {
 	Routes []*StaticRoute `protobuf:"bytes,4,rep,name=routes,proto3" json:"routes,omitempty"`
 	// Routers to peer with, as "NAME" or "NAMESPACE/NAME". A peering takes effect when both routers
 	// list each other.
-	Peers         []string `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Peers []string `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
+	// With gateway: the addresses on the external network, at most one per family. Default: free ones.
+	ExternalAddresses []string `protobuf:"bytes,20,rep,name=external_addresses,json=externalAddresses,proto3" json:"external_addresses,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Router) Reset() {
@@ -691,6 +702,13 @@ func (x *Router) GetRoutes() []*StaticRoute {
 func (x *Router) GetPeers() []string {
 	if x != nil {
 		return x.Peers
+	}
+	return nil
+}
+
+func (x *Router) GetExternalAddresses() []string {
+	if x != nil {
+		return x.ExternalAddresses
 	}
 	return nil
 }
@@ -1499,7 +1517,7 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rProblemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x82\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x02\n" +
 	"\rTenantNetwork\x12 \n" +
 	"\asubnets\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\asubnets\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12\x16\n" +
@@ -1508,7 +1526,8 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\bphysical\x18\x05 \x01(\v2\x19.berth.v1.PhysicalNetworkR\bphysical\x12)\n" +
 	"\x10router_addresses\x18\x06 \x03(\tR\x0frouterAddresses\x12\x1f\n" +
 	"\vdns_servers\x18\a \x03(\tR\n" +
-	"dnsServers\"`\n" +
+	"dnsServers\x123\n" +
+	"\x12external_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x11externalAddresses\"`\n" +
 	"\x0fPhysicalNetwork\x12\x1a\n" +
 	"\x04name\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04name\x12\x1b\n" +
 	"\x04vlan\x18\x02 \x01(\rB\a\xea\xe0\x18\x03H\xfe\x1fR\x04vlan\x12\x14\n" +
@@ -1526,7 +1545,7 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"namespaces\x12\x1f\n" +
 	"\x05quota\x18\x06 \x01(\rB\t\xea\xe0\x18\x05:\x018@\x01R\x05quota\"3\n" +
 	"\x15ExternalNetworkStatus\x12\x1a\n" +
-	"\bgateways\x18\x01 \x03(\tR\bgateways\"\xbe\x01\n" +
+	"\bgateways\x18\x01 \x03(\tR\bgateways\"\xf3\x01\n" +
 	"\x06Router\x12\x1a\n" +
 	"\bnetworks\x18\x01 \x03(\tR\bnetworks\x12\x18\n" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12#\n" +
@@ -1534,7 +1553,8 @@ const file_berth_v1_network_proto_rawDesc = "" +
 	"\xea\xe0\x18\x06:\x04trueH\x00R\x04snat\x88\x01\x01\x12:\n" +
 	"\x06routes\x18\x04 \x03(\v2\x15.berth.v1.StaticRouteB\v\xea\xe0\x18\a\n" +
 	"\x05routeR\x06routes\x12\x14\n" +
-	"\x05peers\x18\x05 \x03(\tR\x05peersB\a\n" +
+	"\x05peers\x18\x05 \x03(\tR\x05peers\x123\n" +
+	"\x12external_addresses\x18\x14 \x03(\tB\x04\xf0\xe0\x18\x04R\x11externalAddressesB\a\n" +
 	"\x05_snat\"?\n" +
 	"\vStaticRoute\x12\x16\n" +
 	"\x02to\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x02to\x12\x18\n" +

@@ -1696,7 +1696,12 @@ type ChangePackRequest struct {
 	// Do not run the actions that the pack declares for this operation.
 	SkipHooks bool `protobuf:"varint,16,opt,name=skip_hooks,json=skipHooks,proto3" json:"skip_hooks,omitempty"`
 	// Variable with the credentials that the image policies use to read the signatures of source.
-	AuthVariable  string `protobuf:"bytes,17,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
+	AuthVariable string `protobuf:"bytes,17,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
+	// For install and upgrade: numbers of the pack's static ports. Default: the current ones, or else free ones.
+	Ports map[string]uint32 `protobuf:"bytes,30,rep,name=ports,proto3" json:"ports,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// For install and upgrade: addresses, separated by commas, for new objects that the pack gives none. A key
+	// is "KIND/NAME/FIELD", or "job/NAME/GROUP/NETWORK".
+	Addresses     map[string]string `protobuf:"bytes,31,rep,name=addresses,proto3" json:"addresses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1848,6 +1853,20 @@ func (x *ChangePackRequest) GetAuthVariable() string {
 		return x.AuthVariable
 	}
 	return ""
+}
+
+func (x *ChangePackRequest) GetPorts() map[string]uint32 {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *ChangePackRequest) GetAddresses() map[string]string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
 }
 
 // RunPackActionRequest names an action.
@@ -2192,7 +2211,7 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\x06status\x18\x04 \x01(\tR\x06status\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05ready\x18\x06 \x01(\bR\x05ready\x12\x12\n" +
-	"\x04uses\x18\a \x03(\tR\x04uses\"\xe0\x05\n" +
+	"\x04uses\x18\a \x03(\tR\x04uses\"\xe0\a\n" +
 	"\x11ChangePackRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -2213,11 +2232,20 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\atimeout\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x1d\n" +
 	"\n" +
 	"skip_hooks\x18\x10 \x01(\bR\tskipHooks\x12#\n" +
-	"\rauth_variable\x18\x11 \x01(\tR\fauthVariable\x1a9\n" +
+	"\rauth_variable\x18\x11 \x01(\tR\fauthVariable\x12<\n" +
+	"\x05ports\x18\x1e \x03(\v2&.berth.v1.ChangePackRequest.PortsEntryR\x05ports\x12H\n" +
+	"\taddresses\x18\x1f \x03(\v2*.berth.v1.ChangePackRequest.AddressesEntryR\taddresses\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fSecretsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
+	"\n" +
+	"PortsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a<\n" +
+	"\x0eAddressesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x02\n" +
 	"\x14RunPackActionRequest\x12\x1c\n" +
@@ -2261,7 +2289,7 @@ func file_berth_v1_pack_proto_rawDescGZIP() []byte {
 	return file_berth_v1_pack_proto_rawDescData
 }
 
-var file_berth_v1_pack_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_berth_v1_pack_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_berth_v1_pack_proto_goTypes = []any{
 	(*PackManifest)(nil),          // 0: berth.v1.PackManifest
 	(*PackPort)(nil),              // 1: berth.v1.PackPort
@@ -2292,10 +2320,12 @@ var file_berth_v1_pack_proto_goTypes = []any{
 	nil,                           // 26: berth.v1.PackStatus.ValuesEntry
 	nil,                           // 27: berth.v1.ChangePackRequest.ValuesEntry
 	nil,                           // 28: berth.v1.ChangePackRequest.SecretsEntry
-	nil,                           // 29: berth.v1.RunPackActionRequest.ParametersEntry
-	(*durationpb.Duration)(nil),   // 30: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
-	(*FieldDiff)(nil),             // 32: berth.v1.FieldDiff
+	nil,                           // 29: berth.v1.ChangePackRequest.PortsEntry
+	nil,                           // 30: berth.v1.ChangePackRequest.AddressesEntry
+	nil,                           // 31: berth.v1.RunPackActionRequest.ParametersEntry
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 33: google.protobuf.Timestamp
+	(*FieldDiff)(nil),             // 34: berth.v1.FieldDiff
 }
 var file_berth_v1_pack_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.PackManifest.image:type_name -> berth.v1.PackImage
@@ -2303,7 +2333,7 @@ var file_berth_v1_pack_proto_depIdxs = []int32{
 	4,  // 2: berth.v1.PackManifest.actions:type_name -> berth.v1.PackAction
 	1,  // 3: berth.v1.PackManifest.ports:type_name -> berth.v1.PackPort
 	5,  // 4: berth.v1.PackAction.parameters:type_name -> berth.v1.PackParameter
-	30, // 5: berth.v1.PackAction.timeout:type_name -> google.protobuf.Duration
+	32, // 5: berth.v1.PackAction.timeout:type_name -> google.protobuf.Duration
 	0,  // 6: berth.v1.PackInfo.manifest:type_name -> berth.v1.PackManifest
 	6,  // 7: berth.v1.PackInfo.variables:type_name -> berth.v1.PackVariable
 	10, // 8: berth.v1.InstalledPack.history:type_name -> berth.v1.PackRevision
@@ -2312,7 +2342,7 @@ var file_berth_v1_pack_proto_depIdxs = []int32{
 	25, // 11: berth.v1.PackContent.values:type_name -> berth.v1.PackContent.ValuesEntry
 	7,  // 12: berth.v1.ListCatalogueResponse.packs:type_name -> berth.v1.PackInfo
 	17, // 13: berth.v1.ListPacksResponse.packs:type_name -> berth.v1.PackSummary
-	31, // 14: berth.v1.PackSummary.update_time:type_name -> google.protobuf.Timestamp
+	33, // 14: berth.v1.PackSummary.update_time:type_name -> google.protobuf.Timestamp
 	17, // 15: berth.v1.PackStatus.summary:type_name -> berth.v1.PackSummary
 	7,  // 16: berth.v1.PackStatus.info:type_name -> berth.v1.PackInfo
 	26, // 17: berth.v1.PackStatus.values:type_name -> berth.v1.PackStatus.ValuesEntry
@@ -2322,24 +2352,26 @@ var file_berth_v1_pack_proto_depIdxs = []int32{
 	27, // 21: berth.v1.ChangePackRequest.values:type_name -> berth.v1.ChangePackRequest.ValuesEntry
 	8,  // 22: berth.v1.ChangePackRequest.value_files:type_name -> berth.v1.PackFile
 	28, // 23: berth.v1.ChangePackRequest.secrets:type_name -> berth.v1.ChangePackRequest.SecretsEntry
-	30, // 24: berth.v1.ChangePackRequest.timeout:type_name -> google.protobuf.Duration
-	29, // 25: berth.v1.RunPackActionRequest.parameters:type_name -> berth.v1.RunPackActionRequest.ParametersEntry
-	32, // 26: berth.v1.PackProgress.diff:type_name -> berth.v1.FieldDiff
-	13, // 27: berth.v1.PackService.ListCatalogue:input_type -> berth.v1.ListCatalogueRequest
-	15, // 28: berth.v1.PackService.ListPacks:input_type -> berth.v1.ListPacksRequest
-	18, // 29: berth.v1.PackService.GetPack:input_type -> berth.v1.GetPackRequest
-	21, // 30: berth.v1.PackService.ChangePack:input_type -> berth.v1.ChangePackRequest
-	22, // 31: berth.v1.PackService.RunPackAction:input_type -> berth.v1.RunPackActionRequest
-	14, // 32: berth.v1.PackService.ListCatalogue:output_type -> berth.v1.ListCatalogueResponse
-	16, // 33: berth.v1.PackService.ListPacks:output_type -> berth.v1.ListPacksResponse
-	19, // 34: berth.v1.PackService.GetPack:output_type -> berth.v1.PackStatus
-	23, // 35: berth.v1.PackService.ChangePack:output_type -> berth.v1.PackProgress
-	23, // 36: berth.v1.PackService.RunPackAction:output_type -> berth.v1.PackProgress
-	32, // [32:37] is the sub-list for method output_type
-	27, // [27:32] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	32, // 24: berth.v1.ChangePackRequest.timeout:type_name -> google.protobuf.Duration
+	29, // 25: berth.v1.ChangePackRequest.ports:type_name -> berth.v1.ChangePackRequest.PortsEntry
+	30, // 26: berth.v1.ChangePackRequest.addresses:type_name -> berth.v1.ChangePackRequest.AddressesEntry
+	31, // 27: berth.v1.RunPackActionRequest.parameters:type_name -> berth.v1.RunPackActionRequest.ParametersEntry
+	34, // 28: berth.v1.PackProgress.diff:type_name -> berth.v1.FieldDiff
+	13, // 29: berth.v1.PackService.ListCatalogue:input_type -> berth.v1.ListCatalogueRequest
+	15, // 30: berth.v1.PackService.ListPacks:input_type -> berth.v1.ListPacksRequest
+	18, // 31: berth.v1.PackService.GetPack:input_type -> berth.v1.GetPackRequest
+	21, // 32: berth.v1.PackService.ChangePack:input_type -> berth.v1.ChangePackRequest
+	22, // 33: berth.v1.PackService.RunPackAction:input_type -> berth.v1.RunPackActionRequest
+	14, // 34: berth.v1.PackService.ListCatalogue:output_type -> berth.v1.ListCatalogueResponse
+	16, // 35: berth.v1.PackService.ListPacks:output_type -> berth.v1.ListPacksResponse
+	19, // 36: berth.v1.PackService.GetPack:output_type -> berth.v1.PackStatus
+	23, // 37: berth.v1.PackService.ChangePack:output_type -> berth.v1.PackProgress
+	23, // 38: berth.v1.PackService.RunPackAction:output_type -> berth.v1.PackProgress
+	34, // [34:39] is the sub-list for method output_type
+	29, // [29:34] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_pack_proto_init() }
@@ -2357,7 +2389,7 @@ func file_berth_v1_pack_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_pack_proto_rawDesc), len(file_berth_v1_pack_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -54,9 +54,11 @@ type ContainerImage struct {
 	// When the image lost its last tag. Unset if it has a tag or never had one.
 	UntagTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=untag_time,json=untagTime,proto3" json:"untag_time,omitempty"`
 	// Job versions that need the image, as "JOB vVERSION". Set by GetContainerImage.
-	NeededBy       []string `protobuf:"bytes,15,rep,name=needed_by,json=neededBy,proto3" json:"needed_by,omitempty"`
-	CreateRevision uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	NeededBy []string `protobuf:"bytes,15,rep,name=needed_by,json=neededBy,proto3" json:"needed_by,omitempty"`
+	// No reachable server has one of the image's files. Set in responses.
+	Missing        bool   `protobuf:"varint,30,opt,name=missing,proto3" json:"missing,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -194,6 +196,13 @@ func (x *ContainerImage) GetNeededBy() []string {
 		return x.NeededBy
 	}
 	return nil
+}
+
+func (x *ContainerImage) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
 }
 
 func (x *ContainerImage) GetCreateRevision() uint64 {
@@ -1513,7 +1522,7 @@ var File_berth_v1_registry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_registry_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/registry.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\x04\n" +
+	"\x17berth/v1/registry.proto\x12\bberth.v1\x1a\x14berth/v1/image.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x04\n" +
 	"\x0eContainerImage\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1e\n" +
 	"\n" +
@@ -1534,7 +1543,8 @@ const file_berth_v1_registry_proto_rawDesc = "" +
 	"\tpush_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\bpushTime\x129\n" +
 	"\n" +
 	"untag_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\tuntagTime\x12\x1b\n" +
-	"\tneeded_by\x18\x0f \x03(\tR\bneededBy\x12'\n" +
+	"\tneeded_by\x18\x0f \x03(\tR\bneededBy\x12\x18\n" +
+	"\amissing\x18\x1e \x01(\bR\amissing\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\x80\x02\n" +
 	"\tImageBlob\x12\x1c\n" +

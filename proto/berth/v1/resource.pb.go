@@ -507,6 +507,51 @@ func (*ResourceChanged_Delete) isResourceChanged_Change() {}
 
 func (*ResourceChanged_Finalized) isResourceChanged_Change() {}
 
+// ResourcesChanged is the log entry for specs and deletions that are valid only together.
+type ResourcesChanged struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Changes       []*ResourceChanged     `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResourcesChanged) Reset() {
+	*x = ResourcesChanged{}
+	mi := &file_berth_v1_resource_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResourcesChanged) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResourcesChanged) ProtoMessage() {}
+
+func (x *ResourcesChanged) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResourcesChanged.ProtoReflect.Descriptor instead.
+func (*ResourcesChanged) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ResourcesChanged) GetChanges() []*ResourceChanged {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
 // ResourceSpecSet creates a resource or replaces its spec.
 type ResourceSpecSet struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -524,7 +569,7 @@ type ResourceSpecSet struct {
 
 func (x *ResourceSpecSet) Reset() {
 	*x = ResourceSpecSet{}
-	mi := &file_berth_v1_resource_proto_msgTypes[4]
+	mi := &file_berth_v1_resource_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +581,7 @@ func (x *ResourceSpecSet) String() string {
 func (*ResourceSpecSet) ProtoMessage() {}
 
 func (x *ResourceSpecSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[4]
+	mi := &file_berth_v1_resource_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +594,7 @@ func (x *ResourceSpecSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceSpecSet.ProtoReflect.Descriptor instead.
 func (*ResourceSpecSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ResourceSpecSet) GetSpec() *structpb.Struct {
@@ -615,7 +660,7 @@ type ResourceKind struct {
 
 func (x *ResourceKind) Reset() {
 	*x = ResourceKind{}
-	mi := &file_berth_v1_resource_proto_msgTypes[5]
+	mi := &file_berth_v1_resource_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +672,7 @@ func (x *ResourceKind) String() string {
 func (*ResourceKind) ProtoMessage() {}
 
 func (x *ResourceKind) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[5]
+	mi := &file_berth_v1_resource_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +685,7 @@ func (x *ResourceKind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceKind.ProtoReflect.Descriptor instead.
 func (*ResourceKind) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ResourceKind) GetName() string {
@@ -729,7 +774,7 @@ type ListKindsRequest struct {
 
 func (x *ListKindsRequest) Reset() {
 	*x = ListKindsRequest{}
-	mi := &file_berth_v1_resource_proto_msgTypes[6]
+	mi := &file_berth_v1_resource_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +786,7 @@ func (x *ListKindsRequest) String() string {
 func (*ListKindsRequest) ProtoMessage() {}
 
 func (x *ListKindsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[6]
+	mi := &file_berth_v1_resource_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +799,7 @@ func (x *ListKindsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKindsRequest.ProtoReflect.Descriptor instead.
 func (*ListKindsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{7}
 }
 
 // ListKindsResponse lists kinds by name.
@@ -767,7 +812,7 @@ type ListKindsResponse struct {
 
 func (x *ListKindsResponse) Reset() {
 	*x = ListKindsResponse{}
-	mi := &file_berth_v1_resource_proto_msgTypes[7]
+	mi := &file_berth_v1_resource_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +824,7 @@ func (x *ListKindsResponse) String() string {
 func (*ListKindsResponse) ProtoMessage() {}
 
 func (x *ListKindsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[7]
+	mi := &file_berth_v1_resource_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +837,7 @@ func (x *ListKindsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKindsResponse.ProtoReflect.Descriptor instead.
 func (*ListKindsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListKindsResponse) GetKinds() []*ResourceKind {
@@ -830,7 +875,7 @@ type ListResourcesRequest struct {
 
 func (x *ListResourcesRequest) Reset() {
 	*x = ListResourcesRequest{}
-	mi := &file_berth_v1_resource_proto_msgTypes[8]
+	mi := &file_berth_v1_resource_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +887,7 @@ func (x *ListResourcesRequest) String() string {
 func (*ListResourcesRequest) ProtoMessage() {}
 
 func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[8]
+	mi := &file_berth_v1_resource_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +900,7 @@ func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesRequest.ProtoReflect.Descriptor instead.
 func (*ListResourcesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListResourcesRequest) GetKind() string {
@@ -939,7 +984,7 @@ type ListResourcesResponse struct {
 
 func (x *ListResourcesResponse) Reset() {
 	*x = ListResourcesResponse{}
-	mi := &file_berth_v1_resource_proto_msgTypes[9]
+	mi := &file_berth_v1_resource_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +996,7 @@ func (x *ListResourcesResponse) String() string {
 func (*ListResourcesResponse) ProtoMessage() {}
 
 func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[9]
+	mi := &file_berth_v1_resource_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1009,7 @@ func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesResponse.ProtoReflect.Descriptor instead.
 func (*ListResourcesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListResourcesResponse) GetResources() []*Resource {
@@ -1002,7 +1047,7 @@ type GetResourceRequest struct {
 
 func (x *GetResourceRequest) Reset() {
 	*x = GetResourceRequest{}
-	mi := &file_berth_v1_resource_proto_msgTypes[10]
+	mi := &file_berth_v1_resource_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1059,7 @@ func (x *GetResourceRequest) String() string {
 func (*GetResourceRequest) ProtoMessage() {}
 
 func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[10]
+	mi := &file_berth_v1_resource_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1072,7 @@ func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResourceRequest.ProtoReflect.Descriptor instead.
 func (*GetResourceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetResourceRequest) GetKind() string {
@@ -1102,7 +1147,7 @@ type SetResourceRequest struct {
 
 func (x *SetResourceRequest) Reset() {
 	*x = SetResourceRequest{}
-	mi := &file_berth_v1_resource_proto_msgTypes[11]
+	mi := &file_berth_v1_resource_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1159,7 @@ func (x *SetResourceRequest) String() string {
 func (*SetResourceRequest) ProtoMessage() {}
 
 func (x *SetResourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[11]
+	mi := &file_berth_v1_resource_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1172,7 @@ func (x *SetResourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetResourceRequest.ProtoReflect.Descriptor instead.
 func (*SetResourceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetResourceRequest) GetKind() string {
@@ -1199,7 +1244,7 @@ type SetResourceResponse struct {
 
 func (x *SetResourceResponse) Reset() {
 	*x = SetResourceResponse{}
-	mi := &file_berth_v1_resource_proto_msgTypes[12]
+	mi := &file_berth_v1_resource_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1256,7 @@ func (x *SetResourceResponse) String() string {
 func (*SetResourceResponse) ProtoMessage() {}
 
 func (x *SetResourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[12]
+	mi := &file_berth_v1_resource_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1269,7 @@ func (x *SetResourceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetResourceResponse.ProtoReflect.Descriptor instead.
 func (*SetResourceResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetResourceResponse) GetResource() *Resource {
@@ -1264,7 +1309,7 @@ type DeleteResourceRequest struct {
 
 func (x *DeleteResourceRequest) Reset() {
 	*x = DeleteResourceRequest{}
-	mi := &file_berth_v1_resource_proto_msgTypes[13]
+	mi := &file_berth_v1_resource_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1321,7 @@ func (x *DeleteResourceRequest) String() string {
 func (*DeleteResourceRequest) ProtoMessage() {}
 
 func (x *DeleteResourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[13]
+	mi := &file_berth_v1_resource_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1334,7 @@ func (x *DeleteResourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResourceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteResourceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteResourceRequest) GetKind() string {
@@ -1338,7 +1383,7 @@ type DeleteResourceResponse struct {
 
 func (x *DeleteResourceResponse) Reset() {
 	*x = DeleteResourceResponse{}
-	mi := &file_berth_v1_resource_proto_msgTypes[14]
+	mi := &file_berth_v1_resource_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1395,7 @@ func (x *DeleteResourceResponse) String() string {
 func (*DeleteResourceResponse) ProtoMessage() {}
 
 func (x *DeleteResourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_resource_proto_msgTypes[14]
+	mi := &file_berth_v1_resource_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1408,7 @@ func (x *DeleteResourceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResourceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResourceResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_resource_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteResourceResponse) GetPending() *Resource {
@@ -1373,11 +1418,285 @@ func (x *DeleteResourceResponse) GetPending() *Resource {
 	return nil
 }
 
+// PlanResourcesRequest describes a state by its differences from the current one.
+type PlanResourcesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// New and changed resources, in the preferred order. Their dry_run and planned are ignored.
+	Sets []*SetResourceRequest `protobuf:"bytes,1,rep,name=sets,proto3" json:"sets,omitempty"`
+	// Resources, and jobs (kind "job"), that may be deleted, users first.
+	Obsolete []*ResourceRef `protobuf:"bytes,2,rep,name=obsolete,proto3" json:"obsolete,omitempty"`
+	// Namespaces that count as existing, because the caller will create them first.
+	NewNamespaces []string `protobuf:"bytes,3,rep,name=new_namespaces,json=newNamespaces,proto3" json:"new_namespaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlanResourcesRequest) Reset() {
+	*x = PlanResourcesRequest{}
+	mi := &file_berth_v1_resource_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanResourcesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanResourcesRequest) ProtoMessage() {}
+
+func (x *PlanResourcesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanResourcesRequest.ProtoReflect.Descriptor instead.
+func (*PlanResourcesRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PlanResourcesRequest) GetSets() []*SetResourceRequest {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
+func (x *PlanResourcesRequest) GetObsolete() []*ResourceRef {
+	if x != nil {
+		return x.Obsolete
+	}
+	return nil
+}
+
+func (x *PlanResourcesRequest) GetNewNamespaces() []string {
+	if x != nil {
+		return x.NewNamespaces
+	}
+	return nil
+}
+
+// PlanResourcesResponse has either problems or steps.
+type PlanResourcesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why sets are refused, by index in the request.
+	Problems map[uint32]*Problem `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The steps include every set, and those obsolete objects that are in the way of one.
+	Steps         []*ResourceStep `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlanResourcesResponse) Reset() {
+	*x = PlanResourcesResponse{}
+	mi := &file_berth_v1_resource_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanResourcesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanResourcesResponse) ProtoMessage() {}
+
+func (x *PlanResourcesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanResourcesResponse.ProtoReflect.Descriptor instead.
+func (*PlanResourcesResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *PlanResourcesResponse) GetProblems() map[uint32]*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *PlanResourcesResponse) GetSteps() []*ResourceStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// ResourceStep is one write. A step with several changes needs ChangeResources.
+type ResourceStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Indexes in the request's sets.
+	Sets []uint32 `protobuf:"varint,1,rep,packed,name=sets,proto3" json:"sets,omitempty"`
+	// Indexes in the request's obsolete.
+	Deletions []uint32 `protobuf:"varint,2,rep,packed,name=deletions,proto3" json:"deletions,omitempty"`
+	// The step is refused as a conflict until controllers have acted on earlier steps.
+	Waits         bool `protobuf:"varint,3,opt,name=waits,proto3" json:"waits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResourceStep) Reset() {
+	*x = ResourceStep{}
+	mi := &file_berth_v1_resource_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResourceStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResourceStep) ProtoMessage() {}
+
+func (x *ResourceStep) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResourceStep.ProtoReflect.Descriptor instead.
+func (*ResourceStep) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ResourceStep) GetSets() []uint32 {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
+func (x *ResourceStep) GetDeletions() []uint32 {
+	if x != nil {
+		return x.Deletions
+	}
+	return nil
+}
+
+func (x *ResourceStep) GetWaits() bool {
+	if x != nil {
+		return x.Waits
+	}
+	return false
+}
+
+// ChangeResourcesRequest holds changes of different resources.
+type ChangeResourcesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Their dry_run must not be set.
+	Sets          []*SetResourceRequest    `protobuf:"bytes,1,rep,name=sets,proto3" json:"sets,omitempty"`
+	Deletions     []*DeleteResourceRequest `protobuf:"bytes,2,rep,name=deletions,proto3" json:"deletions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeResourcesRequest) Reset() {
+	*x = ChangeResourcesRequest{}
+	mi := &file_berth_v1_resource_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeResourcesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeResourcesRequest) ProtoMessage() {}
+
+func (x *ChangeResourcesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeResourcesRequest.ProtoReflect.Descriptor instead.
+func (*ChangeResourcesRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ChangeResourcesRequest) GetSets() []*SetResourceRequest {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
+func (x *ChangeResourcesRequest) GetDeletions() []*DeleteResourceRequest {
+	if x != nil {
+		return x.Deletions
+	}
+	return nil
+}
+
+// ChangeResourcesResponse is empty.
+type ChangeResourcesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeResourcesResponse) Reset() {
+	*x = ChangeResourcesResponse{}
+	mi := &file_berth_v1_resource_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeResourcesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeResourcesResponse) ProtoMessage() {}
+
+func (x *ChangeResourcesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resource_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeResourcesResponse.ProtoReflect.Descriptor instead.
+func (*ChangeResourcesResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resource_proto_rawDescGZIP(), []int{20}
+}
+
 var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x04\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x16berth/v1/problem.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x04\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -1424,7 +1743,9 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x06delete\x18\x06 \x01(\bH\x00R\x06delete\x12\x1e\n" +
 	"\tfinalized\x18\a \x01(\tH\x00R\tfinalized\x12\x14\n" +
 	"\x05owner\x18\b \x01(\tR\x05ownerB\b\n" +
-	"\x06change\"\xe2\x01\n" +
+	"\x06change\"G\n" +
+	"\x10ResourcesChanged\x123\n" +
+	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\xe2\x01\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +
 	"\n" +
@@ -1504,13 +1825,33 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05check\x18\x05 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x06 \x01(\x04R\rcheckRevision\"F\n" +
 	"\x16DeleteResourceResponse\x12,\n" +
-	"\apending\x18\x01 \x01(\v2\x12.berth.v1.ResourceR\apending2\xb2\x04\n" +
+	"\apending\x18\x01 \x01(\v2\x12.berth.v1.ResourceR\apending\"\xa2\x01\n" +
+	"\x14PlanResourcesRequest\x120\n" +
+	"\x04sets\x18\x01 \x03(\v2\x1c.berth.v1.SetResourceRequestR\x04sets\x121\n" +
+	"\bobsolete\x18\x02 \x03(\v2\x15.berth.v1.ResourceRefR\bobsolete\x12%\n" +
+	"\x0enew_namespaces\x18\x03 \x03(\tR\rnewNamespaces\"\xe0\x01\n" +
+	"\x15PlanResourcesResponse\x12I\n" +
+	"\bproblems\x18\x01 \x03(\v2-.berth.v1.PlanResourcesResponse.ProblemsEntryR\bproblems\x12,\n" +
+	"\x05steps\x18\x02 \x03(\v2\x16.berth.v1.ResourceStepR\x05steps\x1aN\n" +
+	"\rProblemsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.berth.v1.ProblemR\x05value:\x028\x01\"V\n" +
+	"\fResourceStep\x12\x12\n" +
+	"\x04sets\x18\x01 \x03(\rR\x04sets\x12\x1c\n" +
+	"\tdeletions\x18\x02 \x03(\rR\tdeletions\x12\x14\n" +
+	"\x05waits\x18\x03 \x01(\bR\x05waits\"\x89\x01\n" +
+	"\x16ChangeResourcesRequest\x120\n" +
+	"\x04sets\x18\x01 \x03(\v2\x1c.berth.v1.SetResourceRequestR\x04sets\x12=\n" +
+	"\tdeletions\x18\x02 \x03(\v2\x1f.berth.v1.DeleteResourceRequestR\tdeletions\"\x19\n" +
+	"\x17ChangeResourcesResponse2\x9c\x06\n" +
 	"\x0fResourceService\x12[\n" +
 	"\tListKinds\x12\x1a.berth.v1.ListKindsRequest\x1a\x1b.berth.v1.ListKindsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/resources\x12n\n" +
 	"\rListResources\x12\x1e.berth.v1.ListResourcesRequest\x1a\x1f.berth.v1.ListResourcesResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/resources/{kind}\x12d\n" +
 	"\vGetResource\x12\x1c.berth.v1.GetResourceRequest\x1a\x12.berth.v1.Resource\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/resources/{kind}/{name}\x12r\n" +
 	"\vSetResource\x12\x1c.berth.v1.SetResourceRequest\x1a\x1d.berth.v1.SetResourceResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\x1a\x1b/v1/resources/{kind}/{name}\x12x\n" +
-	"\x0eDeleteResource\x12\x1f.berth.v1.DeleteResourceRequest\x1a .berth.v1.DeleteResourceResponse\"#\x82\xd3\xe4\x93\x02\x1d*\x1b/v1/resources/{kind}/{name}B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0eDeleteResource\x12\x1f.berth.v1.DeleteResourceRequest\x1a .berth.v1.DeleteResourceResponse\"#\x82\xd3\xe4\x93\x02\x1d*\x1b/v1/resources/{kind}/{name}\x12o\n" +
+	"\rPlanResources\x12\x1e.berth.v1.PlanResourcesRequest\x1a\x1f.berth.v1.PlanResourcesResponse\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/resource-plans\x12w\n" +
+	"\x0fChangeResources\x12 .berth.v1.ChangeResourcesRequest\x1a!.berth.v1.ChangeResourcesResponse\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/resource-changesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_resource_proto_rawDescOnce sync.Once
@@ -1524,64 +1865,84 @@ func file_berth_v1_resource_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resource_proto_rawDescData
 }
 
-var file_berth_v1_resource_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_berth_v1_resource_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_resource_proto_goTypes = []any{
-	(*Resource)(nil),               // 0: berth.v1.Resource
-	(*ResourceStatus)(nil),         // 1: berth.v1.ResourceStatus
-	(*ResourceRef)(nil),            // 2: berth.v1.ResourceRef
-	(*ResourceChanged)(nil),        // 3: berth.v1.ResourceChanged
-	(*ResourceSpecSet)(nil),        // 4: berth.v1.ResourceSpecSet
-	(*ResourceKind)(nil),           // 5: berth.v1.ResourceKind
-	(*ListKindsRequest)(nil),       // 6: berth.v1.ListKindsRequest
-	(*ListKindsResponse)(nil),      // 7: berth.v1.ListKindsResponse
-	(*ListResourcesRequest)(nil),   // 8: berth.v1.ListResourcesRequest
-	(*ListResourcesResponse)(nil),  // 9: berth.v1.ListResourcesResponse
-	(*GetResourceRequest)(nil),     // 10: berth.v1.GetResourceRequest
-	(*SetResourceRequest)(nil),     // 11: berth.v1.SetResourceRequest
-	(*SetResourceResponse)(nil),    // 12: berth.v1.SetResourceResponse
-	(*DeleteResourceRequest)(nil),  // 13: berth.v1.DeleteResourceRequest
-	(*DeleteResourceResponse)(nil), // 14: berth.v1.DeleteResourceResponse
-	(*structpb.Struct)(nil),        // 15: google.protobuf.Struct
-	(*timestamppb.Timestamp)(nil),  // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 17: google.protobuf.Duration
+	(*Resource)(nil),                // 0: berth.v1.Resource
+	(*ResourceStatus)(nil),          // 1: berth.v1.ResourceStatus
+	(*ResourceRef)(nil),             // 2: berth.v1.ResourceRef
+	(*ResourceChanged)(nil),         // 3: berth.v1.ResourceChanged
+	(*ResourcesChanged)(nil),        // 4: berth.v1.ResourcesChanged
+	(*ResourceSpecSet)(nil),         // 5: berth.v1.ResourceSpecSet
+	(*ResourceKind)(nil),            // 6: berth.v1.ResourceKind
+	(*ListKindsRequest)(nil),        // 7: berth.v1.ListKindsRequest
+	(*ListKindsResponse)(nil),       // 8: berth.v1.ListKindsResponse
+	(*ListResourcesRequest)(nil),    // 9: berth.v1.ListResourcesRequest
+	(*ListResourcesResponse)(nil),   // 10: berth.v1.ListResourcesResponse
+	(*GetResourceRequest)(nil),      // 11: berth.v1.GetResourceRequest
+	(*SetResourceRequest)(nil),      // 12: berth.v1.SetResourceRequest
+	(*SetResourceResponse)(nil),     // 13: berth.v1.SetResourceResponse
+	(*DeleteResourceRequest)(nil),   // 14: berth.v1.DeleteResourceRequest
+	(*DeleteResourceResponse)(nil),  // 15: berth.v1.DeleteResourceResponse
+	(*PlanResourcesRequest)(nil),    // 16: berth.v1.PlanResourcesRequest
+	(*PlanResourcesResponse)(nil),   // 17: berth.v1.PlanResourcesResponse
+	(*ResourceStep)(nil),            // 18: berth.v1.ResourceStep
+	(*ChangeResourcesRequest)(nil),  // 19: berth.v1.ChangeResourcesRequest
+	(*ChangeResourcesResponse)(nil), // 20: berth.v1.ChangeResourcesResponse
+	nil,                             // 21: berth.v1.PlanResourcesResponse.ProblemsEntry
+	(*structpb.Struct)(nil),         // 22: google.protobuf.Struct
+	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
+	(*Problem)(nil),                 // 25: berth.v1.Problem
 }
 var file_berth_v1_resource_proto_depIdxs = []int32{
-	15, // 0: berth.v1.Resource.spec:type_name -> google.protobuf.Struct
+	22, // 0: berth.v1.Resource.spec:type_name -> google.protobuf.Struct
 	2,  // 1: berth.v1.Resource.references:type_name -> berth.v1.ResourceRef
-	16, // 2: berth.v1.Resource.delete_time:type_name -> google.protobuf.Timestamp
+	23, // 2: berth.v1.Resource.delete_time:type_name -> google.protobuf.Timestamp
 	1,  // 3: berth.v1.Resource.status:type_name -> berth.v1.ResourceStatus
-	16, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
-	15, // 5: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
+	23, // 4: berth.v1.Resource.create_time:type_name -> google.protobuf.Timestamp
+	22, // 5: berth.v1.ResourceStatus.details:type_name -> google.protobuf.Struct
 	2,  // 6: berth.v1.ResourceChanged.ref:type_name -> berth.v1.ResourceRef
-	4,  // 7: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
+	5,  // 7: berth.v1.ResourceChanged.set:type_name -> berth.v1.ResourceSpecSet
 	1,  // 8: berth.v1.ResourceChanged.status:type_name -> berth.v1.ResourceStatus
-	15, // 9: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
-	2,  // 10: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
-	15, // 11: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
-	5,  // 12: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
-	17, // 13: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 14: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
-	17, // 15: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
-	15, // 16: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
-	2,  // 17: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
-	0,  // 18: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
-	0,  // 19: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
-	0,  // 20: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
-	6,  // 21: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
-	8,  // 22: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
-	10, // 23: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
-	11, // 24: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
-	13, // 25: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
-	7,  // 26: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
-	9,  // 27: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
-	0,  // 28: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
-	12, // 29: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
-	14, // 30: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
-	26, // [26:31] is the sub-list for method output_type
-	21, // [21:26] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	3,  // 9: berth.v1.ResourcesChanged.changes:type_name -> berth.v1.ResourceChanged
+	22, // 10: berth.v1.ResourceSpecSet.spec:type_name -> google.protobuf.Struct
+	2,  // 11: berth.v1.ResourceSpecSet.references:type_name -> berth.v1.ResourceRef
+	22, // 12: berth.v1.ResourceKind.example:type_name -> google.protobuf.Struct
+	6,  // 13: berth.v1.ListKindsResponse.kinds:type_name -> berth.v1.ResourceKind
+	24, // 14: berth.v1.ListResourcesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 15: berth.v1.ListResourcesResponse.resources:type_name -> berth.v1.Resource
+	24, // 16: berth.v1.GetResourceRequest.wait:type_name -> google.protobuf.Duration
+	22, // 17: berth.v1.SetResourceRequest.spec:type_name -> google.protobuf.Struct
+	2,  // 18: berth.v1.SetResourceRequest.planned:type_name -> berth.v1.ResourceRef
+	0,  // 19: berth.v1.SetResourceResponse.resource:type_name -> berth.v1.Resource
+	0,  // 20: berth.v1.SetResourceResponse.previous:type_name -> berth.v1.Resource
+	0,  // 21: berth.v1.DeleteResourceResponse.pending:type_name -> berth.v1.Resource
+	12, // 22: berth.v1.PlanResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	2,  // 23: berth.v1.PlanResourcesRequest.obsolete:type_name -> berth.v1.ResourceRef
+	21, // 24: berth.v1.PlanResourcesResponse.problems:type_name -> berth.v1.PlanResourcesResponse.ProblemsEntry
+	18, // 25: berth.v1.PlanResourcesResponse.steps:type_name -> berth.v1.ResourceStep
+	12, // 26: berth.v1.ChangeResourcesRequest.sets:type_name -> berth.v1.SetResourceRequest
+	14, // 27: berth.v1.ChangeResourcesRequest.deletions:type_name -> berth.v1.DeleteResourceRequest
+	25, // 28: berth.v1.PlanResourcesResponse.ProblemsEntry.value:type_name -> berth.v1.Problem
+	7,  // 29: berth.v1.ResourceService.ListKinds:input_type -> berth.v1.ListKindsRequest
+	9,  // 30: berth.v1.ResourceService.ListResources:input_type -> berth.v1.ListResourcesRequest
+	11, // 31: berth.v1.ResourceService.GetResource:input_type -> berth.v1.GetResourceRequest
+	12, // 32: berth.v1.ResourceService.SetResource:input_type -> berth.v1.SetResourceRequest
+	14, // 33: berth.v1.ResourceService.DeleteResource:input_type -> berth.v1.DeleteResourceRequest
+	16, // 34: berth.v1.ResourceService.PlanResources:input_type -> berth.v1.PlanResourcesRequest
+	19, // 35: berth.v1.ResourceService.ChangeResources:input_type -> berth.v1.ChangeResourcesRequest
+	8,  // 36: berth.v1.ResourceService.ListKinds:output_type -> berth.v1.ListKindsResponse
+	10, // 37: berth.v1.ResourceService.ListResources:output_type -> berth.v1.ListResourcesResponse
+	0,  // 38: berth.v1.ResourceService.GetResource:output_type -> berth.v1.Resource
+	13, // 39: berth.v1.ResourceService.SetResource:output_type -> berth.v1.SetResourceResponse
+	15, // 40: berth.v1.ResourceService.DeleteResource:output_type -> berth.v1.DeleteResourceResponse
+	17, // 41: berth.v1.ResourceService.PlanResources:output_type -> berth.v1.PlanResourcesResponse
+	20, // 42: berth.v1.ResourceService.ChangeResources:output_type -> berth.v1.ChangeResourcesResponse
+	36, // [36:43] is the sub-list for method output_type
+	29, // [29:36] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resource_proto_init() }
@@ -1589,20 +1950,21 @@ func file_berth_v1_resource_proto_init() {
 	if File_berth_v1_resource_proto != nil {
 		return
 	}
+	file_berth_v1_problem_proto_init()
 	file_berth_v1_resource_proto_msgTypes[3].OneofWrappers = []any{
 		(*ResourceChanged_Set)(nil),
 		(*ResourceChanged_Status)(nil),
 		(*ResourceChanged_Delete)(nil),
 		(*ResourceChanged_Finalized)(nil),
 	}
-	file_berth_v1_resource_proto_msgTypes[4].OneofWrappers = []any{}
+	file_berth_v1_resource_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resource_proto_rawDesc), len(file_berth_v1_resource_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

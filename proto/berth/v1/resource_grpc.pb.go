@@ -21,11 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ResourceService_ListKinds_FullMethodName      = "/berth.v1.ResourceService/ListKinds"
-	ResourceService_ListResources_FullMethodName  = "/berth.v1.ResourceService/ListResources"
-	ResourceService_GetResource_FullMethodName    = "/berth.v1.ResourceService/GetResource"
-	ResourceService_SetResource_FullMethodName    = "/berth.v1.ResourceService/SetResource"
-	ResourceService_DeleteResource_FullMethodName = "/berth.v1.ResourceService/DeleteResource"
+	ResourceService_ListKinds_FullMethodName       = "/berth.v1.ResourceService/ListKinds"
+	ResourceService_ListResources_FullMethodName   = "/berth.v1.ResourceService/ListResources"
+	ResourceService_GetResource_FullMethodName     = "/berth.v1.ResourceService/GetResource"
+	ResourceService_SetResource_FullMethodName     = "/berth.v1.ResourceService/SetResource"
+	ResourceService_DeleteResource_FullMethodName  = "/berth.v1.ResourceService/DeleteResource"
+	ResourceService_PlanResources_FullMethodName   = "/berth.v1.ResourceService/PlanResources"
+	ResourceService_ChangeResources_FullMethodName = "/berth.v1.ResourceService/ChangeResources"
 )
 
 // ResourceServiceClient is the client API for ResourceService service.
@@ -45,6 +47,12 @@ type ResourceServiceClient interface {
 	// DeleteResource deletes a resource that is not in use. A resource with finalizers remains until
 	// its controllers have cleaned up.
 	DeleteResource(ctx context.Context, in *DeleteResourceRequest, opts ...grpc.CallOption) (*DeleteResourceResponse, error)
+	// PlanResources validates the state that several changes would produce, and returns steps that
+	// reach it. It writes nothing.
+	PlanResources(ctx context.Context, in *PlanResourcesRequest, opts ...grpc.CallOption) (*PlanResourcesResponse, error)
+	// ChangeResources makes several changes atomically, such as an exchange of addresses. Only the
+	// resulting state must be valid. The changes can have 64 KiB in total.
+	ChangeResources(ctx context.Context, in *ChangeResourcesRequest, opts ...grpc.CallOption) (*ChangeResourcesResponse, error)
 }
 
 type resourceServiceClient struct {
@@ -105,6 +113,26 @@ func (c *resourceServiceClient) DeleteResource(ctx context.Context, in *DeleteRe
 	return out, nil
 }
 
+func (c *resourceServiceClient) PlanResources(ctx context.Context, in *PlanResourcesRequest, opts ...grpc.CallOption) (*PlanResourcesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlanResourcesResponse)
+	err := c.cc.Invoke(ctx, ResourceService_PlanResources_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *resourceServiceClient) ChangeResources(ctx context.Context, in *ChangeResourcesRequest, opts ...grpc.CallOption) (*ChangeResourcesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeResourcesResponse)
+	err := c.cc.Invoke(ctx, ResourceService_ChangeResources_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ResourceServiceServer is the server API for ResourceService service.
 // All implementations must embed UnimplementedResourceServiceServer
 // for forward compatibility.
@@ -122,6 +150,12 @@ type ResourceServiceServer interface {
 	// DeleteResource deletes a resource that is not in use. A resource with finalizers remains until
 	// its controllers have cleaned up.
 	DeleteResource(context.Context, *DeleteResourceRequest) (*DeleteResourceResponse, error)
+	// PlanResources validates the state that several changes would produce, and returns steps that
+	// reach it. It writes nothing.
+	PlanResources(context.Context, *PlanResourcesRequest) (*PlanResourcesResponse, error)
+	// ChangeResources makes several changes atomically, such as an exchange of addresses. Only the
+	// resulting state must be valid. The changes can have 64 KiB in total.
+	ChangeResources(context.Context, *ChangeResourcesRequest) (*ChangeResourcesResponse, error)
 	mustEmbedUnimplementedResourceServiceServer()
 }
 
@@ -146,6 +180,12 @@ func (UnimplementedResourceServiceServer) SetResource(context.Context, *SetResou
 }
 func (UnimplementedResourceServiceServer) DeleteResource(context.Context, *DeleteResourceRequest) (*DeleteResourceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteResource not implemented")
+}
+func (UnimplementedResourceServiceServer) PlanResources(context.Context, *PlanResourcesRequest) (*PlanResourcesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanResources not implemented")
+}
+func (UnimplementedResourceServiceServer) ChangeResources(context.Context, *ChangeResourcesRequest) (*ChangeResourcesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeResources not implemented")
 }
 func (UnimplementedResourceServiceServer) mustEmbedUnimplementedResourceServiceServer() {}
 func (UnimplementedResourceServiceServer) testEmbeddedByValue()                         {}
@@ -258,6 +298,42 @@ func _ResourceService_DeleteResource_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ResourceService_PlanResources_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PlanResourcesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ResourceServiceServer).PlanResources(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ResourceService_PlanResources_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ResourceServiceServer).PlanResources(ctx, req.(*PlanResourcesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ResourceService_ChangeResources_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeResourcesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ResourceServiceServer).ChangeResources(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ResourceService_ChangeResources_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ResourceServiceServer).ChangeResources(ctx, req.(*ChangeResourcesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ResourceService_ServiceDesc is the grpc.ServiceDesc for ResourceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -284,6 +360,14 @@ var ResourceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteResource",
 			Handler:    _ResourceService_DeleteResource_Handler,
+		},
+		{
+			MethodName: "PlanResources",
+			Handler:    _ResourceService_PlanResources_Handler,
+		},
+		{
+			MethodName: "ChangeResources",
+			Handler:    _ResourceService_ChangeResources_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

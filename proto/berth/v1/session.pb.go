@@ -2138,6 +2138,8 @@ type StreamOrder struct {
 	StreamId string                 `protobuf:"bytes,1,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	// Set if the place of a VM backup is a backup target.
 	BackupAccess *BackupAccess `protobuf:"bytes,200,opt,name=backup_access,json=backupAccess,proto3" json:"backup_access,omitempty"`
+	// Set in orders that create or read VM backups.
+	BackupScope *VMBackupScope `protobuf:"bytes,210,opt,name=backup_scope,json=backupScope,proto3" json:"backup_scope,omitempty"`
 	// Types that are valid to be assigned to Order:
 	//
 	//	*StreamOrder_Logs
@@ -2165,6 +2167,7 @@ type StreamOrder struct {
 	//	*StreamOrder_StageBackup
 	//	*StreamOrder_CreateVolume
 	//	*StreamOrder_DeleteVolume
+	//	*StreamOrder_RenameVolume
 	//	*StreamOrder_Recycle
 	//	*StreamOrder_DiskUsage
 	//	*StreamOrder_AllocStats
@@ -2223,6 +2226,13 @@ func (x *StreamOrder) GetStreamId() string {
 func (x *StreamOrder) GetBackupAccess() *BackupAccess {
 	if x != nil {
 		return x.BackupAccess
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetBackupScope() *VMBackupScope {
+	if x != nil {
+		return x.BackupScope
 	}
 	return nil
 }
@@ -2459,6 +2469,15 @@ func (x *StreamOrder) GetDeleteVolume() *DeleteVolumeRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetRenameVolume() *RenameVolumeRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_RenameVolume); ok {
+			return x.RenameVolume
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetRecycle() *RecycleOrder {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_Recycle); ok {
@@ -2682,6 +2701,10 @@ type StreamOrder_DeleteVolume struct {
 	DeleteVolume *DeleteVolumeRequest `protobuf:"bytes,36,opt,name=delete_volume,json=deleteVolume,proto3,oneof"`
 }
 
+type StreamOrder_RenameVolume struct {
+	RenameVolume *RenameVolumeRequest `protobuf:"bytes,37,opt,name=rename_volume,json=renameVolume,proto3,oneof"`
+}
+
 type StreamOrder_Recycle struct {
 	Recycle *RecycleOrder `protobuf:"bytes,30,opt,name=recycle,proto3,oneof"`
 }
@@ -2784,6 +2807,8 @@ func (*StreamOrder_StageBackup) isStreamOrder_Order() {}
 func (*StreamOrder_CreateVolume) isStreamOrder_Order() {}
 
 func (*StreamOrder_DeleteVolume) isStreamOrder_Order() {}
+
+func (*StreamOrder_RenameVolume) isStreamOrder_Order() {}
 
 func (*StreamOrder_Recycle) isStreamOrder_Order() {}
 
@@ -3966,10 +3991,11 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf3\x12\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xf6\x13\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12<\n" +
-	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12+\n" +
+	"\rbackup_access\x18\xc8\x01 \x01(\v2\x16.berth.v1.BackupAccessR\fbackupAccess\x12;\n" +
+	"\fbackup_scope\x18\xd2\x01 \x01(\v2\x17.berth.v1.VMBackupScopeR\vbackupScope\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
 	"\x04exec\x18\x03 \x01(\v2\x13.berth.v1.ExecStartH\x00R\x04exec\x12;\n" +
 	"\n" +
@@ -3998,7 +4024,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x128\n" +
 	"\fstage_backup\x18\x18 \x01(\v2\x13.berth.v1.BackupRefH\x00R\vstageBackup\x12D\n" +
 	"\rcreate_volume\x18# \x01(\v2\x1d.berth.v1.CreateVolumeRequestH\x00R\fcreateVolume\x12D\n" +
-	"\rdelete_volume\x18$ \x01(\v2\x1d.berth.v1.DeleteVolumeRequestH\x00R\fdeleteVolume\x122\n" +
+	"\rdelete_volume\x18$ \x01(\v2\x1d.berth.v1.DeleteVolumeRequestH\x00R\fdeleteVolume\x12D\n" +
+	"\rrename_volume\x18% \x01(\v2\x1d.berth.v1.RenameVolumeRequestH\x00R\frenameVolume\x122\n" +
 	"\arecycle\x18\x1e \x01(\v2\x16.berth.v1.RecycleOrderH\x00R\arecycle\x12>\n" +
 	"\n" +
 	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12A\n" +
@@ -4166,75 +4193,77 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*Job)(nil),                         // 52: berth.v1.Job
 	(*Alloc)(nil),                       // 53: berth.v1.Alloc
 	(*BackupAccess)(nil),                // 54: berth.v1.BackupAccess
-	(*LogsRequest)(nil),                 // 55: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 56: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 57: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 58: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 59: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 60: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 61: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 62: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 63: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 64: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 65: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 66: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 67: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 68: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 69: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 70: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 71: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 72: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 73: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 74: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 75: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),                // 76: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 77: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 78: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 79: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 80: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 81: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 82: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 83: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 84: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 85: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 86: berth.v1.VolumeOrder
-	(*ClearNodeConditionsRequest)(nil),  // 87: berth.v1.ClearNodeConditionsRequest
-	(*Migration)(nil),                   // 88: berth.v1.Migration
-	(*LogFrame)(nil),                    // 89: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 90: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 91: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 92: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 93: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 94: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 95: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 96: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 97: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 98: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 99: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 100: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 101: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 102: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 103: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 104: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 105: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 106: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 107: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 108: berth.v1.VolumeResult
-	(*Diagnostics)(nil),                 // 109: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 110: berth.v1.ClearNodeConditionsResponse
-	(*ResolveImageRequest)(nil),         // 111: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 112: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 113: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 114: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 115: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 116: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 117: berth.v1.Image
-	(*ImageChunk)(nil),                  // 118: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 119: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 120: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 121: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 122: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 123: berth.v1.CloseVolumeResponse
+	(*VMBackupScope)(nil),               // 55: berth.v1.VMBackupScope
+	(*LogsRequest)(nil),                 // 56: berth.v1.LogsRequest
+	(*ExecStart)(nil),                   // 57: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),            // 58: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 59: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),             // 60: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),          // 61: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),         // 62: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                 // 63: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 64: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 65: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 66: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 67: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 68: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 69: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),          // 70: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                // 71: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                 // 72: berth.v1.BackupOrder
+	(*BackupRef)(nil),                   // 73: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),         // 74: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),         // 75: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),         // 76: berth.v1.DeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),         // 77: berth.v1.RenameVolumeRequest
+	(*RecycleOrder)(nil),                // 78: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),         // 79: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),        // 80: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),       // 81: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),      // 82: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),              // 83: berth.v1.MachineCommand
+	(*HostAction)(nil),                  // 84: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),       // 85: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),               // 86: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),       // 87: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                 // 88: berth.v1.VolumeOrder
+	(*ClearNodeConditionsRequest)(nil),  // 89: berth.v1.ClearNodeConditionsRequest
+	(*Migration)(nil),                   // 90: berth.v1.Migration
+	(*LogFrame)(nil),                    // 91: berth.v1.LogFrame
+	(*ExecFrame)(nil),                   // 92: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),           // 93: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 94: berth.v1.FileInfo
+	(*FileChunk)(nil),                   // 95: berth.v1.FileChunk
+	(*AttachFrame)(nil),                 // 96: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),     // 97: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 98: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 99: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                   // 100: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),         // 101: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                   // 102: berth.v1.DiskUsage
+	(*AllocStats)(nil),                  // 103: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),      // 104: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),     // 105: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),        // 106: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),   // 107: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                   // 108: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),            // 109: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                // 110: berth.v1.VolumeResult
+	(*Diagnostics)(nil),                 // 111: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil), // 112: berth.v1.ClearNodeConditionsResponse
+	(*ResolveImageRequest)(nil),         // 113: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),           // 114: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),            // 115: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),        // 116: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),             // 117: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),           // 118: berth.v1.OpenVolumeRequest
+	(*Image)(nil),                       // 119: berth.v1.Image
+	(*ImageChunk)(nil),                  // 120: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),           // 121: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),       // 122: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                  // 123: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                // 124: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),         // 125: berth.v1.CloseVolumeResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	37,  // 0: berth.v1.DrainAllocResponse.timeout:type_name -> google.protobuf.Duration
@@ -4283,107 +4312,109 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	52,  // 43: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
 	53,  // 44: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
 	54,  // 45: berth.v1.StreamOrder.backup_access:type_name -> berth.v1.BackupAccess
-	55,  // 46: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	56,  // 47: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	57,  // 48: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	58,  // 49: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	59,  // 50: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	60,  // 51: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	61,  // 52: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	28,  // 53: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	62,  // 54: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	63,  // 55: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	64,  // 56: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	65,  // 57: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	66,  // 58: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	67,  // 59: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	68,  // 60: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	31,  // 61: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	69,  // 62: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	70,  // 63: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	71,  // 64: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	72,  // 65: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	72,  // 66: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	73,  // 67: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	72,  // 68: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
-	74,  // 69: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	75,  // 70: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	76,  // 71: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	77,  // 72: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	78,  // 73: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
-	79,  // 74: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	80,  // 75: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	81,  // 76: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	82,  // 77: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
-	83,  // 78: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
-	84,  // 79: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
-	85,  // 80: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
-	86,  // 81: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
-	0,   // 82: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
-	87,  // 83: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
-	88,  // 84: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	33,  // 85: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	37,  // 86: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	89,  // 87: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	90,  // 88: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	91,  // 89: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	92,  // 90: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	93,  // 91: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	51,  // 92: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	35,  // 93: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	94,  // 94: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	95,  // 95: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	96,  // 96: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	97,  // 97: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	30,  // 98: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	32,  // 99: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	98,  // 100: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	99,  // 101: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	100, // 102: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	101, // 103: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
-	102, // 104: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	103, // 105: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	104, // 106: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	105, // 107: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	106, // 108: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
-	107, // 109: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
-	108, // 110: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
-	109, // 111: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
-	110, // 112: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
-	27,  // 113: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	6,   // 114: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	34,  // 115: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	29,  // 116: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	34,  // 117: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	111, // 118: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	112, // 119: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	2,   // 120: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
-	113, // 121: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
-	114, // 122: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	4,   // 123: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
-	115, // 124: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
-	116, // 125: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
-	116, // 126: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 127: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	20,  // 128: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	34,  // 129: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	93,  // 130: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	34,  // 131: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	117, // 132: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	118, // 133: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 134: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	119, // 135: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	120, // 136: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 137: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	121, // 138: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	122, // 139: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	123, // 140: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 141: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	128, // [128:142] is the sub-list for method output_type
-	114, // [114:128] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	55,  // 46: berth.v1.StreamOrder.backup_scope:type_name -> berth.v1.VMBackupScope
+	56,  // 47: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	57,  // 48: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	58,  // 49: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	59,  // 50: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	60,  // 51: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	61,  // 52: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	62,  // 53: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	28,  // 54: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	63,  // 55: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	64,  // 56: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	65,  // 57: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	66,  // 58: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	67,  // 59: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	68,  // 60: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	69,  // 61: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	31,  // 62: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	70,  // 63: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	71,  // 64: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	72,  // 65: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	73,  // 66: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	73,  // 67: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	74,  // 68: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	73,  // 69: berth.v1.StreamOrder.stage_backup:type_name -> berth.v1.BackupRef
+	75,  // 70: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	76,  // 71: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	77,  // 72: berth.v1.StreamOrder.rename_volume:type_name -> berth.v1.RenameVolumeRequest
+	78,  // 73: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	79,  // 74: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	80,  // 75: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	81,  // 76: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	82,  // 77: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	83,  // 78: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	84,  // 79: berth.v1.StreamOrder.host_action:type_name -> berth.v1.HostAction
+	85,  // 80: berth.v1.StreamOrder.diagnostics:type_name -> berth.v1.GetDiagnosticsRequest
+	86,  // 81: berth.v1.StreamOrder.prefetch:type_name -> berth.v1.PrefetchOrder
+	87,  // 82: berth.v1.StreamOrder.capture_packets:type_name -> berth.v1.CapturePacketsRequest
+	88,  // 83: berth.v1.StreamOrder.volume:type_name -> berth.v1.VolumeOrder
+	0,   // 84: berth.v1.StreamOrder.drain:type_name -> berth.v1.DrainAllocRequest
+	89,  // 85: berth.v1.StreamOrder.clear_conditions:type_name -> berth.v1.ClearNodeConditionsRequest
+	90,  // 86: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	33,  // 87: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	37,  // 88: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	91,  // 89: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	92,  // 90: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	93,  // 91: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	94,  // 92: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	95,  // 93: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	51,  // 94: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	35,  // 95: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	96,  // 96: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	97,  // 97: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	98,  // 98: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	99,  // 99: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	30,  // 100: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	32,  // 101: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	100, // 102: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	101, // 103: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	102, // 104: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	103, // 105: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	104, // 106: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	105, // 107: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	106, // 108: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	107, // 109: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	108, // 110: berth.v1.StreamFrame.machine_check:type_name -> berth.v1.BmcReport
+	109, // 111: berth.v1.StreamFrame.prefetch:type_name -> berth.v1.PrefetchProgress
+	110, // 112: berth.v1.StreamFrame.volume:type_name -> berth.v1.VolumeResult
+	111, // 113: berth.v1.StreamFrame.diagnostics:type_name -> berth.v1.Diagnostics
+	112, // 114: berth.v1.StreamFrame.cleared_conditions:type_name -> berth.v1.ClearNodeConditionsResponse
+	27,  // 115: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	6,   // 116: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	34,  // 117: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	29,  // 118: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	34,  // 119: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	113, // 120: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	114, // 121: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	2,   // 122: berth.v1.AgentService.AnnounceRestart:input_type -> berth.v1.AnnounceRestartRequest
+	115, // 123: berth.v1.AgentService.FindPeers:input_type -> berth.v1.FindPeersRequest
+	116, // 124: berth.v1.AgentService.AnnounceBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	4,   // 125: berth.v1.AgentService.SignChassis:input_type -> berth.v1.SignChassisRequest
+	117, // 126: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
+	118, // 127: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
+	118, // 128: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
+	0,   // 129: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	20,  // 130: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	34,  // 131: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	95,  // 132: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	34,  // 133: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	119, // 134: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	120, // 135: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 136: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	121, // 137: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	122, // 138: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 139: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	123, // 140: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	124, // 141: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	125, // 142: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	1,   // 143: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	130, // [130:144] is the sub-list for method output_type
+	116, // [116:130] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -4473,6 +4504,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_StageBackup)(nil),
 		(*StreamOrder_CreateVolume)(nil),
 		(*StreamOrder_DeleteVolume)(nil),
+		(*StreamOrder_RenameVolume)(nil),
 		(*StreamOrder_Recycle)(nil),
 		(*StreamOrder_DiskUsage)(nil),
 		(*StreamOrder_AllocStats)(nil),

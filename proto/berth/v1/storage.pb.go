@@ -540,7 +540,7 @@ type StoragePoolStatus struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	CapacityMib uint64                 `protobuf:"varint,1,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
 	UsedMib     uint64                 `protobuf:"varint,2,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
-	// Total size of the volumes, including deleted ones in the recycle bin.
+	// Space that is promised to volumes, snapshots and temporary copies, including the recycle bin.
 	ProvisionedMib uint64 `protobuf:"varint,3,opt,name=provisioned_mib,json=provisionedMib,proto3" json:"provisioned_mib,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -687,7 +687,7 @@ type VolumeSpec struct {
 	// Initial content of a disk: the name of a cluster image.
 	Image string `protobuf:"bytes,7,opt,name=image,proto3" json:"image,omitempty"`
 	// Initial content: a backup at the target of the backup block, as "VOLUME" for the newest or
-	// "VOLUME@BACKUP".
+	// "VOLUME@BACKUP". If several volumes have had the name, the backup must be named.
 	Restore string `protobuf:"bytes,8,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Maximum operations per second. 0: unlimited.
 	Iops uint64 `protobuf:"varint,9,opt,name=iops,proto3" json:"iops,omitempty"`
@@ -967,7 +967,10 @@ type BackupTarget struct {
 	// "secret_key" are the credentials for S3.
 	Credentials string `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// Namespaces that may use the target. Default: all.
-	Namespaces    []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	Namespaces []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// When to read and check all data at the target: a cron expression in UTC, or "never". Default:
+	// every 7 days.
+	Verify        string `protobuf:"bytes,20,opt,name=verify,proto3" json:"verify,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1023,6 +1026,13 @@ func (x *BackupTarget) GetNamespaces() []string {
 	return nil
 }
 
+func (x *BackupTarget) GetVerify() string {
+	if x != nil {
+		return x.Verify
+	}
+	return ""
+}
+
 // VolumeState is the actual state of a volume in a pool.
 type VolumeState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1035,6 +1045,19 @@ type VolumeState struct {
 	Handle map[string]string `protobuf:"bytes,4,rep,name=handle,proto3" json:"handle,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The disk has no content yet, so a VM may write its image to it.
 	Blank bool `protobuf:"varint,30,opt,name=blank,proto3" json:"blank,omitempty"`
+	// The record comes from a cluster snapshot, so a blank disk may have been written since.
+	BlankInDoubt bool `protobuf:"varint,60,opt,name=blank_in_doubt,json=blankInDoubt,proto3" json:"blank_in_doubt,omitempty"`
+	// The initial content of an encrypted volume is known to equal its source.
+	Exact bool `protobuf:"varint,61,opt,name=exact,proto3" json:"exact,omitempty"`
+	// Why the content may differ from its source. Only reads of the API set it.
+	ContentWarning string `protobuf:"bytes,62,opt,name=content_warning,json=contentWarning,proto3" json:"content_warning,omitempty"`
+	// The name before the last rename.
+	FormerName string `protobuf:"bytes,63,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
+	// Space that is reserved for the temporary copy of a backup.
+	CopyMib uint64 `protobuf:"varint,64,opt,name=copy_mib,json=copyMib,proto3" json:"copy_mib,omitempty"`
+	// The servers chose the node of this local volume, and no allocation has opened it yet. A placement
+	// may move it to the node of its instance.
+	Floating bool `protobuf:"varint,48,opt,name=floating,proto3" json:"floating,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1130,6 +1153,48 @@ func (x *VolumeState) GetHandle() map[string]string {
 func (x *VolumeState) GetBlank() bool {
 	if x != nil {
 		return x.Blank
+	}
+	return false
+}
+
+func (x *VolumeState) GetBlankInDoubt() bool {
+	if x != nil {
+		return x.BlankInDoubt
+	}
+	return false
+}
+
+func (x *VolumeState) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
+func (x *VolumeState) GetContentWarning() string {
+	if x != nil {
+		return x.ContentWarning
+	}
+	return ""
+}
+
+func (x *VolumeState) GetFormerName() string {
+	if x != nil {
+		return x.FormerName
+	}
+	return ""
+}
+
+func (x *VolumeState) GetCopyMib() uint64 {
+	if x != nil {
+		return x.CopyMib
+	}
+	return 0
+}
+
+func (x *VolumeState) GetFloating() bool {
+	if x != nil {
+		return x.Floating
 	}
 	return false
 }
@@ -1253,8 +1318,11 @@ type VolumeOperation struct {
 	// Name of the snapshot.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The node that performs it. No other node can open the volume meanwhile.
-	NodeId        string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	Scheduled     bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	NodeId    string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Scheduled bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	// For a new snapshot: its ID, and the space that is reserved for it.
+	SnapshotId    string `protobuf:"bytes,60,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	ReservedMib   uint64 `protobuf:"varint,61,opt,name=reserved_mib,json=reservedMib,proto3" json:"reserved_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1315,6 +1383,20 @@ func (x *VolumeOperation) GetScheduled() bool {
 		return x.Scheduled
 	}
 	return false
+}
+
+func (x *VolumeOperation) GetSnapshotId() string {
+	if x != nil {
+		return x.SnapshotId
+	}
+	return ""
+}
+
+func (x *VolumeOperation) GetReservedMib() uint64 {
+	if x != nil {
+		return x.ReservedMib
+	}
+	return 0
 }
 
 // VolumeCopy is a volume's data in another pool or on another node.
@@ -1419,6 +1501,8 @@ type VolumeWriter struct {
 	ReadOnly bool `protobuf:"varint,20,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// The node has closed the volume, and the fence is about to be lifted.
 	Closed bool `protobuf:"varint,21,opt,name=closed,proto3" json:"closed,omitempty"`
+	// Why the node cannot use the volume's filesystem. Empty: no fault is known.
+	Fault string `protobuf:"bytes,60,opt,name=fault,proto3" json:"fault,omitempty"`
 	// Only reads of the API set it. Empty if the node was removed.
 	NodeName      string `protobuf:"bytes,22,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1497,6 +1581,13 @@ func (x *VolumeWriter) GetClosed() bool {
 	return false
 }
 
+func (x *VolumeWriter) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
 func (x *VolumeWriter) GetNodeName() string {
 	if x != nil {
 		return x.NodeName
@@ -1512,7 +1603,15 @@ type VolumeSnapshot struct {
 	SizeMib    uint64                 `protobuf:"varint,3,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
 	Scheduled  bool                   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	// The backend's own reference.
-	Handle        string `protobuf:"bytes,5,opt,name=handle,proto3" json:"handle,omitempty"`
+	Handle string `protobuf:"bytes,5,opt,name=handle,proto3" json:"handle,omitempty"`
+	// Unique name in the pool. Empty: the snapshot is stored under its name.
+	Id string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	// Space that counts against the quota and the pool: the volume's allocated blocks at that time.
+	UsedMib uint64 `protobuf:"varint,7,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
+	// The snapshot was found in the pool without a record. It is never deleted automatically.
+	Found bool `protobuf:"varint,8,opt,name=found,proto3" json:"found,omitempty"`
+	// The pool no longer holds the snapshot.
+	Missing       bool `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1582,6 +1681,34 @@ func (x *VolumeSnapshot) GetHandle() string {
 	return ""
 }
 
+func (x *VolumeSnapshot) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *VolumeSnapshot) GetUsedMib() uint64 {
+	if x != nil {
+		return x.UsedMib
+	}
+	return 0
+}
+
+func (x *VolumeSnapshot) GetFound() bool {
+	if x != nil {
+		return x.Found
+	}
+	return false
+}
+
+func (x *VolumeSnapshot) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
 // VolumeBackup is a restore point.
 type VolumeBackup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1594,6 +1721,12 @@ type VolumeBackup struct {
 	Content string `protobuf:"bytes,5,opt,name=content,proto3" json:"content,omitempty"`
 	// Bytes that the backup added to the repository.
 	UploadedBytes uint64 `protobuf:"varint,6,opt,name=uploaded_bytes,json=uploadedBytes,proto3" json:"uploaded_bytes,omitempty"`
+	// VolumeState.id of the volume, which tells namesakes apart.
+	VolumeId string `protobuf:"bytes,7,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
+	// The volume's settings, including its encryption. Absent if the backup is older than this field.
+	Settings *VolumeSpec `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The backup is in a damaged repository, and may not be restorable.
+	Damaged       bool `protobuf:"varint,9,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1668,6 +1801,27 @@ func (x *VolumeBackup) GetUploadedBytes() uint64 {
 		return x.UploadedBytes
 	}
 	return 0
+}
+
+func (x *VolumeBackup) GetVolumeId() string {
+	if x != nil {
+		return x.VolumeId
+	}
+	return ""
+}
+
+func (x *VolumeBackup) GetSettings() *VolumeSpec {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *VolumeBackup) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 var File_berth_v1_storage_proto protoreflect.FileDescriptor
@@ -1751,19 +1905,27 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\fBackupPolicy\x12'\n" +
 	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\x12 \n" +
-	"\x04keep\x18\x03 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"|\n" +
+	"\x04keep\x18\x03 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\x9a\x01\n" +
 	"\fBackupTarget\x12\"\n" +
 	"\blocation\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\blocation\x12(\n" +
 	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tR\n" +
-	"namespaces\"\xd2\a\n" +
+	"namespaces\x12\x1c\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xad\t\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
 	"\bsize_mib\x18\x03 \x01(\x04R\asizeMib\x129\n" +
 	"\x06handle\x18\x04 \x03(\v2!.berth.v1.VolumeState.HandleEntryR\x06handle\x12\x14\n" +
-	"\x05blank\x18\x1e \x01(\bR\x05blank\x126\n" +
+	"\x05blank\x18\x1e \x01(\bR\x05blank\x12*\n" +
+	"\x0eblank_in_doubt\x18< \x01(\bB\x04\xf0\xe0\x18\x04R\fblankInDoubt\x12\x1a\n" +
+	"\x05exact\x18= \x01(\bB\x04\xf0\xe0\x18\x04R\x05exact\x12'\n" +
+	"\x0fcontent_warning\x18> \x01(\tR\x0econtentWarning\x12%\n" +
+	"\vformer_name\x18? \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
+	"formerName\x12\x1f\n" +
+	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12 \n" +
+	"\bfloating\x180 \x01(\bB\x04\xf0\xe0\x18\x04R\bfloating\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +
@@ -1788,12 +1950,15 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdb\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x02\n" +
 	"\x0fVolumeOperation\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .berth.v1.VolumeOperation.ActionR\x06action\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x1c\n" +
-	"\tscheduled\x18\x04 \x01(\bR\tscheduled\"C\n" +
+	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12%\n" +
+	"\vsnapshot_id\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
+	"snapshotId\x12'\n" +
+	"\freserved_mib\x18= \x01(\x04B\x04\xf0\xe0\x18\x04R\vreservedMib\"C\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06update\x10\x00\x12\f\n" +
@@ -1816,7 +1981,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\aoffline\x10\x00\x12\r\n" +
 	"\tmigration\x10\x01\x12\n" +
 	"\n" +
-	"\x06mirror\x10\x02\"\xe9\x01\n" +
+	"\x06mirror\x10\x02\"\x85\x02\n" +
 	"\fVolumeWriter\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x18\n" +
@@ -1824,15 +1989,20 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"fence_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12\x1b\n" +
 	"\tread_only\x18\x14 \x01(\bR\breadOnly\x12\x16\n" +
-	"\x06closed\x18\x15 \x01(\bR\x06closed\x12\x1b\n" +
-	"\tnode_name\x18\x16 \x01(\tR\bnodeName\"\xb2\x01\n" +
+	"\x06closed\x18\x15 \x01(\bR\x06closed\x12\x1a\n" +
+	"\x05fault\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\x05fault\x12\x1b\n" +
+	"\tnode_name\x18\x16 \x01(\tR\bnodeName\"\xa5\x02\n" +
 	"\x0eVolumeSnapshot\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x19\n" +
 	"\bsize_mib\x18\x03 \x01(\x04R\asizeMib\x12\x1c\n" +
 	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12\x16\n" +
-	"\x06handle\x18\x05 \x01(\tR\x06handle\"\xcf\x01\n" +
+	"\x06handle\x18\x05 \x01(\tR\x06handle\x12\x14\n" +
+	"\x02id\x18\x06 \x01(\tB\x04\xf0\xe0\x18\x04R\x02id\x12\x1f\n" +
+	"\bused_mib\x18\a \x01(\x04B\x04\xf0\xe0\x18\x04R\ausedMib\x12\x1a\n" +
+	"\x05found\x18\b \x01(\bB\x04\xf0\xe0\x18\x04R\x05found\x12\x1e\n" +
+	"\amissing\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\"\xca\x02\n" +
 	"\fVolumeBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12;\n" +
@@ -1840,7 +2010,10 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"createTime\x12\x19\n" +
 	"\bsize_mib\x18\x04 \x01(\x04R\asizeMib\x12\x18\n" +
 	"\acontent\x18\x05 \x01(\tR\acontent\x12%\n" +
-	"\x0euploaded_bytes\x18\x06 \x01(\x04R\ruploadedBytesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0euploaded_bytes\x18\x06 \x01(\x04R\ruploadedBytes\x12!\n" +
+	"\tvolume_id\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\bvolumeId\x126\n" +
+	"\bsettings\x18\b \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x04R\bsettings\x12\x1e\n" +
+	"\adamaged\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\adamagedB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_storage_proto_rawDescOnce sync.Once
@@ -1910,11 +2083,12 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	24, // 23: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
 	24, // 24: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
 	24, // 25: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	10, // 26: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }

@@ -442,7 +442,9 @@ type SetVariableRequest struct {
 	Check         bool   `protobuf:"varint,2,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64 `protobuf:"varint,3,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	// Validate and authorize, but write nothing.
-	DryRun        bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Also change or remove an item that stored data is encrypted with, such as a backup password.
+	Force         bool `protobuf:"varint,21,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -505,6 +507,13 @@ func (x *SetVariableRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *SetVariableRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 // DeleteVariableRequest names a variable.
 type DeleteVariableRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -513,6 +522,8 @@ type DeleteVariableRequest struct {
 	CheckRevision uint64                 `protobuf:"varint,3,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	// Fail if a job that is not stopped names the variable.
 	IfUnused bool `protobuf:"varint,4,opt,name=if_unused,json=ifUnused,proto3" json:"if_unused,omitempty"`
+	// Also delete a variable that a resource names, such as the credentials of a backup target.
+	Force bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -573,6 +584,13 @@ func (x *DeleteVariableRequest) GetCheckRevision() uint64 {
 func (x *DeleteVariableRequest) GetIfUnused() bool {
 	if x != nil {
 		return x.IfUnused
+	}
+	return false
+}
+
+func (x *DeleteVariableRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
 	}
 	return false
 }
@@ -669,17 +687,19 @@ const file_berth_v1_variable_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xa0\x01\n" +
+	"consistent\"\xb6\x01\n" +
 	"\x12SetVariableRequest\x12.\n" +
 	"\bvariable\x18\x01 \x01(\v2\x12.berth.v1.VariableR\bvariable\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1d\n" +
-	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\"\xa3\x01\n" +
+	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12\x14\n" +
+	"\x05force\x18\x15 \x01(\bR\x05force\"\xb9\x01\n" +
 	"\x15DeleteVariableRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1b\n" +
-	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12\x1c\n" +
+	"\tif_unused\x18\x04 \x01(\bR\bifUnused\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\x18\n" +
 	"\x16DeleteVariableResponse2\xad\x03\n" +
 	"\x0fVariableService\x12`\n" +

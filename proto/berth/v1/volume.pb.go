@@ -167,8 +167,11 @@ type Volume struct {
 	Spec  *VolumeSpec  `protobuf:"bytes,13,opt,name=spec,proto3" json:"spec,omitempty"`
 	State *VolumeState `protobuf:"bytes,14,opt,name=state,proto3" json:"state,omitempty"`
 	// As in CreateVolumeRequest, for a volume without a pool. Empty if it is older than these fields.
-	Owner         string `protobuf:"bytes,15,opt,name=owner,proto3" json:"owner,omitempty"`
-	Mode          string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`
+	Owner string `protobuf:"bytes,15,opt,name=owner,proto3" json:"owner,omitempty"`
+	Mode  string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`
+	// The node's directory may hold the data of a deleted namespace of the same name. Jobs cannot use
+	// it until an operator takes it over.
+	Unowned       bool `protobuf:"varint,300,opt,name=unowned,proto3" json:"unowned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +330,13 @@ func (x *Volume) GetMode() string {
 		return x.Mode
 	}
 	return ""
+}
+
+func (x *Volume) GetUnowned() bool {
+	if x != nil {
+		return x.Unowned
+	}
+	return false
 }
 
 // VolumeIntent holds the parameters of an unfinished change to a volume. It is empty for a deletion.
@@ -751,7 +761,12 @@ type CreateVolumeRequest struct {
 	Spec *VolumeSpec `protobuf:"bytes,21,opt,name=spec,proto3" json:"spec,omitempty"`
 	// Instead of allocating space, take over the data with this ID, which PoolUsage.unknown_ids lists.
 	// It needs the capability "storage" in every namespace.
-	Adopt         string `protobuf:"bytes,22,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	Adopt string `protobuf:"bytes,22,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	// With spec.restore: take the settings that spec omits from the backup. Without it, only the size,
+	// the content and the encryption are taken.
+	RestoreSettings bool `protobuf:"varint,40,opt,name=restore_settings,json=restoreSettings,proto3" json:"restore_settings,omitempty"`
+	// With spec.restore: do not encrypt the volume, even if the original was encrypted.
+	Decrypt       bool `protobuf:"varint,41,opt,name=decrypt,proto3" json:"decrypt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,6 +855,20 @@ func (x *CreateVolumeRequest) GetAdopt() string {
 		return x.Adopt
 	}
 	return ""
+}
+
+func (x *CreateVolumeRequest) GetRestoreSettings() bool {
+	if x != nil {
+		return x.RestoreSettings
+	}
+	return false
+}
+
+func (x *CreateVolumeRequest) GetDecrypt() bool {
+	if x != nil {
+		return x.Decrypt
+	}
+	return false
 }
 
 // DeleteVolumeRequest names a volume.
@@ -1137,12 +1166,139 @@ func (x *UpdateVolumeRequest) GetPrevious() *VolumeSpec {
 	return nil
 }
 
+// RenameVolumeRequest names a volume and its new name.
+type RenameVolumeRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	NewName string                 `protobuf:"bytes,2,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	// Name or ID of the node; required when several nodes have a volume of this name.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameVolumeRequest) Reset() {
+	*x = RenameVolumeRequest{}
+	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameVolumeRequest) ProtoMessage() {}
+
+func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
+func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *RenameVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetNewName() string {
+	if x != nil {
+		return x.NewName
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RenameVolumeRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// RenameVolumeResponse holds the renamed volume.
+type RenameVolumeResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The stopped jobs and other objects that still refer to the old name.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenameVolumeResponse) Reset() {
+	*x = RenameVolumeResponse{}
+	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenameVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenameVolumeResponse) ProtoMessage() {}
+
+func (x *RenameVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenameVolumeResponse.ProtoReflect.Descriptor instead.
+func (*RenameVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RenameVolumeResponse) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *RenameVolumeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // VolumeRef names a volume in a pool, or one of its snapshots or backups.
 type VolumeRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Name of the snapshot, or ID of the backup.
 	Item string `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
+	// For RestoreVolume: the name of the restored volume. Default: its old name.
+	NewName string `protobuf:"bytes,60,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
 	// Backup target. Default: that of the volume's backup block, or "default".
 	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
 	// Namespace; empty means "default".
@@ -1153,7 +1309,7 @@ type VolumeRef struct {
 
 func (x *VolumeRef) Reset() {
 	*x = VolumeRef{}
-	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	mi := &file_berth_v1_volume_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1321,7 @@ func (x *VolumeRef) String() string {
 func (*VolumeRef) ProtoMessage() {}
 
 func (x *VolumeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[11]
+	mi := &file_berth_v1_volume_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1334,7 @@ func (x *VolumeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeRef.ProtoReflect.Descriptor instead.
 func (*VolumeRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VolumeRef) GetName() string {
@@ -1191,6 +1347,13 @@ func (x *VolumeRef) GetName() string {
 func (x *VolumeRef) GetItem() string {
 	if x != nil {
 		return x.Item
+	}
+	return ""
+}
+
+func (x *VolumeRef) GetNewName() string {
+	if x != nil {
+		return x.NewName
 	}
 	return ""
 }
@@ -1219,7 +1382,7 @@ type ListVolumeBackupsResponse struct {
 
 func (x *ListVolumeBackupsResponse) Reset() {
 	*x = ListVolumeBackupsResponse{}
-	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1231,7 +1394,7 @@ func (x *ListVolumeBackupsResponse) String() string {
 func (*ListVolumeBackupsResponse) ProtoMessage() {}
 
 func (x *ListVolumeBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[12]
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1244,7 +1407,7 @@ func (x *ListVolumeBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumeBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumeBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListVolumeBackupsResponse) GetBackups() []*VolumeBackup {
@@ -1267,7 +1430,7 @@ type PoolVolumeChanged struct {
 
 func (x *PoolVolumeChanged) Reset() {
 	*x = PoolVolumeChanged{}
-	mi := &file_berth_v1_volume_proto_msgTypes[13]
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1442,7 @@ func (x *PoolVolumeChanged) String() string {
 func (*PoolVolumeChanged) ProtoMessage() {}
 
 func (x *PoolVolumeChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[13]
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1455,7 @@ func (x *PoolVolumeChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolVolumeChanged.ProtoReflect.Descriptor instead.
 func (*PoolVolumeChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PoolVolumeChanged) GetVolume() *Volume {
@@ -1327,7 +1490,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1502,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1515,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListPoolsRequest) GetName() string {
@@ -1372,7 +1535,7 @@ type ListPoolsResponse struct {
 
 func (x *ListPoolsResponse) Reset() {
 	*x = ListPoolsResponse{}
-	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	mi := &file_berth_v1_volume_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1547,7 @@ func (x *ListPoolsResponse) String() string {
 func (*ListPoolsResponse) ProtoMessage() {}
 
 func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	mi := &file_berth_v1_volume_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1560,7 @@ func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
 func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListPoolsResponse) GetPools() []*PoolUsage {
@@ -1418,7 +1581,7 @@ type PoolUsage struct {
 	// 0: unknown.
 	CapacityMib uint64 `protobuf:"varint,4,opt,name=capacity_mib,json=capacityMib,proto3" json:"capacity_mib,omitempty"`
 	UsedMib     uint64 `protobuf:"varint,5,opt,name=used_mib,json=usedMib,proto3" json:"used_mib,omitempty"`
-	// Total size of the volumes, including those in the recycle bin.
+	// Space that is promised to volumes, snapshots and temporary copies, including the recycle bin.
 	ProvisionedMib    uint64 `protobuf:"varint,6,opt,name=provisioned_mib,json=provisionedMib,proto3" json:"provisioned_mib,omitempty"`
 	OvercommitPercent uint32 `protobuf:"varint,7,opt,name=overcommit_percent,json=overcommitPercent,proto3" json:"overcommit_percent,omitempty"`
 	// Number of nodes that can use the pool.
@@ -1433,7 +1596,7 @@ type PoolUsage struct {
 
 func (x *PoolUsage) Reset() {
 	*x = PoolUsage{}
-	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	mi := &file_berth_v1_volume_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1445,7 +1608,7 @@ func (x *PoolUsage) String() string {
 func (*PoolUsage) ProtoMessage() {}
 
 func (x *PoolUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	mi := &file_berth_v1_volume_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1458,7 +1621,7 @@ func (x *PoolUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolUsage.ProtoReflect.Descriptor instead.
 func (*PoolUsage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PoolUsage) GetName() string {
@@ -1535,7 +1698,7 @@ var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\x05\n" +
+	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x05\n" +
 	"\x06Volume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1556,7 +1719,8 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x04spec\x18\r \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x121\n" +
 	"\x05state\x18\x0e \x01(\v2\x15.berth.v1.VolumeStateB\x04\xf0\xe0\x18\x03R\x05state\x12\x1a\n" +
 	"\x05owner\x18\x0f \x01(\tB\x04\xf0\xe0\x18\x03R\x05owner\x12\x18\n" +
-	"\x04mode\x18\x10 \x01(\tB\x04\xf0\xe0\x18\x03R\x04mode\"N\n" +
+	"\x04mode\x18\x10 \x01(\tB\x04\xf0\xe0\x18\x03R\x04mode\x12\x19\n" +
+	"\aunowned\x18\xac\x02 \x01(\bR\aunowned\"N\n" +
 	"\x06Status\x12\t\n" +
 	"\x05ready\x10\x00\x12\f\n" +
 	"\bcreating\x10\x01\x12\f\n" +
@@ -1598,7 +1762,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xf0\x01\n" +
+	"consistent\"\xb5\x02\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -1607,7 +1771,9 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1d\n" +
 	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12.\n" +
 	"\x04spec\x18\x15 \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x03R\x04spec\x12\x1a\n" +
-	"\x05adopt\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x03R\x05adopt\"\x8d\x01\n" +
+	"\x05adopt\x18\x16 \x01(\tB\x04\xf0\xe0\x18\x03R\x05adopt\x12)\n" +
+	"\x10restore_settings\x18( \x01(\bR\x0frestoreSettings\x12\x18\n" +
+	"\adecrypt\x18) \x01(\bR\adecrypt\"\x8d\x01\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -1636,10 +1802,19 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x17\n" +
 	"\adry_run\x18\x14 \x01(\bR\x06dryRun\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x120\n" +
-	"\bprevious\x18\x04 \x01(\v2\x14.berth.v1.VolumeSpecR\bprevious\"i\n" +
+	"\bprevious\x18\x04 \x01(\v2\x14.berth.v1.VolumeSpecR\bprevious\"|\n" +
+	"\x13RenameVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
+	"\bnew_name\x18\x02 \x01(\tB\x04\xf0\xe0\x18\x04R\anewName\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\\\n" +
+	"\x14RenameVolumeResponse\x12(\n" +
+	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x8a\x01\n" +
 	"\tVolumeRef\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04item\x18\x02 \x01(\tR\x04item\x12\x16\n" +
+	"\x04item\x18\x02 \x01(\tR\x04item\x12\x1f\n" +
+	"\bnew_name\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\anewName\x12\x16\n" +
 	"\x06target\x18\x03 \x01(\tR\x06target\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"M\n" +
 	"\x19ListVolumeBackupsResponse\x120\n" +
@@ -1664,15 +1839,15 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\aproblem\x18\t \x01(\tR\aproblem\x12\x1f\n" +
 	"\vunknown_ids\x18\n" +
 	" \x03(\tR\n" +
-	"unknownIds2\xbe\n" +
-	"\n" +
+	"unknownIds2\xb3\v\n" +
 	"\rVolumeService\x12_\n" +
 	"\vListVolumes\x12\x1c.berth.v1.ListVolumesRequest\x1a\x1d.berth.v1.ListVolumesResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/volumes\x12U\n" +
 	"\tGetVolume\x12\x1a.berth.v1.GetVolumeRequest\x1a\x10.berth.v1.Volume\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/volumes/{name}\x12W\n" +
 	"\fCreateVolume\x12\x1d.berth.v1.CreateVolumeRequest\x1a\x10.berth.v1.Volume\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/volumes\x12i\n" +
 	"\fDeleteVolume\x12\x1d.berth.v1.DeleteVolumeRequest\x1a\x1e.berth.v1.DeleteVolumeResponse\"\x1a\x82\xd3\xe4\x93\x02\x14*\x12/v1/volumes/{name}\x12_\n" +
 	"\tListPools\x12\x1a.berth.v1.ListPoolsRequest\x1a\x1b.berth.v1.ListPoolsResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/storage-pools\x12^\n" +
-	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12]\n" +
+	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12s\n" +
+	"\fRenameVolume\x12\x1d.berth.v1.RenameVolumeRequest\x1a\x1e.berth.v1.RenameVolumeResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/volumes/{name}/rename\x12]\n" +
 	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12h\n" +
 	"\x0eSnapshotVolume\x12\x13.berth.v1.VolumeRef\x1a\x18.berth.v1.VolumeSnapshot\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/volumes/{name}/snapshots\x12j\n" +
 	"\x14DeleteVolumeSnapshot\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"+\x82\xd3\xe4\x93\x02%*#/v1/volumes/{name}/snapshots/{item}\x12l\n" +
@@ -1694,7 +1869,7 @@ func file_berth_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_berth_v1_volume_proto_goTypes = []any{
 	(Volume_Status)(0),                // 0: berth.v1.Volume.Status
 	(VolumeChanged_Action)(0),         // 1: berth.v1.VolumeChanged.Action
@@ -1709,68 +1884,73 @@ var file_berth_v1_volume_proto_goTypes = []any{
 	(*DeleteVolumeResponse)(nil),      // 10: berth.v1.DeleteVolumeResponse
 	(*VolumeChanged)(nil),             // 11: berth.v1.VolumeChanged
 	(*UpdateVolumeRequest)(nil),       // 12: berth.v1.UpdateVolumeRequest
-	(*VolumeRef)(nil),                 // 13: berth.v1.VolumeRef
-	(*ListVolumeBackupsResponse)(nil), // 14: berth.v1.ListVolumeBackupsResponse
-	(*PoolVolumeChanged)(nil),         // 15: berth.v1.PoolVolumeChanged
-	(*ListPoolsRequest)(nil),          // 16: berth.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),         // 17: berth.v1.ListPoolsResponse
-	(*PoolUsage)(nil),                 // 18: berth.v1.PoolUsage
-	(*timestamppb.Timestamp)(nil),     // 19: google.protobuf.Timestamp
-	(*VolumeSpec)(nil),                // 20: berth.v1.VolumeSpec
-	(*VolumeState)(nil),               // 21: berth.v1.VolumeState
-	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
-	(*VolumeBackup)(nil),              // 23: berth.v1.VolumeBackup
-	(*VolumeSnapshot)(nil),            // 24: berth.v1.VolumeSnapshot
+	(*RenameVolumeRequest)(nil),       // 13: berth.v1.RenameVolumeRequest
+	(*RenameVolumeResponse)(nil),      // 14: berth.v1.RenameVolumeResponse
+	(*VolumeRef)(nil),                 // 15: berth.v1.VolumeRef
+	(*ListVolumeBackupsResponse)(nil), // 16: berth.v1.ListVolumeBackupsResponse
+	(*PoolVolumeChanged)(nil),         // 17: berth.v1.PoolVolumeChanged
+	(*ListPoolsRequest)(nil),          // 18: berth.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),         // 19: berth.v1.ListPoolsResponse
+	(*PoolUsage)(nil),                 // 20: berth.v1.PoolUsage
+	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
+	(*VolumeSpec)(nil),                // 22: berth.v1.VolumeSpec
+	(*VolumeState)(nil),               // 23: berth.v1.VolumeState
+	(*durationpb.Duration)(nil),       // 24: google.protobuf.Duration
+	(*VolumeBackup)(nil),              // 25: berth.v1.VolumeBackup
+	(*VolumeSnapshot)(nil),            // 26: berth.v1.VolumeSnapshot
 }
 var file_berth_v1_volume_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Volume.status:type_name -> berth.v1.Volume.Status
-	19, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
+	21, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
 	4,  // 2: berth.v1.Volume.claims:type_name -> berth.v1.VolumeClaim
 	3,  // 3: berth.v1.Volume.intent:type_name -> berth.v1.VolumeIntent
-	20, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
-	21, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
-	22, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
+	22, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
+	23, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
+	24, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 7: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
-	22, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
-	20, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	24, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
+	22, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
 	1,  // 10: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
 	3,  // 11: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
-	20, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
-	20, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
-	23, // 14: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
-	2,  // 15: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
-	18, // 16: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
-	5,  // 17: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
-	7,  // 18: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
-	8,  // 19: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
-	9,  // 20: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
-	16, // 21: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
-	12, // 22: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
-	13, // 23: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
-	13, // 24: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
-	13, // 25: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
-	13, // 26: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
-	13, // 27: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
-	13, // 28: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
-	13, // 29: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
-	6,  // 30: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 31: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 32: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 33: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	17, // 34: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
-	2,  // 35: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
-	2,  // 36: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
-	24, // 37: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
-	2,  // 38: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
-	2,  // 39: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
-	23, // 40: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
-	14, // 41: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
-	23, // 42: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
-	30, // [30:43] is the sub-list for method output_type
-	17, // [17:30] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	22, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	22, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
+	2,  // 14: berth.v1.RenameVolumeResponse.volume:type_name -> berth.v1.Volume
+	25, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
+	2,  // 16: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
+	20, // 17: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
+	5,  // 18: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
+	7,  // 19: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
+	8,  // 20: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
+	9,  // 21: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
+	18, // 22: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
+	12, // 23: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
+	13, // 24: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
+	15, // 25: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
+	15, // 26: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	15, // 27: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	15, // 28: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	15, // 29: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	15, // 30: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	15, // 31: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 32: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 33: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 34: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 35: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	19, // 36: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
+	2,  // 37: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	14, // 38: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
+	2,  // 39: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	26, // 40: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 41: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 42: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	25, // 43: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	16, // 44: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	25, // 45: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	32, // [32:46] is the sub-list for method output_type
+	18, // [18:32] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_proto_init() }
@@ -1786,7 +1966,7 @@ func file_berth_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_proto_rawDesc), len(file_berth_v1_volume_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

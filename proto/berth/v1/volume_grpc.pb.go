@@ -25,6 +25,7 @@ const (
 	VolumeService_DeleteVolume_FullMethodName         = "/berth.v1.VolumeService/DeleteVolume"
 	VolumeService_ListPools_FullMethodName            = "/berth.v1.VolumeService/ListPools"
 	VolumeService_UpdateVolume_FullMethodName         = "/berth.v1.VolumeService/UpdateVolume"
+	VolumeService_RenameVolume_FullMethodName         = "/berth.v1.VolumeService/RenameVolume"
 	VolumeService_RestoreVolume_FullMethodName        = "/berth.v1.VolumeService/RestoreVolume"
 	VolumeService_SnapshotVolume_FullMethodName       = "/berth.v1.VolumeService/SnapshotVolume"
 	VolumeService_DeleteVolumeSnapshot_FullMethodName = "/berth.v1.VolumeService/DeleteVolumeSnapshot"
@@ -52,6 +53,8 @@ type VolumeServiceClient interface {
 	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(ctx context.Context, in *UpdateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// RenameVolume renames a volume that no job uses. Its data, snapshots and backups stay with it.
+	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
@@ -130,6 +133,16 @@ func (c *volumeServiceClient) UpdateVolume(ctx context.Context, in *UpdateVolume
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Volume)
 	err := c.cc.Invoke(ctx, VolumeService_UpdateVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *volumeServiceClient) RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*RenameVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenameVolumeResponse)
+	err := c.cc.Invoke(ctx, VolumeService_RenameVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -224,6 +237,8 @@ type VolumeServiceServer interface {
 	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)
 	// UpdateVolume changes the settings of a volume in a pool. A new pool or node moves the volume.
 	UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error)
+	// RenameVolume renames a volume that no job uses. Its data, snapshots and backups stay with it.
+	RenameVolume(context.Context, *RenameVolumeRequest) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(context.Context, *VolumeRef) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile.
@@ -265,6 +280,9 @@ func (UnimplementedVolumeServiceServer) ListPools(context.Context, *ListPoolsReq
 }
 func (UnimplementedVolumeServiceServer) UpdateVolume(context.Context, *UpdateVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) RenameVolume(context.Context, *RenameVolumeRequest) (*RenameVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenameVolume not implemented")
 }
 func (UnimplementedVolumeServiceServer) RestoreVolume(context.Context, *VolumeRef) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreVolume not implemented")
@@ -412,6 +430,24 @@ func _VolumeService_UpdateVolume_Handler(srv interface{}, ctx context.Context, d
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(VolumeServiceServer).UpdateVolume(ctx, req.(*UpdateVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VolumeService_RenameVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenameVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).RenameVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_RenameVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).RenameVolume(ctx, req.(*RenameVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -572,6 +608,10 @@ var VolumeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateVolume",
 			Handler:    _VolumeService_UpdateVolume_Handler,
+		},
+		{
+			MethodName: "RenameVolume",
+			Handler:    _VolumeService_RenameVolume_Handler,
 		},
 		{
 			MethodName: "RestoreVolume",

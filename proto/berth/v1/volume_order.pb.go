@@ -34,8 +34,10 @@ const (
 	VolumeOrder_destroy VolumeOrder_Action = 2
 	// Apply the spec's size and I/O limits.
 	VolumeOrder_update VolumeOrder_Action = 3
-	// Report the volume's usage.
+	// Report the volume's usage and snapshots.
 	VolumeOrder_stat VolumeOrder_Action = 4
+	// Store the volume's name in its pool, for operators.
+	VolumeOrder_relabel VolumeOrder_Action = 60
 	// Copy source, which a running VM has open, to the volume. The answer means that both are
 	// equal, and that later writes go to both.
 	VolumeOrder_mirror VolumeOrder_Action = 30
@@ -52,6 +54,14 @@ const (
 	VolumeOrder_backup        VolumeOrder_Action = 10
 	VolumeOrder_list_backups  VolumeOrder_Action = 11
 	VolumeOrder_verify_backup VolumeOrder_Action = 12
+	// List the repositories at the backup target.
+	VolumeOrder_list_repositories VolumeOrder_Action = 40
+	// List the backups of every kind and owner in the repositories of the volume's namespace.
+	VolumeOrder_list_stored VolumeOrder_Action = 41
+	// Read and check the current repository of the volume's namespace, and replace it if it is damaged.
+	VolumeOrder_verify_repository VolumeOrder_Action = 42
+	// Give the volume's namespace the backups of the owner in name.
+	VolumeOrder_adopt_backups VolumeOrder_Action = 43
 	// Send the content as chunks.
 	VolumeOrder_send VolumeOrder_Action = 13
 	// Create the volume from the chunks that follow the order.
@@ -68,6 +78,7 @@ var (
 		2:  "destroy",
 		3:  "update",
 		4:  "stat",
+		60: "relabel",
 		30: "mirror",
 		31: "pivot",
 		5:  "snapshot",
@@ -78,29 +89,38 @@ var (
 		10: "backup",
 		11: "list_backups",
 		12: "verify_backup",
+		40: "list_repositories",
+		41: "list_stored",
+		42: "verify_repository",
+		43: "adopt_backups",
 		13: "send",
 		14: "receive",
 		15: "inspect",
 	}
 	VolumeOrder_Action_value = map[string]int32{
-		"probe":           0,
-		"create":          1,
-		"destroy":         2,
-		"update":          3,
-		"stat":            4,
-		"mirror":          30,
-		"pivot":           31,
-		"snapshot":        5,
-		"delete_snapshot": 6,
-		"revert":          7,
-		"fence":           8,
-		"unfence":         9,
-		"backup":          10,
-		"list_backups":    11,
-		"verify_backup":   12,
-		"send":            13,
-		"receive":         14,
-		"inspect":         15,
+		"probe":             0,
+		"create":            1,
+		"destroy":           2,
+		"update":            3,
+		"stat":              4,
+		"relabel":           60,
+		"mirror":            30,
+		"pivot":             31,
+		"snapshot":          5,
+		"delete_snapshot":   6,
+		"revert":            7,
+		"fence":             8,
+		"unfence":           9,
+		"backup":            10,
+		"list_backups":      11,
+		"verify_backup":     12,
+		"list_repositories": 40,
+		"list_stored":       41,
+		"verify_repository": 42,
+		"adopt_backups":     43,
+		"send":              13,
+		"receive":           14,
+		"inspect":           15,
 	}
 )
 
@@ -267,6 +287,7 @@ type VolumeOrder struct {
 	Writer            *VolumeWriter     `protobuf:"bytes,5,opt,name=writer,proto3" json:"writer,omitempty"`
 	BackupTarget      *BackupTarget     `protobuf:"bytes,6,opt,name=backup_target,json=backupTarget,proto3" json:"backup_target,omitempty"`
 	BackupCredentials map[string]string `protobuf:"bytes,7,rep,name=backup_credentials,json=backupCredentials,proto3" json:"backup_credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	BackupScope       *BackupScope      `protobuf:"bytes,40,opt,name=backup_scope,json=backupScope,proto3" json:"backup_scope,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -350,6 +371,13 @@ func (x *VolumeOrder) GetBackupCredentials() map[string]string {
 	return nil
 }
 
+func (x *VolumeOrder) GetBackupScope() *BackupScope {
+	if x != nil {
+		return x.BackupScope
+	}
+	return nil
+}
+
 // VolumeResult is the outcome of a VolumeOrder.
 type VolumeResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -359,7 +387,13 @@ type VolumeResult struct {
 	// For create and receive: VolumeState.handle.
 	Handle   map[string]string `protobuf:"bytes,3,rep,name=handle,proto3" json:"handle,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Snapshot *VolumeSnapshot   `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Backups  []*VolumeBackup   `protobuf:"bytes,5,rep,name=backups,proto3" json:"backups,omitempty"`
+	// For create: the content was written exactly, including its zeros.
+	Exact bool `protobuf:"varint,60,opt,name=exact,proto3" json:"exact,omitempty"`
+	// For stat. Absent if the agent is older than feature level 4.
+	Survey       *VolumeSurvey       `protobuf:"bytes,61,opt,name=survey,proto3" json:"survey,omitempty"`
+	Backups      []*VolumeBackup     `protobuf:"bytes,5,rep,name=backups,proto3" json:"backups,omitempty"`
+	Stored       []*StoredBackup     `protobuf:"bytes,40,rep,name=stored,proto3" json:"stored,omitempty"`
+	Repositories []*BackupRepository `protobuf:"bytes,41,rep,name=repositories,proto3" json:"repositories,omitempty"`
 	// For fence: the clients that were cut off.
 	Clients []string `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
 	// For probe: the VolumeState.id of every volume that the pool holds.
@@ -426,9 +460,37 @@ func (x *VolumeResult) GetSnapshot() *VolumeSnapshot {
 	return nil
 }
 
+func (x *VolumeResult) GetExact() bool {
+	if x != nil {
+		return x.Exact
+	}
+	return false
+}
+
+func (x *VolumeResult) GetSurvey() *VolumeSurvey {
+	if x != nil {
+		return x.Survey
+	}
+	return nil
+}
+
 func (x *VolumeResult) GetBackups() []*VolumeBackup {
 	if x != nil {
 		return x.Backups
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetStored() []*StoredBackup {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetRepositories() []*BackupRepository {
+	if x != nil {
+		return x.Repositories
 	}
 	return nil
 }
@@ -447,6 +509,88 @@ func (x *VolumeResult) GetVolumeIds() []string {
 	return nil
 }
 
+// VolumeSurvey describes what a pool holds for a volume.
+type VolumeSurvey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The pool can list snapshots.
+	Listed bool `protobuf:"varint,1,opt,name=listed,proto3" json:"listed,omitempty"`
+	// The names are those in the pool.
+	Snapshots []*VolumeSnapshot `protobuf:"bytes,2,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	// Space that a new snapshot can come to hold. 0: the pool has no snapshots.
+	SnapshotMib uint64 `protobuf:"varint,3,opt,name=snapshot_mib,json=snapshotMib,proto3" json:"snapshot_mib,omitempty"`
+	// Space that a backup's temporary copy needs. 0 if it shares the volume's blocks.
+	CopyMib uint64 `protobuf:"varint,4,opt,name=copy_mib,json=copyMib,proto3" json:"copy_mib,omitempty"`
+	// The pool holds a temporary copy.
+	HasCopy       bool `protobuf:"varint,5,opt,name=has_copy,json=hasCopy,proto3" json:"has_copy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeSurvey) Reset() {
+	*x = VolumeSurvey{}
+	mi := &file_berth_v1_volume_order_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeSurvey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeSurvey) ProtoMessage() {}
+
+func (x *VolumeSurvey) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_order_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeSurvey.ProtoReflect.Descriptor instead.
+func (*VolumeSurvey) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *VolumeSurvey) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
+}
+
+func (x *VolumeSurvey) GetSnapshots() []*VolumeSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *VolumeSurvey) GetSnapshotMib() uint64 {
+	if x != nil {
+		return x.SnapshotMib
+	}
+	return 0
+}
+
+func (x *VolumeSurvey) GetCopyMib() uint64 {
+	if x != nil {
+		return x.CopyMib
+	}
+	return 0
+}
+
+func (x *VolumeSurvey) GetHasCopy() bool {
+	if x != nil {
+		return x.HasCopy
+	}
+	return false
+}
+
 // OpenVolumeRequest asks for access to a volume that an allocation on the calling node has claimed.
 type OpenVolumeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -456,6 +600,8 @@ type OpenVolumeRequest struct {
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// Keep VolumeState.blank, because the caller is about to write an image to the volume.
 	Fill bool `protobuf:"varint,30,opt,name=fill,proto3" json:"fill,omitempty"`
+	// As VolumeWriter.fault.
+	Fault string `protobuf:"bytes,60,opt,name=fault,proto3" json:"fault,omitempty"`
 	// As VolumeWriter.clients. The agent repeats the call when it learns them.
 	Clients       []string `protobuf:"bytes,4,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -464,7 +610,7 @@ type OpenVolumeRequest struct {
 
 func (x *OpenVolumeRequest) Reset() {
 	*x = OpenVolumeRequest{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[4]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +622,7 @@ func (x *OpenVolumeRequest) String() string {
 func (*OpenVolumeRequest) ProtoMessage() {}
 
 func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[4]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +635,7 @@ func (x *OpenVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenVolumeRequest.ProtoReflect.Descriptor instead.
 func (*OpenVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *OpenVolumeRequest) GetNodeId() string {
@@ -520,6 +666,13 @@ func (x *OpenVolumeRequest) GetFill() bool {
 	return false
 }
 
+func (x *OpenVolumeRequest) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
 func (x *OpenVolumeRequest) GetClients() []string {
 	if x != nil {
 		return x.Clients
@@ -536,7 +689,7 @@ type CloseVolumeResponse struct {
 
 func (x *CloseVolumeResponse) Reset() {
 	*x = CloseVolumeResponse{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[5]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -548,7 +701,7 @@ func (x *CloseVolumeResponse) String() string {
 func (*CloseVolumeResponse) ProtoMessage() {}
 
 func (x *CloseVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[5]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -561,7 +714,7 @@ func (x *CloseVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CloseVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{6}
 }
 
 // OpenPoolRequest asks for access to a pool that the calling node uses.
@@ -575,7 +728,7 @@ type OpenPoolRequest struct {
 
 func (x *OpenPoolRequest) Reset() {
 	*x = OpenPoolRequest{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +740,7 @@ func (x *OpenPoolRequest) String() string {
 func (*OpenPoolRequest) ProtoMessage() {}
 
 func (x *OpenPoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +753,7 @@ func (x *OpenPoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPoolRequest.ProtoReflect.Descriptor instead.
 func (*OpenPoolRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OpenPoolRequest) GetNodeId() string {
@@ -621,6 +774,8 @@ func (x *OpenPoolRequest) GetName() string {
 type BackupAccess struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Target *BackupTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// Absent: all backups are visible, and new ones record no owner.
+	Scope *BackupScope `protobuf:"bytes,40,opt,name=scope,proto3" json:"scope,omitempty"`
 	// The items of the credentials.
 	Credentials   map[string]string `protobuf:"bytes,2,rep,name=credentials,proto3" json:"credentials,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -629,7 +784,7 @@ type BackupAccess struct {
 
 func (x *BackupAccess) Reset() {
 	*x = BackupAccess{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -641,7 +796,7 @@ func (x *BackupAccess) String() string {
 func (*BackupAccess) ProtoMessage() {}
 
 func (x *BackupAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -654,12 +809,19 @@ func (x *BackupAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAccess.ProtoReflect.Descriptor instead.
 func (*BackupAccess) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BackupAccess) GetTarget() *BackupTarget {
 	if x != nil {
 		return x.Target
+	}
+	return nil
+}
+
+func (x *BackupAccess) GetScope() *BackupScope {
+	if x != nil {
+		return x.Scope
 	}
 	return nil
 }
@@ -675,7 +837,7 @@ var File_berth_v1_volume_order_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\"\xd4\x01\n" +
+	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/volume.proto\"\xd4\x01\n" +
 	"\n" +
 	"PoolAccess\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
@@ -687,7 +849,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xbf\x05\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xd8\x06\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -695,10 +857,11 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x06source\x18\x04 \x01(\v2\x16.berth.v1.VolumeAccessR\x06source\x12.\n" +
 	"\x06writer\x18\x05 \x01(\v2\x16.berth.v1.VolumeWriterR\x06writer\x12;\n" +
 	"\rbackup_target\x18\x06 \x01(\v2\x16.berth.v1.BackupTargetR\fbackupTarget\x12[\n" +
-	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x1aD\n" +
+	"\x12backup_credentials\x18\a \x03(\v2,.berth.v1.VolumeOrder.BackupCredentialsEntryR\x11backupCredentials\x128\n" +
+	"\fbackup_scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\vbackupScope\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x02\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -706,7 +869,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\adestroy\x10\x02\x12\n" +
 	"\n" +
 	"\x06update\x10\x03\x12\b\n" +
-	"\x04stat\x10\x04\x12\n" +
+	"\x04stat\x10\x04\x12\v\n" +
+	"\arelabel\x10<\x12\n" +
 	"\n" +
 	"\x06mirror\x10\x1e\x12\t\n" +
 	"\x05pivot\x10\x1f\x12\f\n" +
@@ -720,34 +884,50 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x06backup\x10\n" +
 	"\x12\x10\n" +
 	"\flist_backups\x10\v\x12\x11\n" +
-	"\rverify_backup\x10\f\x12\b\n" +
+	"\rverify_backup\x10\f\x12\x15\n" +
+	"\x11list_repositories\x10(\x12\x0f\n" +
+	"\vlist_stored\x10)\x12\x15\n" +
+	"\x11verify_repository\x10*\x12\x11\n" +
+	"\radopt_backups\x10+\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
 	"\areceive\x10\x0e\x12\v\n" +
-	"\ainspect\x10\x0f\"\xdc\x02\n" +
+	"\ainspect\x10\x0f\"\x92\x04\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
 	"\x06handle\x18\x03 \x03(\v2\".berth.v1.VolumeResult.HandleEntryR\x06handle\x124\n" +
-	"\bsnapshot\x18\x04 \x01(\v2\x18.berth.v1.VolumeSnapshotR\bsnapshot\x120\n" +
-	"\abackups\x18\x05 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\x12\x18\n" +
+	"\bsnapshot\x18\x04 \x01(\v2\x18.berth.v1.VolumeSnapshotR\bsnapshot\x12\x14\n" +
+	"\x05exact\x18< \x01(\bR\x05exact\x12.\n" +
+	"\x06survey\x18= \x01(\v2\x16.berth.v1.VolumeSurveyR\x06survey\x120\n" +
+	"\abackups\x18\x05 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\x12.\n" +
+	"\x06stored\x18( \x03(\v2\x16.berth.v1.StoredBackupR\x06stored\x12>\n" +
+	"\frepositories\x18) \x03(\v2\x1a.berth.v1.BackupRepositoryR\frepositories\x12\x18\n" +
 	"\aclients\x18\x06 \x03(\tR\aclients\x12\x1d\n" +
 	"\n" +
 	"volume_ids\x18\x14 \x03(\tR\tvolumeIds\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x01\n" +
+	"\fVolumeSurvey\x12\x16\n" +
+	"\x06listed\x18\x01 \x01(\bR\x06listed\x126\n" +
+	"\tsnapshots\x18\x02 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x12!\n" +
+	"\fsnapshot_mib\x18\x03 \x01(\x04R\vsnapshotMib\x12\x19\n" +
+	"\bcopy_mib\x18\x04 \x01(\x04R\acopyMib\x12\x19\n" +
+	"\bhas_copy\x18\x05 \x01(\bR\ahasCopy\"\x9f\x01\n" +
 	"\x11OpenVolumeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
-	"\x04fill\x18\x1e \x01(\bR\x04fill\x12\x18\n" +
+	"\x04fill\x18\x1e \x01(\bR\x04fill\x12\x14\n" +
+	"\x05fault\x18< \x01(\tR\x05fault\x12\x18\n" +
 	"\aclients\x18\x04 \x03(\tR\aclients\"\x15\n" +
 	"\x13CloseVolumeResponse\">\n" +
 	"\x0fOpenPoolRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\xc9\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xf6\x01\n" +
 	"\fBackupAccess\x12.\n" +
-	"\x06target\x18\x01 \x01(\v2\x16.berth.v1.BackupTargetR\x06target\x12I\n" +
+	"\x06target\x18\x01 \x01(\v2\x16.berth.v1.BackupTargetR\x06target\x12+\n" +
+	"\x05scope\x18( \x01(\v2\x15.berth.v1.BackupScopeR\x05scope\x12I\n" +
 	"\vcredentials\x18\x02 \x03(\v2'.berth.v1.BackupAccess.CredentialsEntryR\vcredentials\x1a>\n" +
 	"\x10CredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -766,49 +946,59 @@ func file_berth_v1_volume_order_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_order_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_volume_order_proto_goTypes = []any{
 	(VolumeOrder_Action)(0),     // 0: berth.v1.VolumeOrder.Action
 	(*PoolAccess)(nil),          // 1: berth.v1.PoolAccess
 	(*VolumeAccess)(nil),        // 2: berth.v1.VolumeAccess
 	(*VolumeOrder)(nil),         // 3: berth.v1.VolumeOrder
 	(*VolumeResult)(nil),        // 4: berth.v1.VolumeResult
-	(*OpenVolumeRequest)(nil),   // 5: berth.v1.OpenVolumeRequest
-	(*CloseVolumeResponse)(nil), // 6: berth.v1.CloseVolumeResponse
-	(*OpenPoolRequest)(nil),     // 7: berth.v1.OpenPoolRequest
-	(*BackupAccess)(nil),        // 8: berth.v1.BackupAccess
-	nil,                         // 9: berth.v1.PoolAccess.CredentialsEntry
-	nil,                         // 10: berth.v1.VolumeOrder.BackupCredentialsEntry
-	nil,                         // 11: berth.v1.VolumeResult.HandleEntry
-	nil,                         // 12: berth.v1.BackupAccess.CredentialsEntry
-	(*StoragePool)(nil),         // 13: berth.v1.StoragePool
-	(*Volume)(nil),              // 14: berth.v1.Volume
-	(*VolumeWriter)(nil),        // 15: berth.v1.VolumeWriter
-	(*BackupTarget)(nil),        // 16: berth.v1.BackupTarget
-	(*VolumeSnapshot)(nil),      // 17: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 18: berth.v1.VolumeBackup
+	(*VolumeSurvey)(nil),        // 5: berth.v1.VolumeSurvey
+	(*OpenVolumeRequest)(nil),   // 6: berth.v1.OpenVolumeRequest
+	(*CloseVolumeResponse)(nil), // 7: berth.v1.CloseVolumeResponse
+	(*OpenPoolRequest)(nil),     // 8: berth.v1.OpenPoolRequest
+	(*BackupAccess)(nil),        // 9: berth.v1.BackupAccess
+	nil,                         // 10: berth.v1.PoolAccess.CredentialsEntry
+	nil,                         // 11: berth.v1.VolumeOrder.BackupCredentialsEntry
+	nil,                         // 12: berth.v1.VolumeResult.HandleEntry
+	nil,                         // 13: berth.v1.BackupAccess.CredentialsEntry
+	(*StoragePool)(nil),         // 14: berth.v1.StoragePool
+	(*Volume)(nil),              // 15: berth.v1.Volume
+	(*VolumeWriter)(nil),        // 16: berth.v1.VolumeWriter
+	(*BackupTarget)(nil),        // 17: berth.v1.BackupTarget
+	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
+	(*VolumeSnapshot)(nil),      // 19: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 20: berth.v1.VolumeBackup
+	(*StoredBackup)(nil),        // 21: berth.v1.StoredBackup
+	(*BackupRepository)(nil),    // 22: berth.v1.BackupRepository
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
-	13, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
-	9,  // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
-	14, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
+	14, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
+	10, // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
+	15, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
 	1,  // 3: berth.v1.VolumeAccess.pool:type_name -> berth.v1.PoolAccess
 	0,  // 4: berth.v1.VolumeOrder.action:type_name -> berth.v1.VolumeOrder.Action
 	2,  // 5: berth.v1.VolumeOrder.access:type_name -> berth.v1.VolumeAccess
 	2,  // 6: berth.v1.VolumeOrder.source:type_name -> berth.v1.VolumeAccess
-	15, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
-	16, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
-	10, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
-	11, // 10: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	17, // 11: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	18, // 12: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	16, // 13: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	12, // 14: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	16, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
+	17, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
+	11, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
+	18, // 10: berth.v1.VolumeOrder.backup_scope:type_name -> berth.v1.BackupScope
+	12, // 11: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	19, // 12: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	5,  // 13: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
+	20, // 14: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	21, // 15: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	22, // 16: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	19, // 17: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 18: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	18, // 19: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	13, // 20: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
@@ -816,6 +1006,7 @@ func file_berth_v1_volume_order_proto_init() {
 	if File_berth_v1_volume_order_proto != nil {
 		return
 	}
+	file_berth_v1_backup_target_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_volume_proto_init()
 	type x struct{}
@@ -824,7 +1015,7 @@ func file_berth_v1_volume_order_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_order_proto_rawDesc), len(file_berth_v1_volume_order_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
