@@ -82,7 +82,7 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 			WithRemedy("set a quota, or turn borrowing off")
 	}
 	ns := proto.CloneOf(q.GetNamespace())
-	ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = 0, 0, nil
+	ns.Id, ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = "", 0, 0, nil
 	if q.GetDryRun() {
 		return ns, nil
 	}

@@ -7,8 +7,6 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/depends"
 )
 
@@ -166,77 +164,5 @@ func (a *applier) createEvaluations(cmd *berthv1.EvaluationsCreated) error {
 	for _, eval := range cmd.GetEvaluations() {
 		a.putEvaluation(eval)
 	}
-	return nil
-}
-
-func (a *applier) setNamespace(ns *berthv1.Namespace) error {
-	if ns.GetName() == "" {
-		return problem.New(problem.Invalid, "name", "the namespace has no name")
-	}
-	stored := a.Namespace(ns.GetName())
-	a.putNamespace(cloneWith(ns, func(n *berthv1.Namespace) {
-		n.CreateRevision, n.DefaultQuota = a.Revision(), stored.GetDefaultQuota()
-		if stored != nil {
-			n.CreateRevision = stored.GetCreateRevision()
-		}
-	}))
-	return nil
-}
-
-func (a *applier) setDefaultQuota(cmd *berthv1.DefaultQuotaSet) error {
-	stored := a.Namespace(cmd.GetNamespace())
-	if stored == nil {
-		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetNamespace())
-	}
-	a.putNamespace(cloneWith(stored, func(n *berthv1.Namespace) { n.DefaultQuota = cmd.GetQuota() }))
-	return nil
-}
-
-// putNamespace takes ownership of ns, stores it and applies its quota.
-func (a *applier) putNamespace(ns *berthv1.Namespace) {
-	ns.ModifyRevision = a.Revision()
-	a.PutNamespace(ns)
-	a.grants.quotas.Open(ns.GetName(), ns.EffectiveQuota(), a.grants.heldIn(a, ns.GetName()))
-	a.grants.quotas.SetBorrowing(ns.GetName(), ns.GetBorrow())
-}
-
-func (a *applier) deleteNamespace(cmd *berthv1.NamespaceDeleted) error {
-	if cmd.GetName() == DefaultNamespace {
-		return problem.New(problem.Invalid, "namespace", "the namespace %q cannot be deleted", DefaultNamespace)
-	}
-	if a.Namespace(cmd.GetName()) == nil {
-		return problem.New(problem.NotFound, "namespace", "namespace %q not found", cmd.GetName())
-	}
-	for job := range a.Jobs(cmd.GetName(), "") {
-		if err := resourcerules.CheckUnowned(job); err != nil && !job.GetPurge() {
-			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has %s", job.GetOwner()).WithRemedy("%s", problem.From(err).Remedy)
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has jobs, including %q", job.GetName()).
-			WithRemedy("run berth job stop -purge -namespace %s %s", cmd.GetName(), job.GetName())
-	}
-	for v := range a.Variables(cmd.GetName(), "") {
-		if berthv1.IsGeneratedVariable(v.GetName()) {
-			continue // its resource is reported below
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has variables, including %q", v.GetName()).
-			WithRemedy("run berth var delete -namespace %s %s", cmd.GetName(), v.GetName())
-	}
-	for v := range a.Volumes(cmd.GetName()) {
-		if volumerules.Deleted(v) {
-			return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
-				WithRemedy("run berth recycle delete -namespace %s %s", cmd.GetName(), v.GetState().GetId())
-		}
-		return problem.New(problem.Conflict, "namespace "+cmd.GetName(), "the namespace still has volume %q", v.GetName()).
-			WithRemedy("run berth volume delete -namespace %s %s", cmd.GetName(), v.GetName())
-	}
-	if err := a.checkNoImages(cmd.GetName()); err != nil {
-		return err
-	}
-	if err := a.deleteNamespaceResources(cmd.GetName()); err != nil {
-		return err
-	}
-	a.deleteLeftoverBlobs(cmd.GetName())
-	a.DeleteNamespace(cmd.GetName())
-	a.grants.quotas.Open(cmd.GetName(), nil, nil)
 	return nil
 }

@@ -28,6 +28,10 @@ func (t *tables) Namespace(name string) *berthv1.Namespace {
 	return get(namespacesByName.in(t), &berthv1.Namespace{Name: name})
 }
 
+// NamespaceID returns the permanent ID of a namespace. It is empty for "default", for a namespace
+// that was created before feature level 4, and for one that does not exist.
+func (t *tables) NamespaceID(name string) string { return t.Namespace(name).GetId() }
+
 // Namespaces iterates over all namespaces by name.
 func (t *tables) Namespaces() iter.Seq[*berthv1.Namespace] {
 	return from(namespacesByName.in(t), &berthv1.Namespace{}, nil)

@@ -49,4 +49,5 @@ var registry = []*schema{
 	conductorsSchema,
 	portSchema,
 	containerImageSchema, imageBlobSchema,
+	deletedNamespaceSchema,
 }
