@@ -177,7 +177,10 @@ CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example provider e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
 TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),4h,20m)
-TESTSUM = $(BUILD)/testsum
+# As root in CI, a failed installation or an unexpected skip fails the run. STRICT=1 does that anywhere.
+STRICT ?= $(and $(CI),$(filter 0,$(shell id -u)))
+TESTSUM = $(BUILD)/testsum $(if $(STRICT),-strict) -o $(BUILD)/results/$(AREA:%=%-)$@.json \
+	$(if $(AREA),-area $(AREA) $(if $(BERTH_TEST_RESUME),-resume $(BERTH_TEST_RESUME)/$(AREA)-$@))
 PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
 # SLOW packages start first, so that the unit stage does not end with one of them running alone.
 SLOW := drivers/qemu drivers/container e2e/virtual server/consensus command server/api server/plan server/fsm plugins
@@ -195,9 +198,59 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@rm -rf $(BUILD)/results
 	@hack/stages $(STAGES)
 
-# Programs that Debian lacks come from conda-forge. Without micromamba, the tests that need them are skipped.
+# hack/testsum/areas.go assigns every test to one area. needs_AREA lists the targets that install its dependencies.
+AREA :=
+AREAS := core cluster scheduler workload container vm vm-driver hosts network traffic storage backup image fleet fleet-faults \
+	security metal metal-boot packs packs-postgresql packs-stores packs-kubernetes console
+needs_core := utilities qemu containers opentofu terraform $(call tool,protoc-gen-openapiv3) releases
+needs_cluster := utilities lab qemu releases
+needs_scheduler := utilities lab mpi
+needs_workload := utilities qemu containers prometheus releases
+needs_container := utilities containers
+needs_vm := utilities qemu debian ovn lab storage releases
+needs_vm-driver := utilities qemu containers
+needs_hosts := utilities qemu containers mmdebstrap releases
+needs_network := utilities qemu containers ovn lab sites haproxy
+needs_traffic := utilities containers ovn lab haproxy prometheus
+needs_storage := utilities qemu containers ovn lab storage $(call tool,mock-driver) releases
+needs_backup := utilities qemu containers ovn lab storage releases
+needs_image := utilities qemu containers browser skopeo cosign $(call tool,conformance)
+needs_fleet := utilities containers ovn lab haproxy prometheus releases
+needs_fleet-faults := utilities qemu containers lab
+needs_security := utilities containers
+needs_metal := utilities qemu containers browser
+needs_metal-boot := utilities qemu containers debian
+needs_packs := utilities containers ovn lab storage haproxy java releases
+needs_packs-postgresql := utilities containers ovn lab storage haproxy
+needs_packs-stores := utilities containers ovn lab storage mongodb
+needs_packs-kubernetes := utilities qemu containers ovn lab storage haproxy debian kubernetes
+needs_console := utilities qemu containers ovn lab storage haproxy browser
+NEEDS = $(if $(AREA),$(needs_$(AREA)),qemu components releases)
+
+# Results are kept by commit, and by a hash of the uncommitted changes.
+CHANGES = { git diff --binary HEAD; git ls-files -oz --exclude-standard | xargs -0r sha256sum; }
+REVISION ?= $(shell git rev-parse --short=12 HEAD)$(if $(shell git status --porcelain),-$(shell $(CHANGES) | sha256sum | cut -c1-8))
+
+.PHONY: test-full
+test-full: ## Run or resume the full suite, with guests, labs and long simulations (AREA=storage selects areas)
+	@$(foreach a,$(AREA),$(if $(filter $(a),$(AREAS)),,$(error unknown area "$(a)"; the areas are: $(AREAS))))
+	@rm -rf $(BUILD)/results
+	@export BERTH_TEST_FULL=1 BERTH_TEST_RESUME=$(BUILD)/full/$(REVISION) PATH="$$PATH:$(abspath $(TOOLS))"; \
+		echo "Tests that pass are recorded in $$BERTH_TEST_RESUME, and do not run again."; \
+		hack/stages $(addprefix area-,$(filter $(or $(AREA),%),$(AREAS)))
+
+.PHONY: $(AREAS:%=area-%)
+$(AREAS:%=area-%): area-%:
+	@$(MAKE) --keep-going AREA=$* testsum $(filter unit race e2e $(if $(filter core,$*),layering plugin-example provider),$(STAGES))
+
+# Unless the run is strict, a failed installation only causes the tests that need it to be skipped.
+.PHONY: needs
+needs:
+	@$(MAKE) $(if $(STRICT),,--ignore-errors) $(filter-out releases,$(NEEDS))
+
+# Programs that Debian lacks come from conda-forge, with micromamba.
 # $(call conda,DIRECTORY,PACKAGES,PROGRAMS) links the programs into $(TOOLS).
-conda = command -v micromamba >/dev/null && micromamba create -q -y --override-channels -c conda-forge -p $(abspath $(TOOLS))/$(1) $(2) && \
+conda = micromamba create -q -y --override-channels -c conda-forge -p $(abspath $(TOOLS))/$(1) $(2) && \
 	ln -sf $(3:%=$(1)/bin/%) $(TOOLS)
 
 # Compiling cosign takes many minutes.
@@ -211,42 +264,55 @@ kubernetes:
 	@$(GO) build -o $(TOOLS)/ ./hack/guest ./e2e/metallab
 	@[ -x $(TOOLS)/kubelet-1.34.3 ] || { $(call conda,kubernetes-old,kubernetes-server=1.33.4,kubelet) && mv $(TOOLS)/kubelet{,-1.33.4} && \
 		$(call conda,kubernetes-new,kubernetes-server=1.34.3 kubernetes-client=1.34.3 coredns=1.8.4,kubelet kubectl coredns) && \
-		mv $(TOOLS)/kubelet{,-1.34.3}; } || echo 'the tests of the Kubernetes pack are skipped'
+		mv $(TOOLS)/kubelet{,-1.34.3}; }
 
 .PHONY: mongodb
 mongodb:
 	@[ -x $(TOOLS)/mongosh ] || { $(call conda,mongodb-env,mongodb=8.0.23 nodejs=24,mongod) && env=$(abspath $(TOOLS))/mongodb-env && \
 		PATH=$$env/bin:$$PATH npm install --silent --global --prefix $$env --ignore-scripts --omit=optional mongosh@2.12.0 && \
-		ln -sf mongodb-env/bin/mongosh $(TOOLS); } || echo 'the test of the MongoDB pack is skipped'
+		ln -sf mongodb-env/bin/mongosh $(TOOLS); }
 
 .PHONY: opentofu
 opentofu:
-	@command -v tofu >/dev/null || [ -x $(TOOLS)/tofu ] || { $(call conda,opentofu-env,opentofu=1.11.5,tofu); } || echo 'the test of the provider is skipped'
+	@command -v tofu >/dev/null || [ -x $(TOOLS)/tofu ] || { $(call conda,opentofu-env,opentofu=1.11.5,tofu); }
 
-.PHONY: test-full
-test-full: $(call tool,conformance mock-driver) cosign kubernetes mongodb opentofu ## Run make test with guest matrices and long simulations (STAGES as for test)
+.PHONY: mmdebstrap
+mmdebstrap:
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
-	@hack/need skopeo skopeo
-	@$(MAKE) sites
-	@hack/need mpicc openmpi-bin libopenmpi-dev
+
+.PHONY: debian
+debian: mmdebstrap
 	$(GO) run ./hack/guest -debian
-	@BERTH_TEST_FULL=1 PATH="$$PATH:$(abspath $(TOOLS))" $(MAKE) test
+
+.PHONY: skopeo
+skopeo:
+	@hack/need skopeo skopeo
+
+.PHONY: mpi
+mpi:
+	@hack/need mpicc openmpi-bin libopenmpi-dev
+
+.PHONY: java
+java:
+	@hack/need javac default-jdk-headless
 
 .PHONY: layering
 layering: testsum
-	$(TESTSUM) -o $(BUILD)/results/layering.json -- ./internal/layering
+	$(TESTSUM) -- ./internal/layering
 
 .PHONY: unit
-unit: testsum qemu components
-	$(TESTSUM) -o $(BUILD)/results/unit.json -- $(TESTFLAGS) $(SLOW:%=./%) $$($(PACKAGES))
+unit: testsum needs
+	@$(TESTSUM) -- $(TESTFLAGS) $(SLOW:%=./%) $$($(PACKAGES))
 
-# Dependencies of the VM tests. A test is skipped if one is missing.
 .PHONY: qemu
 qemu:
-	@for need in 'qemu-system-x86_64 qemu-system-x86' 'qemu-img qemu-utils' '/usr/share/OVMF/OVMF_CODE_4M.fd ovmf' \
-		'qemu-system-aarch64 qemu-system-arm' '/usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64'; do \
-		hack/need $$need || echo 'tests of virtual machines that need it are skipped'; done
+	@hack/need qemu-system-x86_64 qemu-system-x86
+	@hack/need qemu-img qemu-utils
+	@hack/need /usr/share/OVMF/OVMF_CODE_4M.fd ovmf
+	@hack/need qemu-system-aarch64 qemu-system-arm
+	@hack/need /usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64
+	@hack/need swtpm swtpm
 
 # The real components that container, network and device tests run. Daemons are only unpacked,
 # because installing their packages starts system services.
@@ -277,35 +343,63 @@ storage:
 	@hack/unpack $(UNPACKED) cryptsetup cryptsetup-bin
 	@$(if $(BERTH_TEST_FULL),hack/unpack $(UNPACKED) ceph-mds ceph-mds && hack/unpack $(UNPACKED) smbd samba samba-libs samba-common-bin)
 
+.PHONY: containers
+containers:
+	@hack/need containerd containerd
+	@hack/need runc runc
+	@hack/need tini-static tini
+	@hack/need iptables iptables
+	@hack/need /usr/lib/cni/bridge containernetworking-plugins
+	@hack/need redis-cli redis-tools
+	@hack/need fusermount3 fuse3
+	@hack/unpack $(UNPACKED) docker-registry docker-registry
+	@hack/unpack $(UNPACKED) lxcfs lxcfs
+
+.PHONY: haproxy
+haproxy:
+	@hack/unpack $(UNPACKED) haproxy haproxy
+	@hack/unpack $(UNPACKED) pebble pebble
+	@hack/need wrk wrk
+
+.PHONY: prometheus
+prometheus:
+	@hack/unpack $(UNPACKED) prometheus prometheus
+
+.PHONY: browser
+browser:
+	@hack/need chromium-headless-shell chromium-headless-shell
+
+# Small programs that tests of many areas run.
+.PHONY: utilities
+utilities:
+	@status=0; for need in 'gcc gcc libc6-dev' 'busybox busybox-static' 'ip iproute2' 'lstopo-no-graphics hwloc-nox' 'python3 python3' \
+		'curl curl' 'openssl openssl' 'bzip2 bzip2' 'xz xz-utils' 'zstd zstd' 'sfdisk fdisk' 'mke2fs e2fsprogs' 'mtype mtools' \
+		'minisign minisign' 'tcpdump tcpdump'; do hack/need $$need || status=1; done; exit $$status
+
+# The dependencies of make test, other than QEMU.
 .PHONY: components
-components:
-	@$(MAKE) ovn lab storage || echo 'tests of tenant networks or storage pools are skipped'
-	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
-		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
-		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
-		'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
-		hack/need $$need || echo 'tests that need it are skipped'; done
-	@for program in docker-registry prometheus haproxy pebble lxcfs; do hack/unpack $(UNPACKED) $$program $$program || echo "tests that need $$program are skipped"; done
+components: utilities containers ovn lab sites storage haproxy prometheus browser $(call tool,protoc-gen-openapiv3)
 
 .PHONY: race
-race: testsum qemu components
-	CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) \
+race: testsum needs
+	@CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -- -race -short $(CHECKPTR) $(TESTFLAGS) \
 		$(if $(BERTH_TEST_FULL)$(filter-out file,$(origin RACE)),$$($(RACE_PACKAGES)),$(RACE_QUICK:%=./%))
 
 .PHONY: plugin-example
 plugin-example: testsum
 	@test -e examples/driver-plugin/go.mod || { echo 'examples/driver-plugin has no go.mod'; exit 1; }
-	$(TESTSUM) -C examples/driver-plugin -o $(BUILD)/results/plugin-example.json -- $(TESTFLAGS) ./...
+	$(TESTSUM) -C examples/driver-plugin -- $(TESTFLAGS) ./...
 
 .PHONY: provider
-provider: testsum $(if $(BERTH_TEST_FULL),terraform)
-	$(TESTSUM) -C terraform -o $(BUILD)/results/provider.json -- $(TESTFLAGS) ./...
+provider: testsum
+	$(TESTSUM) -C terraform -- $(TESTFLAGS) ./...
 
 # -count=1: Go's test cache does not track the binary.
+E2E_RELEASES = $(if $(filter releases,$(NEEDS)),$(RELEASED_BINARIES))
 .PHONY: e2e
-e2e: testsum build qemu components $(RELEASED_BINARIES)
-	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARIES=$(subst $(space),:,$(abspath $(RELEASED_BINARIES))) \
-		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e ./e2e/chaos
+e2e: testsum build needs $(E2E_RELEASES)
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARIES=$(subst $(space),:,$(abspath $(E2E_RELEASES))) \
+		$(TESTSUM) -- -count=1 $(TESTFLAGS) ./e2e ./e2e/chaos
 
 FAULTS ?= 200
 SEED ?= 1
@@ -316,22 +410,17 @@ chaos: build ## Inject faults into real 3- and 5-server clusters; needs root (FA
 
 .PHONY: test-dist
 test-dist: ARCHES = amd64
-test-dist: dist qemu ## Install, upgrade and remove the .deb in a systemd guest; needs root
-	@hack/need mmdebstrap mmdebstrap
-	@hack/need mke2fs e2fsprogs
+test-dist: dist qemu mmdebstrap ## Install, upgrade and remove the .deb in a systemd guest; needs root
 	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_DEB=$$(realpath $(BUILD)/dist/*_amd64.deb) \
 		$(GO) test ./e2e -run 'TestPackage$$' -count=1 -v -timeout 50m
 
 .PHONY: test-guests
-test-guests: build qemu ## Boot a Debian VM with cloud-init (building its image takes minutes, once)
-	@hack/need mmdebstrap mmdebstrap
-	@hack/need mke2fs e2fsprogs
-	$(GO) run ./hack/guest -debian
+test-guests: build qemu debian ## Boot a Debian VM with cloud-init (building its image takes minutes, once)
 	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_TEST_FULL=1 $(GO) test ./e2e -run 'TestScripts/vm_debian$$' -count=1 -v -timeout 40m
 
 .PHONY: testsum
 testsum:
-	@$(GO) build -o $(TESTSUM) ./hack/testsum
+	@$(GO) build -o $(BUILD)/testsum ./hack/testsum
 
 FUZZTIME ?= 10s
 .PHONY: fuzz
@@ -344,7 +433,7 @@ BENCHMARKED ?= ./topology ./jobspec ./server/... ./agent ./drivers/exec
 # Only the scheduler benchmarks that sim bench does not cover. All sizes take half an hour.
 BENCHSCHEDULER ?= Jobs/.*nodes=10000/count=100|OneMore/.*/running=100$$
 .PHONY: bench
-bench: build qemu components ## Run the benchmarks and print their goals (BENCH=regexp, BENCHTIME=1s)
+bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BENCHTIME=1s)
 	@GO='$(GO)' BERTH=$(BUILD)/berth hack/bench '$(BENCH)' '$(BENCHTIME)' '$(BENCHSCHEDULER)' $(BENCHMARKED)
 
 ##### Lint and generate

@@ -15,23 +15,18 @@ import (
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
-// quickPackTest is the script of testdata/packs that also runs outside the full suite.
-const quickPackTest = "testdata/packs/postgresql.sh"
-
-// TestPackPostgreSQL installs PostgreSQL on a development agent, and restores it to a point in time.
-// It does not run in parallel, because building the image would slow the guests of other tests.
-func TestPackPostgreSQL(t *testing.T) {
-	runPackTest(t, quickPackTest)
-}
-
-// TestPacks runs each other script in testdata/packs in its own lab.
+// TestPacks runs each script in testdata/packs in its own lab. Only postgresql runs outside the full
+// suite. It does not run in parallel, because building the images would slow the guests of other tests.
 func TestPacks(t *testing.T) {
-	suite.Full(t)
 	scripts, _ := filepath.Glob("testdata/packs/*.sh")
 	for _, script := range scripts {
-		if script != quickPackTest {
-			t.Run(strings.TrimSuffix(filepath.Base(script), ".sh"), func(t *testing.T) { runPackTest(t, script) })
-		}
+		name := strings.TrimSuffix(filepath.Base(script), ".sh")
+		t.Run(name, func(t *testing.T) {
+			if name != "postgresql" {
+				suite.Full(t)
+			}
+			runPackTest(t, script)
+		})
 	}
 }
 

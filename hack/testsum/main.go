@@ -1,10 +1,11 @@
 // Command testsum runs go test and summarizes it: one line per package, the output of failures,
-// and every skipped test with its reason. A skip without a reason is a failure.
+// and the skipped tests. A skip without a reason is a failure.
 //
-//	testsum [-C dir] [-o file] -- ARGS...   run go test ARGS... and write the counts to file
-//	testsum -report FILE...                 print the totals of such files
+//	testsum [FLAGS] -- GOFLAGS... PACKAGES...   run go test
+//	testsum -report FILE...                     print the totals of files that -o wrote
 //
-// The Makefile uses it. Plain go test runs the same tests.
+// It also divides the tests into areas (areas.go), resumes an interrupted area (plan.go), and
+// knows which skips are expected (skips.go). The Makefile uses it. Plain go test runs the same tests.
 package main
 
 import (
@@ -16,19 +17,26 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
+)
+
+var (
+	dir    = flag.String("C", ".", "run go test in this `directory`")
+	out    = flag.String("o", "", "write the counts to this `file`")
+	report = flag.Bool("report", false, "print the sum of the files given")
+	strict = flag.Bool("strict", false, "fail if a test is skipped unexpectedly")
+	only   = flag.String("area", "", "run only the tests of this `area`")
+	resume = flag.String("resume", "", "with -area, record passed tests in this `directory`, and omit those recorded")
 )
 
 func main() {
-	dir := flag.String("C", ".", "run go test in this `directory`")
-	out := flag.String("o", "", "write the counts to this `file`")
-	report := flag.Bool("report", false, "print the sum of the files given")
 	flag.Parse()
-
-	run := func() (bool, error) { return test(*dir, *out, flag.Args()) }
+	run := test
 	if *report {
-		run = func() (bool, error) { return sum(flag.Args()) }
+		run = sum
 	}
-	ok, err := run()
+	ok, err := run(flag.Args())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testsum:", err)
 		ok = false
@@ -39,7 +47,54 @@ func main() {
 }
 
 // test runs go test and streams the summary. ok is false if anything failed.
-func test(dir, out string, args []string) (ok bool, err error) {
+func test(args []string) (ok bool, err error) {
+	flags, packages := splitArgs(args)
+	r, runs := newReader(os.Stdout), [][]string{packages}
+	if *only != "" {
+		p, err := planArea(flags, packages)
+		if err != nil {
+			return false, err
+		}
+		fmt.Printf("%s: %d to run, %d passed earlier\n", *only, len(p.pending), p.earlier)
+		r.progress, runs = &progress{plan: p, journal: journal(*resume)}, p.runs
+	}
+	ok = true
+	for _, run := range runs {
+		passed, err := goTest(r, *dir, slices.Concat(flags, run))
+		if err != nil {
+			return false, err
+		}
+		ok = ok && passed
+	}
+	if len(runs) > 0 {
+		fmt.Print(r.counts.summary())
+	}
+	if *out != "" {
+		if err := write(*out, r.counts); err != nil {
+			return false, err
+		}
+	}
+	return ok && r.counts.ok(*strict), nil
+}
+
+var selectsTests = regexp.MustCompile(`^--?(test\.)?(run|skip)(=|$)`)
+
+func planArea(flags, patterns []string) (*plan, error) {
+	if !isArea(*only) {
+		return nil, fmt.Errorf("unknown area %q: use one from AREAS in the Makefile", *only)
+	}
+	if slices.ContainsFunc(flags, selectsTests.MatchString) {
+		return nil, errors.New("an area cannot be combined with -run or -skip: omit AREA")
+	}
+	packages, err := listPackages(*dir, patterns)
+	if err != nil {
+		return nil, err
+	}
+	return newPlan(*only, packages, filepath.Join(*dir, "e2e"), journal(*resume))
+}
+
+// goTest runs go test, passes its events to r, and reports whether it exited with 0.
+func goTest(r *reader, dir string, args []string) (bool, error) {
 	cmd := exec.CommandContext(context.Background(), "go", append([]string{"test", "-json"}, args...)...)
 	cmd.Dir = dir
 	cmd.Stderr = os.Stderr
@@ -50,26 +105,17 @@ func test(dir, out string, args []string) (ok bool, err error) {
 	if err := cmd.Start(); err != nil {
 		return false, fmt.Errorf("starting go test: %w", err)
 	}
-	r := newReader(os.Stdout)
 	readErr := r.read(stdout)
+	_ = stdout.Close() // after an error, go test must not block on its output
 	err = cmd.Wait()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		return false, fmt.Errorf("running go test: %w", err)
 	}
 	if readErr != nil {
-		return false, fmt.Errorf("reading go test's output: %w", readErr)
+		return false, fmt.Errorf("processing go test's output: %w", readErr)
 	}
-	for _, f := range r.counts.Failures {
-		fmt.Print(f.lines())
-	}
-	fmt.Println(r.counts.line())
-	if out != "" {
-		if err := write(out, r.counts); err != nil {
-			return false, err
-		}
-	}
-	return err == nil && r.counts.ok(), nil
+	return err == nil, nil
 }
 
 func write(file string, c counts) error {
@@ -83,7 +129,7 @@ func write(file string, c counts) error {
 	return os.WriteFile(file, data, 0o644)
 }
 
-// sum prints the totals of count files and lists all skipped tests.
+// sum prints the totals of count files.
 func sum(files []string) (ok bool, err error) {
 	var total counts
 	for _, file := range files {
@@ -97,12 +143,6 @@ func sum(files []string) (ok bool, err error) {
 		}
 		total.add(c)
 	}
-	for _, s := range total.Skipped {
-		fmt.Println(s.line())
-	}
-	for _, f := range total.Failures {
-		fmt.Print(f.lines())
-	}
-	fmt.Println(total.line())
-	return total.ok(), nil
+	fmt.Print(total.summary())
+	return total.ok(*strict), nil
 }

@@ -33,17 +33,6 @@ func (f failure) lines() string {
 	return fmt.Sprintf("failed: %s %s\n%s", f.Package, f.Test, strings.Join(f.Messages, ""))
 }
 
-// skip is a test that did not run, and why.
-type skip struct{ Package, Test, Reason string }
-
-func (s skip) line() string {
-	reason := s.Reason
-	if reason == "" {
-		reason = "NO REASON GIVEN: state why the test is skipped"
-	}
-	return fmt.Sprintf("skipped: %s %s: %s", s.Package, s.Test, reason)
-}
-
 func (c *counts) add(o counts) {
 	c.Passed += o.Passed
 	c.Failed += o.Failed
@@ -52,9 +41,10 @@ func (c *counts) add(o counts) {
 	c.Failures = append(c.Failures, o.Failures...)
 }
 
-func (c *counts) ok() bool {
+// ok reports whether the run has passed. If strict is set, every skip must be expected.
+func (c *counts) ok(strict bool) bool {
 	for _, s := range c.Skipped {
-		if s.Reason == "" {
+		if s.Reason == "" || strict && s.kind() == "" {
 			return false
 		}
 	}
@@ -69,22 +59,39 @@ func (c *counts) line() string {
 	return line
 }
 
+// summary returns the skips, the failures and the totals.
+func (c *counts) summary() string {
+	var b strings.Builder
+	b.WriteString(skipLines(c.Skipped))
+	for _, f := range c.Failures {
+		b.WriteString(f.lines())
+	}
+	return b.String() + c.line() + "\n"
+}
+
 // event is a line of go test -json (see go doc test2json).
 type event struct {
 	Action, Package, ImportPath, Test, Output string
 	Elapsed                                   float64
 }
 
-// reader converts the events of one run into counts and summary lines.
+// testID names a test, or a package if test is empty.
+type testID struct{ pkg, test string }
+
+// reader converts the events of go test into counts and summary lines.
 type reader struct {
 	counts counts
 	out    io.Writer
-	// output holds the output of each running test, by package and test name.
-	output map[[2]string][]string
+	// output holds the output of each running test.
+	output map[testID][]string
+	// failing has the packages in which a test has failed.
+	failing map[string]bool
+	// progress is nil unless an area runs.
+	progress *progress
 }
 
 func newReader(out io.Writer) *reader {
-	return &reader{out: out, output: map[[2]string][]string{}}
+	return &reader{out: out, output: map[testID][]string{}, failing: map[string]bool{}}
 }
 
 func (r *reader) read(in io.Reader) error {
@@ -93,10 +100,10 @@ func (r *reader) read(in io.Reader) error {
 		line, err := lines.ReadBytes('\n')
 		if len(line) > 0 {
 			var e event
-			if json.Unmarshal(line, &e) == nil {
-				r.handle(e)
-			} else {
+			if json.Unmarshal(line, &e) != nil {
 				fmt.Fprintf(r.out, "%s", line)
+			} else if err := r.handle(e); err != nil {
+				return err
 			}
 		}
 		if err == io.EOF {
@@ -108,64 +115,75 @@ func (r *reader) read(in io.Reader) error {
 	}
 }
 
-func (r *reader) handle(e event) {
-	key := [2]string{e.Package, e.Test}
+var resultWords = map[string]string{"pass": "ok", "fail": "FAIL", "skip": "skip"}
+
+func (r *reader) handle(e event) error {
+	key := testID{e.Package, e.Test}
 	switch e.Action {
 	case "output":
 		r.output[key] = append(r.output[key], e.Output)
-		return
 	case "build-output":
 		fmt.Fprint(r.out, e.Output)
-		return
 	case "pass", "fail", "skip":
-	default:
-		return
-	}
-	switch {
-	case e.Test == "":
-		r.endPackage(e)
-	case e.Action == "pass":
-		r.counts.Passed++
-		if e.Elapsed >= slowSeconds && strings.Count(e.Test, "/") <= 1 {
-			fmt.Fprintf(r.out, "slow  %7.1fs  %s %s\n", e.Elapsed, e.Package, e.Test)
+		defer delete(r.output, key)
+		r.count(key, e.Action)
+		r.printResult(key, e)
+		if e.Action == "pass" {
+			return r.progress.passed(key, r.counts.Skipped)
 		}
-	case e.Action == "fail":
-		r.fail(key)
-	default:
-		r.counts.Skipped = append(r.counts.Skipped, skip{e.Package, e.Test, reasonOf(r.output[key])})
+		if e.Action == "fail" && r.progress != nil && !r.failing[e.Package] {
+			// The package has failed outside its tests, so any of them may be the cause.
+			return r.progress.journal.forget(e.Package)
+		}
 	}
-	delete(r.output, key)
+	return nil
 }
 
-func (r *reader) endPackage(e event) {
-	key := [2]string{e.Package, ""}
-	switch e.Action {
-	case "pass":
-		fmt.Fprintf(r.out, "ok    %7.1fs  %s\n", e.Elapsed, e.Package)
-	case "fail":
+func (r *reader) count(key testID, action string) {
+	switch {
+	case key.test == "" && action == "fail":
 		r.counts.FailedPackages++
 		// The package's remaining tests were aborted by a panic or timeout.
 		for k := range r.output {
-			if k[0] == e.Package && k[1] != "" {
-				r.print(k)
-				r.recordFailure(k)
+			if k.pkg == key.pkg && k.test != "" {
+				r.fail(k)
 				delete(r.output, k)
 			}
 		}
 		r.print(key)
-		fmt.Fprintf(r.out, "FAIL  %7.1fs  %s\n", e.Elapsed, e.Package)
+	case key.test == "":
+	case action == "pass":
+		r.counts.Passed++
+	case action == "fail":
+		r.counts.Failed++
+		r.fail(key)
+	default:
+		r.counts.Skipped = append(r.counts.Skipped, skip{key.pkg, key.test, reasonOf(r.output[key])})
 	}
 }
 
-func (r *reader) fail(key [2]string) {
-	r.counts.Failed++
+// printResult prints a line for a package, for a test that the plan lists, and for a slow test.
+func (r *reader) printResult(key testID, e event) {
+	label, word := r.progress.label(key), resultWords[e.Action]
+	switch {
+	case label != "", e.Test == "" && e.Action != "skip":
+	case e.Action == "pass" && e.Elapsed >= slowSeconds && strings.Count(e.Test, "/") <= 1:
+		word = "slow"
+	default:
+		return
+	}
+	fmt.Fprintf(r.out, "%s%-4s  %7.1fs  %s\n", label, word, e.Elapsed, strings.TrimSpace(e.Package+" "+e.Test))
+}
+
+func (r *reader) fail(key testID) {
+	r.failing[key.pkg] = true
 	r.print(key)
 	r.recordFailure(key)
 }
 
 // recordFailure keeps a failed test's messages for the summary. A test that failed only because a
 // subtest failed has no messages.
-func (r *reader) recordFailure(key [2]string) {
+func (r *reader) recordFailure(key testID) {
 	const maxLines = 40 // lines of one test
 	var text []string
 	for _, line := range r.output[key] {
@@ -174,35 +192,19 @@ func (r *reader) recordFailure(key [2]string) {
 		}
 	}
 	if len(text) > 0 {
-		r.counts.Failures = append(r.counts.Failures, failure{key[0], key[1], text})
+		r.counts.Failures = append(r.counts.Failures, failure{key.pkg, key.test, text})
 	}
 }
 
-func (r *reader) print(key [2]string) {
+func (r *reader) print(key testID) {
 	for _, line := range r.output[key] {
 		fmt.Fprint(r.out, line)
 	}
 }
 
 var (
-	position = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
-	// scriptSkip matches a skip command in a testscript log.
-	scriptSkip = regexp.MustCompile(`> (?:\[\S+\] )*skip '(.*)'`)
-	crashLine  = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
+	position  = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
+	crashLine = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
 	// scriptFailure matches the failed command of a testscript log, and the assertion of a browser test.
 	scriptFailure = regexp.MustCompile(`^\s*(FAIL: |\w*Error: |Locator: |Expected\b.*: |Received\b.*: |- waiting for |\d+\) .*\.spec\.ts:|> +\d+ \|)`)
 )
-
-// reasonOf returns the reason for a skip: the test's last log line, or a script's last skip command.
-func reasonOf(output []string) string {
-	var reason string
-	for _, line := range output {
-		if at := position.FindString(line); at != "" {
-			reason = strings.TrimSpace(line[len(at):])
-		}
-		if m := scriptSkip.FindStringSubmatch(line); m != nil {
-			reason = m[1]
-		}
-	}
-	return reason
-}

@@ -42,8 +42,8 @@ func TestReader(t *testing.T) {
 	if got, want := r.counts.line(), "1 passed, 1 failed, 1 skipped; 2 packages failed"; got != want {
 		t.Errorf("counts: %s, want %s", got, want)
 	}
-	if got, want := r.counts.Skipped[0].line(), "skipped: p TestKVM: no usable /dev/kvm here"; got != want {
-		t.Errorf("skip: %s, want %s", got, want)
+	if got, want := r.counts.Skipped[0], (skip{"p", "TestKVM", "no usable /dev/kvm here"}); got != want {
+		t.Errorf("skip: %v, want %v", got, want)
 	}
 	if got, want := r.counts.Failures[0].lines(), "failed: p TestBad\n    x_test.go:3: want 1\n"; got != want {
 		t.Errorf("failure: %q, want %q", got, want)
@@ -66,18 +66,40 @@ func TestReader(t *testing.T) {
 
 func TestOK(t *testing.T) {
 	for name, tc := range map[string]struct {
-		counts counts
-		ok     bool
+		counts     counts
+		ok, strict bool
 	}{
-		"all passed":          {counts{Passed: 3}, true},
-		"a failed test":       {counts{Failed: 1}, false},
-		"a failed package":    {counts{FailedPackages: 1}, false},
-		"a skip with reason":  {counts{Skipped: []skip{{Reason: "no KVM"}}}, true},
-		"a skip without one":  {counts{Skipped: []skip{{Test: "T"}}}, false},
-		"nothing was counted": {counts{}, true},
+		"all passed":              {counts{Passed: 3}, true, true},
+		"a failed test":           {counts{Failed: 1}, false, false},
+		"a failed package":        {counts{FailedPackages: 1}, false, false},
+		"an expected skip":        {counts{Skipped: []skip{{Reason: "tests do not use KVM"}}}, true, true},
+		"a missing program":       {counts{Skipped: []skip{{Reason: "needs haproxy"}}}, true, false},
+		"a failed download":       {counts{Skipped: []skip{{Reason: "cannot fetch Debian's kernel: EOF"}}}, true, false},
+		"a skip without a reason": {counts{Skipped: []skip{{Test: "T"}}}, false, false},
+		"nothing was counted":     {counts{}, true, true},
 	} {
-		if got := tc.counts.ok(); got != tc.ok {
-			t.Errorf("%s: ok is %v, want %v", name, got, tc.ok)
+		if ok, strict := tc.counts.ok(false), tc.counts.ok(true); ok != tc.ok || strict != tc.strict {
+			t.Errorf("%s: ok is %v, and %v if strict; want %v and %v", name, ok, strict, tc.ok, tc.strict)
+		}
+	}
+}
+
+func TestReasonOf(t *testing.T) {
+	const script = "    testscript.go:584: WORK=$WORK\n        # A comment. (0.001s)\n        > [!exec:curl] skip 'needs curl'\n"
+	child := func(output string) string {
+		return "    netns_test.go:25: | === RUN   TestX\n        | " + strings.ReplaceAll(output, "\n", "\n        | ") + "--- SKIP: TestX\n"
+	}
+	for output, want := range map[string]string{
+		"    a_test.go:1: chatter\n    a_test.go:2: needs root\n":                "needs root",
+		"    cmd.go:380: needs curl\n" + script:                                  "needs curl",
+		"    guest_test.go:57: no guest\n" + script + "        > guest kernel\n": "no guest",
+		script + "        > [!full] skip\n":                                      "runs in make test-full",
+		script + "        > [!full] skip\n        > skip\n":                      "",
+	} {
+		for _, output := range []string{output, child(output)} {
+			if got := reasonOf(strings.SplitAfter(output, "\n")); got != want {
+				t.Errorf("the reason is %q, want %q, in:\n%s", got, want, output)
+			}
 		}
 	}
 }

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"slices"
+	"strings"
+)
+
+// module is the import path of the repository.
+const module = "github.com/berthd/berth"
+
+// defaultArea has the packages and tests that no rule assigns.
+const defaultArea = "core"
+
+// area is a part of the full suite. Where several rules match, the longest wins.
+type area struct {
+	name string
+	// packages lists directory trees. The area also has the trees of its name in featureTrees.
+	packages string
+	// tests lists how the names of e2e tests and scripts start. The area's name is one such prefix.
+	// Case, hyphens and underscores are ignored.
+	tests string
+}
+
+var featureTrees = []string{"server/internal/", "agent/internal/", "command/internal/"}
+
+// areas are in the order of AREAS in the Makefile, which also lists what each one installs.
+var areas = []area{
+	{defaultArea, "server/api server/internal", ""},
+	{"cluster", "server e2e/chaos", "agent dead_server node recover servers snapshot upgrade"},
+	{"scheduler", "scheduler topology server/external server/plan server/schedule e2e/virtual", "limits open_mpi place preempt queue training"},
+	{
+		"workload", "agent drivers",
+		"alloc autoscale batch disk dispatched guard idle job lifecycle plugin recurring resize roles rollout schedule sidecar standby sticky template wait_for",
+	},
+	{"container", "drivers/container", "bridge convert"},
+	{"vm", "", "machine"},
+	{"vm-driver", "diskimage drivers/cloudinit drivers/qemu plugins", ""},
+	{"hosts", "agent/internal/device agent/inventory", "arm64 device package sriov standby_guest systemd"},
+	{"network", "agent/internal/hook/network internal/engine/ovn internal/tenantnet internal/testkit/ovntest", "cloud kernel_datapath sites tenant"},
+	{
+		"traffic", "internal/engine/haproxy",
+		"balancer canary certificates cloud_balancer cloud_certificates clusters federation load_balancer mesh peer",
+	},
+	{"storage", "agent/internal/hook/disks agent/internal/hook/volume drivers/storage", "csi volume"},
+	{"backup", "agent/backup agent/internal/storage/backup", "vm_backup vm_volume"},
+	{"image", "internal/debimage internal/ocirepo server/images", "registry"},
+	{"fleet", "", "alerts conditions drain maint otlp prometheus rebalance remediation"},
+	{"fleet-faults", "", "faults"},
+	{"security", "internal/identity internal/pki", "access key_service secrets secure"},
+	{"metal", "", "machines"},
+	{"metal-boot", "", "metal_arm64 metal_debian metal_installer metal_media metal_uefi"},
+	{"packs", "internal/pack", "pack"},
+	{"packs-postgresql", "", ""},
+	{
+		"packs-stores", "",
+		"packs_activemq packs_etcd packs_mariadb packs_memcached packs_mongodb packs_rabbitmq packs_redis packs_zookeeper",
+	},
+	{"packs-kubernetes", "", ""},
+	{"console", "", ""},
+}
+
+func isArea(name string) bool {
+	return slices.ContainsFunc(areas, func(a area) bool { return a.name == name })
+}
+
+// packageArea returns the area of the package with the given import path.
+func packageArea(path string) string {
+	return longestMatch(strings.TrimPrefix(path, module+"/")+"/", func(a area) []string {
+		trees := strings.Fields(a.packages)
+		for _, parent := range featureTrees {
+			trees = append(trees, parent+a.name)
+		}
+		for i := range trees {
+			trees[i] += "/"
+		}
+		return trees
+	})
+}
+
+// nameArea returns the area that the name of an e2e test or script selects.
+func nameArea(name string) string {
+	return longestMatch(fold(name), func(a area) []string { return strings.Fields(fold(a.name + " " + a.tests)) })
+}
+
+func fold(name string) string {
+	return strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(name))
+}
+
+func longestMatch(name string, prefixes func(area) []string) string {
+	found, longest := defaultArea, 0
+	for _, a := range areas {
+		for _, prefix := range prefixes(a) {
+			if len(prefix) > longest && strings.HasPrefix(name, prefix) {
+				found, longest = a.name, len(prefix)
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const repository = "../.."
+
+// TestAreasDivideTheSuite checks that the plans of all areas together run everything exactly once.
+func TestAreasDivideTheSuite(t *testing.T) {
+	packages, err := listPackages(repository, []string{"./..."})
+	must(t, err)
+	tests, err := e2eTests(filepath.Join(repository, "e2e"))
+	must(t, err)
+	planned := map[testID]int{}
+	for _, a := range areas {
+		p, err := newPlan(a.name, packages, filepath.Join(repository, "e2e"), "")
+		must(t, err)
+		if len(p.pending) == 0 {
+			t.Errorf("area %s has no tests", a.name)
+		}
+		for id := range p.pending {
+			planned[id]++
+		}
+	}
+	var all []testID
+	for _, pkg := range slices.DeleteFunc(packages, func(pkg string) bool { return pkg == e2ePackage }) {
+		all = append(all, testID{pkg, ""})
+	}
+	for _, test := range tests {
+		all = append(all, testID{e2ePackage, test.name})
+		t.Log(test.area, test.name)
+	}
+	for _, id := range all {
+		if planned[id] != 1 {
+			t.Errorf("%s %s is in %d areas", id.pkg, id.test, planned[id])
+		}
+	}
+	for name, set := range scriptSets {
+		if !slices.ContainsFunc(tests, func(test e2eTest) bool { return strings.HasPrefix(test.name, name+"/") }) {
+			t.Errorf("scriptSets is outdated: %s or %s does not exist", name, set.files)
+		}
+	}
+}
+
+func TestRulesAreUnambiguous(t *testing.T) {
+	for _, a := range areas {
+		for _, prefix := range strings.Fields(a.name + " " + a.tests) {
+			if got := nameArea(prefix); got != a.name {
+				t.Errorf("areas %s and %s both have the prefix %s", got, a.name, prefix)
+			}
+		}
+		for _, tree := range strings.Fields(a.packages) {
+			if got := packageArea(module + "/" + tree); got != a.name {
+				t.Errorf("areas %s and %s both have %s", got, a.name, tree)
+			}
+			if _, err := os.Stat(filepath.Join(repository, tree)); err != nil {
+				t.Errorf("area %s: %v", a.name, err)
+			}
+		}
+	}
+}
+
+func TestMakefileHasEveryArea(t *testing.T) {
+	data, err := os.ReadFile(filepath.Join(repository, "Makefile"))
+	must(t, err)
+	makefile := strings.ReplaceAll(string(data), "\\\n", "")
+	var names []string
+	for _, a := range areas {
+		names = append(names, a.name)
+		if !strings.Contains(makefile, "\nneeds_"+a.name+" := ") {
+			t.Errorf("the Makefile lacks needs_%s", a.name)
+		}
+	}
+	if got := strings.Fields(regexp.MustCompile(`\nAREAS := (.*)`).FindStringSubmatch(makefile)[1]); !slices.Equal(got, names) {
+		t.Errorf("AREAS is %q, want %q", got, names)
+	}
+}
+
+func TestPackageArea(t *testing.T) {
+	for dir, want := range map[string]string{
+		"server/internal/storage/new":   "storage",
+		"agent/internal/storage/backup": "backup",
+		"server/fsm":                    "cluster",
+		"server/api/internal/gateway":   "core",
+		"internal/pack":                 "packs",
+		"internal/packet":               "core",
+	} {
+		if got := packageArea(module + "/" + dir); got != want {
+			t.Errorf("%s is in area %s, want %s", dir, got, want)
+		}
+	}
+}
+
+func TestE2ETests(t *testing.T) {
+	dir := t.TempDir()
+	writeFiles(t, dir, map[string]string{
+		"a_test.go": "package e2e\nfunc TestMain() {}\nfunc TestStorageNew() {}\n// TestX does y.\n//\n// area: fleet\nfunc TestX() {}\n" +
+			"func TestScripts() {}\nfunc TestPacks() {}\nfunc helper() {}\n",
+		"testdata/script/novel.txtar":       "",
+		"testdata/script/vm_backup_x.txtar": "",
+		"testdata/script/vm_new.txtar":      "",
+		"testdata/script/vm_other.txtar":    "# A script.\n# area: image\n",
+		"testdata/packs/kafka.sh":           "",
+	})
+	got, err := e2eTests(dir)
+	must(t, err)
+	want := []e2eTest{
+		{"TestStorageNew", "storage"},
+		{"TestX", "fleet"},
+		{"TestScripts/novel", "core"},
+		{"TestScripts/vm_backup_x", "backup"},
+		{"TestScripts/vm_new", "vm"},
+		{"TestScripts/vm_other", "image"},
+		{"TestPacks/kafka", "packs"},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	writeFiles(t, dir, map[string]string{"testdata/script/typo.txtar": "# area: storge\n"})
+	if _, err := e2eTests(dir); err == nil || !strings.Contains(err.Error(), `TestScripts/typo: unknown area "storge"`) {
+		t.Errorf("got %v, want an error about the area", err)
+	}
+}
+
+func writeFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, text := range files {
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

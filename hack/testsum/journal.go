@@ -1,0 +1,54 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// wholePackage is the journal's entry for a package that has passed.
+const wholePackage = "."
+
+// journal is a directory with a file for each package, which lists the tests that have passed.
+// The empty journal records nothing.
+type journal string
+
+func (j journal) file(pkg string) string { return filepath.Join(string(j), url.PathEscape(pkg)) }
+
+func (j journal) passed(pkg string) ([]string, error) {
+	if j == "" {
+		return nil, nil
+	}
+	data, err := os.ReadFile(j.file(pkg))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return strings.Fields(string(data)), err
+}
+
+func (j journal) record(pkg, test string) error {
+	if j == "" {
+		return nil
+	}
+	if err := os.MkdirAll(string(j), 0o755); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(j.file(pkg), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, test)
+	return errors.Join(err, f.Close())
+}
+
+// forget makes all tests of a package run again.
+func (j journal) forget(pkg string) error {
+	if j == "" {
+		return nil
+	}
+	return os.RemoveAll(j.file(pkg))
+}

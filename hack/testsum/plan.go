@@ -1,0 +1,123 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+// plan is the part of an area that has not passed yet.
+type plan struct {
+	// runs has the arguments of each go test command, without the caller's flags.
+	runs [][]string
+	// pending has the packages and e2e tests to run, and earlier counts those that have passed before.
+	pending map[testID]bool
+	earlier int
+}
+
+// splitArgs separates the flags of go test from the packages that follow them.
+func splitArgs(args []string) (flags, packages []string) {
+	i := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "./") || strings.HasPrefix(arg, module) })
+	if i < 0 {
+		return args, nil
+	}
+	return args[:i:i], args[i:]
+}
+
+// listPackages returns the import paths of the packages that match the patterns and have tests.
+func listPackages(dir string, patterns []string) ([]string, error) {
+	const format = "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}"
+	cmd := exec.CommandContext(context.Background(), "go", append([]string{"list", "-find", "-f", format}, patterns...)...)
+	cmd.Dir, cmd.Stderr = dir, os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("listing packages: %w", err)
+	}
+	return strings.Fields(string(out)), nil
+}
+
+// newPlan selects the area's share of the packages and of the tests in e2eDir, less what is in the journal.
+func newPlan(area string, packages []string, e2eDir string, j journal) (*plan, error) {
+	p := &plan{pending: map[testID]bool{}}
+	var fresh []string
+	for _, pkg := range packages {
+		passed, err := j.passed(pkg)
+		if err != nil {
+			return nil, err
+		}
+		switch {
+		case pkg == e2ePackage:
+			if err := p.addE2E(area, e2eDir, passed); err != nil {
+				return nil, err
+			}
+		case packageArea(pkg) != area:
+		case slices.Contains(passed, wholePackage):
+			p.earlier++
+		case len(passed) > 0: // runs alone, because other packages may have tests of the same names
+			p.pending[testID{pkg, ""}], p.runs = true, append(p.runs, []string{"-skip", pattern(passed), pkg})
+		default:
+			p.pending[testID{pkg, ""}], fresh = true, append(fresh, pkg)
+		}
+	}
+	if len(fresh) > 0 {
+		p.runs = append(p.runs, fresh)
+	}
+	return p, nil
+}
+
+func (p *plan) addE2E(area, dir string, passed []string) error {
+	tests, err := e2eTests(dir)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, t := range tests {
+		switch {
+		case t.area != area:
+		case slices.Contains(passed, t.name):
+			p.earlier++
+		default:
+			p.pending[testID{e2ePackage, t.name}], names = true, append(names, t.name)
+		}
+	}
+	if len(names) > 0 {
+		p.runs = append(p.runs, []string{"-run", pattern(names), e2ePackage})
+	}
+	return nil
+}
+
+// progress follows a plan: it numbers the results, and records the tests that need not run again.
+type progress struct {
+	*plan
+	journal journal
+	done    int
+}
+
+// label returns the position of a result in the plan, or "" if the plan does not list the test.
+func (p *progress) label(id testID) string {
+	if p == nil || !p.pending[id] {
+		return ""
+	}
+	p.done++
+	return fmt.Sprintf("[%d/%d] ", p.earlier+p.done, p.earlier+len(p.pending))
+}
+
+// passed records a test or package, unless a part of it was skipped unexpectedly. Subtests are
+// recorded only if the plan lists them, as others may depend on each other.
+func (p *progress) passed(id testID, skipped []skip) error {
+	incomplete := func(s skip) bool {
+		return s.Package == id.pkg && (id.test == "" || strings.HasPrefix(s.Test, id.test+"/")) && s.kind() == ""
+	}
+	switch {
+	case p == nil || slices.ContainsFunc(skipped, incomplete):
+		return nil
+	case id.pkg == e2ePackage && !p.pending[id], id.pkg != e2ePackage && strings.Contains(id.test, "/"):
+		return nil
+	case id.test == "":
+		return p.journal.record(id.pkg, wholePackage)
+	}
+	return p.journal.record(id.pkg, id.test)
+}

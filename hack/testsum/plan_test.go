@@ -1,0 +1,83 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// sample is the start of a test file. Its tests log their names, and misbehave until a file exists.
+const sample = `package sample
+
+import (
+	"os"
+	"testing"
+)
+
+func ran(t *testing.T) (fixed bool) {
+	f, _ := os.OpenFile("../ran", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	f.WriteString(t.Name() + "\n")
+	f.Close()
+	_, err := os.Stat("../fixed")
+	return err == nil
+}
+`
+
+// TestResume runs go test on a small module three times: interrupted, resumed, and with nothing left.
+func TestResume(t *testing.T) {
+	dir := t.TempDir()
+	writeFiles(t, dir, map[string]string{
+		"go.mod": "module " + module + "\ngo 1.26\n",
+		"client/a_test.go": sample + `
+func TestPasses(t *testing.T)  { ran(t) }
+func TestSkips(t *testing.T)   { t.Run("part", func(t *testing.T) { if !ran(t) { t.Skip("needs haproxy") } }) }
+func TestCrashes(t *testing.T) { if !ran(t) { os.Exit(1) } }`,
+		"e2e/a_test.go": sample + `
+func TestStorage(t *testing.T) { ran(t) }
+func TestScripts(t *testing.T) {
+	for _, name := range []string{"api", "api_fails", "volume"} {
+		t.Run(name, func(t *testing.T) { if !ran(t) && name == "api_fails" { t.Fail() } })
+	}
+}`,
+		"e2e/testdata/script/api.txtar": "", "e2e/testdata/script/api_fails.txtar": "", "e2e/testdata/script/volume.txtar": "",
+	})
+	j := journal(filepath.Join(dir, "journal"))
+	for _, want := range [][]string{
+		{"TestPasses", "TestSkips/part", "TestCrashes", "TestScripts/api", "TestScripts/api_fails"},
+		{"TestSkips/part", "TestCrashes", "TestScripts/api_fails"},
+		nil,
+	} {
+		writeFiles(t, dir, map[string]string{"ran": ""})
+		p, err := newPlan(defaultArea, []string{module + "/client", e2ePackage}, filepath.Join(dir, "e2e"), j)
+		must(t, err)
+		r := newReader(io.Discard)
+		r.progress = &progress{plan: p, journal: j}
+		for _, run := range p.runs {
+			_, err := goTest(r, dir, append([]string{"-count=1", "-vet=off"}, run...))
+			must(t, err)
+		}
+		ran, err := os.ReadFile(filepath.Join(dir, "ran"))
+		must(t, err)
+		if got := strings.Fields(string(ran)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+			t.Fatalf("ran %q, want %q", got, want)
+		}
+		writeFiles(t, dir, map[string]string{"fixed": ""})
+	}
+}
+
+func TestFailureOutsideTestsRepeatsThePackage(t *testing.T) {
+	j := journal(t.TempDir())
+	r := newReader(io.Discard)
+	r.progress = &progress{plan: &plan{}, journal: j}
+	must(t, r.handle(event{Action: "pass", Package: "p", Test: "TestLeaks"}))
+	if passed, _ := j.passed("p"); len(passed) != 1 {
+		t.Fatalf("recorded %q, want the test", passed)
+	}
+	must(t, r.handle(event{Action: "fail", Package: "p"}))
+	if passed, _ := j.passed("p"); len(passed) != 0 {
+		t.Errorf("recorded %q, want nothing", passed)
+	}
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/berthd/berth/internal/testkit/suite"
+)
+
+// expectedSkips lists the reasons for which a test may be skipped on a Debian host that has everything
+// that the Makefile installs. A missing program, a failed download and a lack of privileges are not
+// among them.
+var expectedSkips = []struct {
+	kind    string
+	reasons *regexp.Regexp
+}{
+	{"run by another target or process", anyOf(
+		suite.SkipReason, "runs in make test-dist", "which make test-full builds", "runs in the guests of",
+	)},
+	{"left out of the race stage", anyOf(
+		"-short", "boots dozens of guests", "takes longer than 10 s", "writes 64 MiB", "parses several MiB",
+	)},
+	{"not applicable", anyOf(
+		"the driver does not declare the capability", "the factory does not set", "the snapshot has no lscpu output",
+		"QEMU does not start with so little memory",
+	)},
+	{"need optional data", anyOf(
+		"BERTH_TESTDATA", "no captured machines", "no sysfs snapshots",
+	)},
+	{"need hardware or a kernel feature", anyOf(
+		"tests do not use KVM", "needs passthrough devices", "needs vhost", "free hugepages", "this cgroup version is not mounted",
+		"this kernel cannot", "needs amd64",
+	)},
+}
+
+func anyOf(phrases ...string) *regexp.Regexp {
+	for i, phrase := range phrases {
+		phrases[i] = regexp.QuoteMeta(phrase)
+	}
+	return regexp.MustCompile(strings.Join(phrases, "|"))
+}
+
+// skip is a test that did not run, and why.
+type skip struct{ Package, Test, Reason string }
+
+// kind returns the kind of an expected skip, or "".
+func (s skip) kind() string {
+	for _, e := range expectedSkips {
+		if e.reasons.MatchString(s.Reason) {
+			return e.kind
+		}
+	}
+	return ""
+}
+
+// skipLines counts the expected skips by kind, and lists the others.
+func skipLines(skipped []skip) string {
+	var expected, unexpected strings.Builder
+	byKind := map[string]int{}
+	for _, s := range skipped {
+		byKind[s.kind()]++
+		if s.Reason == "" {
+			s.Reason = "NO REASON GIVEN: state why the test is skipped"
+		}
+		if s.kind() == "" {
+			fmt.Fprintf(&unexpected, "unexpected skip: %s %s: %s\n", s.Package, s.Test, s.Reason)
+		}
+	}
+	for _, e := range expectedSkips {
+		if n := byKind[e.kind]; n > 0 {
+			fmt.Fprintf(&expected, "skipped: %d %s\n", n, e.kind)
+		}
+	}
+	if unexpected.Len() > 0 {
+		unexpected.WriteString("Install what these tests need from the Makefile, or add their reason to hack/testsum/skips.go.\n")
+	}
+	return expected.String() + unexpected.String()
+}
+
+var (
+	// childPrefix matches the indentation of a test that netnstest runs in a child process.
+	childPrefix = regexp.MustCompile(`^\s*(?:[\w.-]+\.go:\d+: )?\| `)
+	// scriptCommand matches a command in a testscript log.
+	scriptCommand = regexp.MustCompile(`^\s*(?:testscript\.go:\d+: )?> (.*)`)
+)
+
+// reasonOf returns the reason for a skip, which is the test's last message. The log of a script is not a
+// message, and [!full] skip needs none.
+func reasonOf(output []string) string {
+	var reason, command string
+	for _, line := range output {
+		line = childPrefix.ReplaceAllString(line, "")
+		if m := scriptCommand.FindStringSubmatch(line); m != nil {
+			command = m[1]
+		} else if at := position.FindString(line); at != "" && !strings.Contains(at, "testscript.go") {
+			reason = strings.TrimSpace(line[len(at):])
+		}
+	}
+	if strings.HasPrefix(command, "[!full] skip") {
+		return suite.SkipReason
+	}
+	return reason
+}
