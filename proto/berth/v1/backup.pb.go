@@ -607,17 +607,19 @@ type Backup struct {
 	Removed []string `protobuf:"bytes,11,rep,name=removed,proto3" json:"removed,omitempty"`
 	// Version of the manifest format. Manifests without one are version 1.
 	FormatVersion uint32 `protobuf:"varint,20,opt,name=format_version,json=formatVersion,proto3" json:"format_version,omitempty"`
-	// The cluster and the namespace that the VM was in. Both are empty in backups from before feature
-	// level 4, and a namespace from that time has no ID.
-	ClusterId   string `protobuf:"bytes,30,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	NamespaceId string `protobuf:"bytes,31,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// The namespace that created the backup, as "CLUSTER_ID/NAMESPACE_ID". Empty in backups from before
+	// feature level 4.
+	Owner string `protobuf:"bytes,30,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Identifies the VM through restarts, updates and moves. VMs that have had the same name differ
 	// in it. Empty if it is unknown.
-	VmId string `protobuf:"bytes,32,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
-	// How the backup relates to the request: "this-vm" (the VM of the allocation), "other-vm",
-	// "earlier-namespace" or "other-cluster". Empty for a backup of this namespace if the request
-	// names no running VM. Set in responses.
-	Origin        string `protobuf:"bytes,33,opt,name=origin,proto3" json:"origin,omitempty"`
+	VmId string `protobuf:"bytes,31,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
+	// The backup belongs to another cluster, or to an earlier namespace of the same name. Only callers
+	// with the capability "storage" in every namespace see it. Set in responses.
+	Foreign bool `protobuf:"varint,32,opt,name=foreign,proto3" json:"foreign,omitempty"`
+	// The backup is of another VM than that of the request's allocation. Set in responses.
+	OtherVm bool `protobuf:"varint,33,opt,name=other_vm,json=otherVm,proto3" json:"other_vm,omitempty"`
+	// The file that did not match its checksum when it was last read.
+	DamagedFile   string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -757,16 +759,9 @@ func (x *Backup) GetFormatVersion() uint32 {
 	return 0
 }
 
-func (x *Backup) GetClusterId() string {
+func (x *Backup) GetOwner() string {
 	if x != nil {
-		return x.ClusterId
-	}
-	return ""
-}
-
-func (x *Backup) GetNamespaceId() string {
-	if x != nil {
-		return x.NamespaceId
+		return x.Owner
 	}
 	return ""
 }
@@ -778,9 +773,23 @@ func (x *Backup) GetVmId() string {
 	return ""
 }
 
-func (x *Backup) GetOrigin() string {
+func (x *Backup) GetForeign() bool {
 	if x != nil {
-		return x.Origin
+		return x.Foreign
+	}
+	return false
+}
+
+func (x *Backup) GetOtherVm() bool {
+	if x != nil {
+		return x.OtherVm
+	}
+	return false
+}
+
+func (x *Backup) GetDamagedFile() string {
+	if x != nil {
+		return x.DamagedFile
 	}
 	return ""
 }
@@ -788,12 +797,13 @@ func (x *Backup) GetOrigin() string {
 // VMBackupScope tells an agent whose VM backups an order is about.
 type VMBackupScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The owner of new backups.
-	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// IDs of the cluster's namespaces that the order concerns, by name.
-	NamespaceIds map[string]string `protobuf:"bytes,2,rep,name=namespace_ids,json=namespaceIds,proto3" json:"namespace_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The caller may also read the backups of other clusters and of deleted namespaces.
-	AllOwners     bool `protobuf:"varint,3,opt,name=all_owners,json=allOwners,proto3" json:"all_owners,omitempty"`
+	// The namespaces that the order concerns, by name.
+	Namespaces map[string]*BackupScope `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The caller may also read foreign backups.
+	AllOwners bool `protobuf:"varint,2,opt,name=all_owners,json=allOwners,proto3" json:"all_owners,omitempty"`
+	// Name of the VM of the order's allocation, and the create_revision of its job.
+	Machine       string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	JobRevision   uint64 `protobuf:"varint,4,opt,name=job_revision,json=jobRevision,proto3" json:"job_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -828,16 +838,9 @@ func (*VMBackupScope) Descriptor() ([]byte, []int) {
 	return file_berth_v1_backup_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *VMBackupScope) GetClusterId() string {
+func (x *VMBackupScope) GetNamespaces() map[string]*BackupScope {
 	if x != nil {
-		return x.ClusterId
-	}
-	return ""
-}
-
-func (x *VMBackupScope) GetNamespaceIds() map[string]string {
-	if x != nil {
-		return x.NamespaceIds
+		return x.Namespaces
 	}
 	return nil
 }
@@ -847,6 +850,20 @@ func (x *VMBackupScope) GetAllOwners() bool {
 		return x.AllOwners
 	}
 	return false
+}
+
+func (x *VMBackupScope) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *VMBackupScope) GetJobRevision() uint64 {
+	if x != nil {
+		return x.JobRevision
+	}
+	return 0
 }
 
 type BackupDisk struct {
@@ -949,8 +966,11 @@ type BackupRef struct {
 	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
 	// the target of the group's backup block, or else the first location.
 	Place string `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
-	// Empty: the latest.
-	Id            string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	// Empty: the latest. If several VMs have had the name, it is the latest of the allocation's VM, and
+	// an error without an allocation.
+	Id string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	// With ListBackups: return only the backup that a restore would select.
+	Selected      bool `protobuf:"varint,30,opt,name=selected,proto3" json:"selected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1027,6 +1047,13 @@ func (x *BackupRef) GetId() string {
 	return ""
 }
 
+func (x *BackupRef) GetSelected() bool {
+	if x != nil {
+		return x.Selected
+	}
+	return false
+}
+
 type ListBackupsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backups       []*Backup              `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`
@@ -1076,7 +1103,7 @@ type RestoreAllocRequest struct {
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	Place   string                 `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
-	// Empty: the latest.
+	// Empty: the VM's own latest backup, never that of an earlier VM with the same name.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	// VM that the backup was taken from. Empty: this one.
 	Machine       string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
@@ -1338,7 +1365,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xb7\x04\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xcb\x04\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1357,21 +1384,23 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x06broken\x18\n" +
 	" \x01(\tR\x06broken\x12\x18\n" +
 	"\aremoved\x18\v \x03(\tR\aremoved\x12%\n" +
-	"\x0eformat_version\x18\x14 \x01(\rR\rformatVersion\x12\x1d\n" +
+	"\x0eformat_version\x18\x14 \x01(\rR\rformatVersion\x12\x14\n" +
+	"\x05owner\x18\x1e \x01(\tR\x05owner\x12\x13\n" +
+	"\x05vm_id\x18\x1f \x01(\tR\x04vmId\x12\x18\n" +
+	"\aforeign\x18  \x01(\bR\aforeign\x12\x19\n" +
+	"\bother_vm\x18! \x01(\bR\aotherVm\x12!\n" +
+	"\fdamaged_file\x18\" \x01(\tR\vdamagedFile\"\x8a\x02\n" +
+	"\rVMBackupScope\x12G\n" +
 	"\n" +
-	"cluster_id\x18\x1e \x01(\tR\tclusterId\x12!\n" +
-	"\fnamespace_id\x18\x1f \x01(\tR\vnamespaceId\x12\x13\n" +
-	"\x05vm_id\x18  \x01(\tR\x04vmId\x12\x16\n" +
-	"\x06origin\x18! \x01(\tR\x06origin\"\xde\x01\n" +
-	"\rVMBackupScope\x12\x1d\n" +
+	"namespaces\x18\x01 \x03(\v2'.berth.v1.VMBackupScope.NamespacesEntryR\n" +
+	"namespaces\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12N\n" +
-	"\rnamespace_ids\x18\x02 \x03(\v2).berth.v1.VMBackupScope.NamespaceIdsEntryR\fnamespaceIds\x12\x1d\n" +
-	"\n" +
-	"all_owners\x18\x03 \x01(\bR\tallOwners\x1a?\n" +
-	"\x11NamespaceIdsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x01\n" +
+	"all_owners\x18\x02 \x01(\bR\tallOwners\x12\x18\n" +
+	"\amachine\x18\x03 \x01(\tR\amachine\x12!\n" +
+	"\fjob_revision\x18\x04 \x01(\x04R\vjobRevision\x1aT\n" +
+	"\x0fNamespacesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.BackupScopeR\x05value:\x028\x01\"\x97\x01\n" +
 	"\n" +
 	"BackupDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -1379,14 +1408,15 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12!\n" +
 	"\fvirtual_size\x18\x04 \x01(\x04R\vvirtualSize\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\tR\x06sha256\x12\x12\n" +
-	"\x04kind\x18\x06 \x01(\tR\x04kind\"\x8e\x01\n" +
+	"\x04kind\x18\x06 \x01(\tR\x04kind\"\xaa\x01\n" +
 	"\tBackupRef\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12\x18\n" +
 	"\amachine\x18\x04 \x01(\tR\amachine\x12\x14\n" +
 	"\x05place\x18\x05 \x01(\tR\x05place\x12\x0e\n" +
-	"\x02id\x18\x06 \x01(\tR\x02id\"A\n" +
+	"\x02id\x18\x06 \x01(\tR\x02id\x12\x1a\n" +
+	"\bselected\x18\x1e \x01(\bR\bselected\"A\n" +
 	"\x13ListBackupsResponse\x12*\n" +
 	"\abackups\x18\x01 \x03(\v2\x10.berth.v1.BackupR\abackups\"\x84\x01\n" +
 	"\x13RestoreAllocRequest\x12\x19\n" +
@@ -1443,17 +1473,18 @@ var file_berth_v1_backup_proto_goTypes = []any{
 	(*RestoreAllocRequest)(nil),       // 11: berth.v1.RestoreAllocRequest
 	(*BackupOrder)(nil),               // 12: berth.v1.BackupOrder
 	(*CaptureOrder)(nil),              // 13: berth.v1.CaptureOrder
-	nil,                               // 14: berth.v1.VMBackupScope.NamespaceIdsEntry
+	nil,                               // 14: berth.v1.VMBackupScope.NamespacesEntry
 	(*CopyProgress)(nil),              // 15: berth.v1.CopyProgress
 	(*RetainedDisk)(nil),              // 16: berth.v1.RetainedDisk
 	(*Image)(nil),                     // 17: berth.v1.Image
 	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
 	(*Job)(nil),                       // 19: berth.v1.Job
-	(*ListStoredBackupsRequest)(nil),  // 20: berth.v1.ListStoredBackupsRequest
-	(*AdoptBackupsRequest)(nil),       // 21: berth.v1.AdoptBackupsRequest
-	(*VerifyBackupTargetRequest)(nil), // 22: berth.v1.VerifyBackupTargetRequest
-	(*ListStoredBackupsResponse)(nil), // 23: berth.v1.ListStoredBackupsResponse
-	(*BackupTargetStatus)(nil),        // 24: berth.v1.BackupTargetStatus
+	(*BackupScope)(nil),               // 20: berth.v1.BackupScope
+	(*ListStoredBackupsRequest)(nil),  // 21: berth.v1.ListStoredBackupsRequest
+	(*AdoptBackupsRequest)(nil),       // 22: berth.v1.AdoptBackupsRequest
+	(*VerifyBackupTargetRequest)(nil), // 23: berth.v1.VerifyBackupTargetRequest
+	(*ListStoredBackupsResponse)(nil), // 24: berth.v1.ListStoredBackupsResponse
+	(*BackupTargetStatus)(nil),        // 25: berth.v1.BackupTargetStatus
 }
 var file_berth_v1_backup_proto_depIdxs = []int32{
 	15, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
@@ -1468,37 +1499,38 @@ var file_berth_v1_backup_proto_depIdxs = []int32{
 	8,  // 9: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
 	19, // 10: berth.v1.Backup.job:type_name -> berth.v1.Job
 	8,  // 11: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
-	14, // 12: berth.v1.VMBackupScope.namespace_ids:type_name -> berth.v1.VMBackupScope.NamespaceIdsEntry
+	14, // 12: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
 	6,  // 13: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
 	5,  // 14: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
 	19, // 15: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
 	0,  // 16: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
 	9,  // 17: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	0,  // 18: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
-	3,  // 19: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
-	5,  // 20: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
-	9,  // 21: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	20, // 22: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
-	21, // 23: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
-	22, // 24: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
-	9,  // 25: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	11, // 26: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	9,  // 27: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	1,  // 28: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 29: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 30: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	10, // 31: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	23, // 32: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	23, // 33: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	24, // 34: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
-	1,  // 35: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 36: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 37: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	28, // [28:38] is the sub-list for method output_type
-	18, // [18:28] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	20, // 18: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
+	0,  // 19: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
+	3,  // 20: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
+	5,  // 21: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
+	9,  // 22: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
+	21, // 23: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	22, // 24: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	23, // 25: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	9,  // 26: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	11, // 27: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	9,  // 28: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	1,  // 29: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 30: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 31: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	10, // 32: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	24, // 33: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	24, // 34: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	25, // 35: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 36: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 37: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 38: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	29, // [29:39] is the sub-list for method output_type
+	19, // [19:29] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_backup_proto_init() }

@@ -104,7 +104,11 @@ type ClusterBackupStatus struct {
 	// The cluster's newest backup.
 	LastBackup *ClusterBackup `protobuf:"bytes,1,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
 	// When the next backup is due.
-	DueTime       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
+	DueTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=due_time,json=dueTime,proto3" json:"due_time,omitempty"`
+	// Location of the target that has last_backup.
+	Location string `protobuf:"bytes,3,opt,name=location,proto3" json:"location,omitempty"`
+	// When all data of the backups was last read and checked.
+	VerifyTime    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=verify_time,json=verifyTime,proto3" json:"verify_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +157,20 @@ func (x *ClusterBackupStatus) GetDueTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ClusterBackupStatus) GetLocation() string {
+	if x != nil {
+		return x.Location
+	}
+	return ""
+}
+
+func (x *ClusterBackupStatus) GetVerifyTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.VerifyTime
+	}
+	return nil
+}
+
 // ClusterBackup is a backup of a cluster at a backup target.
 type ClusterBackup struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -166,8 +184,10 @@ type ClusterBackup struct {
 	Size       uint64 `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`
 	// Number of image files that the backup lacks, because no server had them.
 	MissingImageFiles uint32 `protobuf:"varint,7,opt,name=missing_image_files,json=missingImageFiles,proto3" json:"missing_image_files,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The backup is in a damaged repository, and may not be restorable.
+	Damaged       bool `protobuf:"varint,8,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterBackup) Reset() {
@@ -247,6 +267,13 @@ func (x *ClusterBackup) GetMissingImageFiles() uint32 {
 		return x.MissingImageFiles
 	}
 	return 0
+}
+
+func (x *ClusterBackup) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
 }
 
 // BackUpClusterRequest is empty.
@@ -460,11 +487,14 @@ const file_berth_v1_cluster_backup_proto_rawDesc = "" +
 	"\x06target\x18\x01 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\x06target\x12(\n" +
 	"\vcredentials\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vcredentials\x12-\n" +
 	"\bschedule\x18\x03 \x01(\tB\x11\xea\xe0\x18\r:\v\"0 3 * * *\"R\bschedule\x12 \n" +
-	"\x04keep\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\x86\x01\n" +
+	"\x04keep\x18\x04 \x01(\rB\f\xea\xe0\x18\b:\x017@\x01H\x90NR\x04keep\"\xdf\x01\n" +
 	"\x13ClusterBackupStatus\x128\n" +
 	"\vlast_backup\x18\x01 \x01(\v2\x17.berth.v1.ClusterBackupR\n" +
 	"lastBackup\x125\n" +
-	"\bdue_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\"\xef\x01\n" +
+	"\bdue_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\adueTime\x12\x1a\n" +
+	"\blocation\x18\x03 \x01(\tR\blocation\x12;\n" +
+	"\vverify_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"verifyTime\"\x89\x02\n" +
 	"\rClusterBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -474,7 +504,8 @@ const file_berth_v1_cluster_backup_proto_rawDesc = "" +
 	"\vimage_files\x18\x05 \x01(\rR\n" +
 	"imageFiles\x12\x12\n" +
 	"\x04size\x18\x06 \x01(\x04R\x04size\x12.\n" +
-	"\x13missing_image_files\x18\a \x01(\rR\x11missingImageFiles\"\x16\n" +
+	"\x13missing_image_files\x18\a \x01(\rR\x11missingImageFiles\x12\x18\n" +
+	"\adamaged\x18\b \x01(\bR\adamaged\"\x16\n" +
 	"\x14BackUpClusterRequest\"\x1b\n" +
 	"\x19ListClusterBackupsRequest\"O\n" +
 	"\x1aListClusterBackupsResponse\x121\n" +
@@ -511,13 +542,14 @@ var file_berth_v1_cluster_backup_proto_goTypes = []any{
 var file_berth_v1_cluster_backup_proto_depIdxs = []int32{
 	2, // 0: berth.v1.ClusterBackupStatus.last_backup:type_name -> berth.v1.ClusterBackup
 	8, // 1: berth.v1.ClusterBackupStatus.due_time:type_name -> google.protobuf.Timestamp
-	8, // 2: berth.v1.ClusterBackup.time:type_name -> google.protobuf.Timestamp
-	2, // 3: berth.v1.ListClusterBackupsResponse.backups:type_name -> berth.v1.ClusterBackup
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	8, // 2: berth.v1.ClusterBackupStatus.verify_time:type_name -> google.protobuf.Timestamp
+	8, // 3: berth.v1.ClusterBackup.time:type_name -> google.protobuf.Timestamp
+	2, // 4: berth.v1.ListClusterBackupsResponse.backups:type_name -> berth.v1.ClusterBackup
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_cluster_backup_proto_init() }
