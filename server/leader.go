@@ -14,16 +14,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/internal/controllers"
-	"github.com/berthd/berth/server/internal/fleet/conditions"
-	"github.com/berthd/berth/server/internal/fleet/nodepool"
 	"github.com/berthd/berth/server/internal/fleet/tracing"
-	"github.com/berthd/berth/server/internal/network/dnszone"
-	"github.com/berthd/berth/server/internal/network/northbound"
-	"github.com/berthd/berth/server/internal/traffic/balancer"
-	"github.com/berthd/berth/server/internal/traffic/mesh"
-	"github.com/berthd/berth/server/internal/workload/recurring"
-	"github.com/berthd/berth/server/internal/workload/share"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/schedule"
 )
@@ -57,38 +48,19 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	schedules.Admit = s.api.AdmitScheduledRun
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = loop.Run(ctx) }) // it recovers by itself, and returns only when the term ends
-	for name, run := range map[string]func(context.Context) error{
+	loops := map[string]func(context.Context) error{
 		"cluster-id":          l.createCluster,
 		"feature-level":       untilCancelled(s.cluster.features.run),
 		"heartbeats":          s.dispatch.Lead,
 		"external-schedulers": func(ctx context.Context) error { return broker.Run(ctx, loop) },
-		"ca":                  untilCancelled(s.trust.Lead),
-		"dns-zones":           untilCancelled(dnszone.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
-		"acme":                untilCancelled(s.certificates.RunACME),
-		"keyring":             untilCancelled(s.keyring.Run),
-		"ovn":                 untilCancelled(s.ovn.Lead),
-		"northbound":          untilCancelled(l.runNorthbound),
-		"load-balancers":      untilCancelled(l.runBalancers),
-		"image-retention":     untilCancelled(s.api.RunImageRetention),
-		"machines":            untilCancelled(s.api.RunMachines),
-		"maintenance":         untilCancelled(s.api.RunMaintenance),
-		"repairs":             untilCancelled(s.api.RunRepairs),
 		"schedules":           schedules.Run,
-		"image-policies":      untilCancelled(s.api.RunImagePolicies),
-		"rebalancing":         untilCancelled(func(ctx context.Context) { s.api.RunRebalancing(ctx, loop) }),
-		"reservations":        untilCancelled(recurring.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
-		"default-quotas":      untilCancelled(share.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
-		"node-conditions":     untilCancelled(conditions.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
-		"node-pools":          untilCancelled(l.runNodePools),
-		"telemetry":           untilCancelled(s.telemetry.Lead),
-		"autoscaler":          untilCancelled(s.api.RunAutoscaler),
-		"peering":             untilCancelled(s.peering.Run),
-		"prefetch":            untilCancelled(s.api.RunPrefetches),
-		"service-policies":    untilCancelled(mesh.Controller(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: log}).Run),
-		"sidecars":            untilCancelled(s.api.RunSidecars),
-		"vm-backups":          untilCancelled(s.api.RunBackups),
-		"volumes":             untilCancelled(s.api.RunVolumes),
-	} {
+		"ca":                  untilCancelled(s.trust.Lead),
+		"keyring":             untilCancelled(s.keyring.Run),
+	}
+	for name, run := range s.api.LeaderLoops() {
+		loops[name] = untilCancelled(run)
+	}
+	for name, run := range loops {
 		wg.Go(func() { controller.Supervise(ctx, log, name, run) })
 	}
 	if c := s.cfg.TraceCollector; c != nil {
@@ -99,26 +71,6 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s.cluster.setLeader(true)
 	defer s.cluster.setLeader(false)
 	wg.Wait()
-}
-
-func (l *leader) runNorthbound(ctx context.Context) {
-	s := l.server
-	northbound.Run(ctx, northbound.Config{
-		Leader: controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "northbound")}, Endpoints: s.ovn.Endpoints,
-	})
-}
-
-func (l *leader) runNodePools(ctx context.Context) {
-	s := l.server
-	nodepool.Run(ctx, controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "node-pools")}, s.telemetry)
-}
-
-func (l *leader) runBalancers(ctx context.Context) {
-	s := l.server
-	balancer.Controller(balancer.Config{
-		Leader:       controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "load-balancers")},
-		Certificates: s.certificates, Health: s.api.JobHealth, PrepareJob: s.spiffe.PrepareJob,
-	}).Run(ctx)
 }
 
 // untilCancelled adapts a loop that returns no error.

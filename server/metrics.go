@@ -1,8 +1,6 @@
 package server
 
 import (
-	"iter"
-
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -10,11 +8,6 @@ import (
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/otlp"
 	"github.com/berthd/berth/internal/panics"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/conditions"
-	"github.com/berthd/berth/server/internal/fleet/nodepool"
-	"github.com/berthd/berth/server/internal/network/northbound"
-	"github.com/berthd/berth/server/state"
 )
 
 // registerMetrics adds the server's metrics to /v1/metrics. The API registers its own.
@@ -48,19 +41,6 @@ func registerMetrics(s *Server) {
 	counter("raft_elections_won_total", "Times that this server became the leader.", func() float64 { return float64(s.Stats().Elections) })
 	s.metrics.MustRegister(panics.Collector(panics.API, panics.Session, panics.Scheduler, panics.Machines, panics.Controller))
 	s.metrics.MustRegister(controller.Collectors()...)
-	s.metrics.MustRegister(northbound.Collectors()...)
 	s.metrics.MustRegister(ovn.Restarts, otlp.Items)
-	s.metrics.MustRegister(conditions.Collector(func() iter.Seq[*berthv1.Node] {
-		if s.leader.broker() == nil { // a follower
-			return nil
-		}
-		return s.store.View().Nodes("")
-	}))
-	s.metrics.MustRegister(nodepool.Collector(func() *state.View {
-		if s.leader.broker() == nil {
-			return nil
-		}
-		return s.store.View()
-	}))
 	s.metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }

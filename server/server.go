@@ -27,13 +27,13 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/features"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/security/trust"
-	"github.com/berthd/berth/server/internal/traffic/certificates"
 	"github.com/berthd/berth/server/internal/traffic/peering"
 	"github.com/berthd/berth/server/state"
 )
@@ -50,8 +50,7 @@ type Server struct {
 	keyring   *keyring.Keyring
 	spiffe    *spiffe.Authority
 
-	certificates *certificates.Manager
-	peering      *peering.Manager
+	peering *peering.Manager
 
 	ovn       *ovndb.Service
 	leader    *leader
@@ -94,7 +93,6 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.keyring = s.newKeyring()
 	s.spiffe = spiffe.New(spiffe.Config{Store: s.store, Propose: s.cluster.Propose, Keyring: s.keyring, Federated: peerBundles})
-	s.certificates = certificates.New(controllers.Leader{Store: s.store, Propose: s.cluster.Propose, Log: s.log.With("part", "certificates")}, s.keyring)
 	s.ovn = s.newOVN()
 	s.telemetry = telemetry.New()
 	s.dispatch = s.newDispatcher()
@@ -150,6 +148,7 @@ func (s *Server) newAPI() (err error) {
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 		OnDemandOVN: s.onDemandOVN(), Process: s.process(), Peering: s.peering,
+		Leader: features.Leader{OVN: s.ovn, Commit: s.cluster.Propose, Plan: func() rebalancer.Loop { return s.leader.loop.Load() }},
 	})
 	if err != nil {
 		return err

@@ -3,130 +3,65 @@ package api
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/resourcerules"
-	"github.com/berthd/berth/server/internal/workload/depends"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/state"
 )
 
-// operation is a set of the ways in which a job version is created or work is added.
-type operation uint8
-
-const (
-	opSubmit    operation = 1 << iota // run, apply, plan and restore
-	opRevert                          // a user's revert to a stored version
-	opLaunch                          // a dispatch, a forced run or a maintenance's run, which copies the parent's admitted spec
-	opScale                           // a user raises a count
-	opAutoscale                       // the autoscaler raises a count
-	opInject                          // a controller updates the injected tasks of a stored job
-
-	opAny = ^operation(0)
-)
-
-// submission is a canonical job on its way through admission.
-type submission struct {
-	op operation
-	// dryRun is set if the job is only planned.
-	dryRun bool
-	view   *state.View
-	// job is shared, so a step that changes it replaces it with a copy.
-	job *berthv1.Job
-	// sent is the job as the client wrote it. It is set for opSubmit.
-	sent *berthv1.Job
-	// source is the source whose injected tasks are updated. It is set for opInject.
-	source string
-	// renew lists the sources whose tasks in the stored version admission has refused.
-	renew    []string
-	warnings []string
+// coreAdmission returns the core's steps, which follow acceptJob.
+func coreAdmission() []feature.Step {
+	return []feature.Step{
+		{Phase: feature.Prepare, On: feature.OpSubmit, Run: feature.Refusing(checkNamespace)},
+		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: func(_ context.Context, s *feature.Submission) error { return resourcerules.CheckUnowned(s.Stored()) }},
+		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: func(ctx context.Context, s *feature.Submission) error { return authorizeJob(ctx, s.Job) }},
+		{Phase: feature.Prepare, On: feature.OpSubmit, Run: applyClusterDefaults},
+		{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: feature.Refusing(checkResourceRefs)},
+		{Phase: feature.Validate, On: feature.OpSubmit, Run: func(ctx context.Context, s *feature.Submission) error { return checkClaim(ctx, s.View, s.Job) }},
+		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpInject, Run: feature.Refusing(checkDrivers)},
+		{Phase: feature.Limit, On: feature.OpAny, Run: feature.Changing(applyLimits)},
+		{Phase: feature.Finish, On: feature.OpSubmit, Run: keepUnchangedRun},
+	}
 }
 
-// stored returns the job's current version, or nil.
-func (s *submission) stored() *berthv1.Job { return s.view.Job(s.job.GetNamespace(), s.job.GetName()) }
-
-// admissionStep refuses or changes a submission. It runs on the leader before the log entry is
-// proposed, and may use the network.
-type admissionStep func(a *API, ctx context.Context, s *submission) error
-
-// admission lists the steps that follow acceptJob, in order, with the operations that they apply to.
-// Steps that change the job precede those that apply policy to it.
-var admission = []struct {
-	on   operation
-	step admissionStep
-}{
-	{opSubmit, refusing(checkNamespace)},
-	{opSubmit | opRevert, func(_ *API, _ context.Context, s *submission) error { return resourcerules.CheckUnowned(s.stored()) }},
-	{opSubmit | opRevert, func(_ *API, ctx context.Context, s *submission) error { return authorizeJob(ctx, s.job) }},
-	{opSubmit, (*API).applyClusterDefaults},
-	{opSubmit | opRevert, (*API).injectTasks},
-	{opSubmit | opRevert, refusing(checkResourceRefs)},
-	{opSubmit, refusing(checkMetricsSources)},
-	{opSubmit, refusing(checkAttachments)},
-	{opSubmit, changing(checkPhysicalAttachments)},
-	{opSubmit, refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
-	{opSubmit, func(_ *API, ctx context.Context, s *submission) error { return checkClaim(ctx, s.view, s.job) }},
-	{opSubmit, changing(func(_ context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
-		return resolveImages(view, job)
-	})},
-	{opSubmit | opRevert | opInject, changing(pinStoreImages)},
-	{opSubmit | opRevert | opLaunch | opInject, refusing(checkDrivers)},
-	{opSubmit, refusing(checkVolumeContents)},
-	{opAny, changing(applyLimits)},
-	{opSubmit | opRevert | opLaunch | opInject, (*API).checkImages},
-	{opSubmit | opRevert | opLaunch | opScale, (*API).callWebhooks},
-	{opSubmit, (*API).keepUnchangedRun},
-}
-
-// admit leaves in s.job the job as the cluster would store it.
-func (a *API) admit(ctx context.Context, s *submission) error {
+// admit leaves in s.Job the job as the cluster would store it.
+func (a *API) admit(ctx context.Context, s *feature.Submission) error {
 	retry := *s
 	err := a.runAdmission(ctx, s)
-	if err == nil || s.op == opInject {
+	if err == nil || s.Op == feature.OpInject {
 		return err
 	}
 	// A submission keeps the stored injected tasks. If those are refused, the current ones may pass.
-	if retry.renew = sidecar.Refused(s.job, err); len(retry.renew) > 0 && s.op&(opSubmit|opRevert) != 0 && s.stored() != nil {
+	if retry.Renew = sidecar.Refused(s.Job, err); len(retry.Renew) > 0 && s.Op&(feature.OpSubmit|feature.OpRevert) != 0 && s.Stored() != nil {
 		*s = retry
 		err = a.runAdmission(ctx, s)
 	}
-	return sidecar.Attribute(s.job, err)
+	return sidecar.Attribute(s.Job, err)
 }
 
-func (a *API) runAdmission(ctx context.Context, s *submission) error {
-	for _, entry := range admission {
-		if entry.on&s.op == 0 {
+func (a *API) runAdmission(ctx context.Context, s *feature.Submission) error {
+	for _, entry := range a.admission {
+		if entry.On&s.Op == 0 {
 			continue
 		}
-		if err := entry.step(a, ctx, s); err != nil {
+		if err := entry.Run(ctx, s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// refusing returns a step that never changes the job.
-func refusing(f func(*state.View, *berthv1.Job) error) admissionStep {
-	return func(_ *API, _ context.Context, s *submission) error { return f(s.view, s.job) }
-}
-
-// changing returns a step that replaces the job with the result of f.
-func changing(f func(context.Context, *state.View, *berthv1.Job) (*berthv1.Job, error)) admissionStep {
-	return func(_ *API, ctx context.Context, s *submission) error {
-		job, err := f(ctx, s.view, s.job)
-		if err == nil {
-			s.job = job
-		}
-		return err
-	}
-}
-
 // applyClusterDefaults applies the defaults that depend on the limits and on the stored job.
-func (*API) applyClusterDefaults(ctx context.Context, s *submission) error {
-	s.job = resource.LimitDefaultPriority(limitsOf(ctx, s.view, s.job.GetNamespace()), s.job, s.sent)
-	if s.job.GetRestore() == nil {
-		s.job = keepCounts(s.job, s.sent, s.stored())
-		s.warnings = append(s.warnings, ignoredCounts(s.sent, s.stored())...)
+func applyClusterDefaults(ctx context.Context, s *feature.Submission) error {
+	s.Job = resource.LimitDefaultPriority(rpc.LimitsOf(ctx, s.View, s.Job.GetNamespace()), s.Job, s.Sent)
+	if s.Job.GetRestore() == nil {
+		s.Job = keepCounts(s.Job, s.Sent, s.Stored())
+		s.Warnings = append(s.Warnings, ignoredCounts(s.Sent, s.Stored())...)
 	}
 	return nil
 }
@@ -141,6 +76,20 @@ func checkResourceRefs(view *state.View, job *berthv1.Job) error {
 				}
 			}
 		}
+	}
+	return nil
+}
+
+// keepUnchangedRun returns to the stored version of a batch job if only injected tasks differ,
+// because a new version would run the job again.
+func keepUnchangedRun(_ context.Context, s *feature.Submission) error {
+	stored := s.Stored()
+	batch := stored.GetType() == berthv1.Job_batch || stored.GetType() == berthv1.Job_sysbatch
+	if !batch || stored.IsParent() || stored.GetStopped() || stored.Failed() {
+		return nil
+	}
+	if own, old := s.Job.WithoutInjected(), stored.WithoutInjected(); (own != s.Job || old != stored) && sameSpec(own, old) {
+		s.Job = proto.CloneOf(stored)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	admin, api := c.token("admin"), c.leader.api
 	submit := func(name string) response { return c.rest(admin, "POST", "/v1/jobs", labJob(name, "")) }
 	stored := func(name string) *berthv1.Job { return api.store.View().Job("lab", name) }
-	sidecar := func(name, tag string) {
+	declare := func(name, tag string) {
 		t.Helper()
 		c.rest(admin, "PUT", "/v1/resources/sidecar/"+name, fmt.Sprintf(`{"spec": {"tasks": [{"name": %q, "driver": "container",
 			"config": {"image": "%s:%s", "auth_variable": "login"}}]}}`, name, image, tag)).contains(t, 200, "")
@@ -42,8 +42,8 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 		}
 	}
 	c.rest(admin, "POST", "/v1/variables", `{"variable": {"name": "login", "namespace": "lab", "items": {"username": "u", "password": "secret"}}}`).contains(t, 200, "")
-	sidecar("logs", "plain")
-	sidecar("metrics", "plain")
+	declare("logs", "plain")
+	declare("metrics", "plain")
 	submit("web").contains(t, 200, "")
 	submit("api").contains(t, 200, "")
 	c.rest(admin, "PUT", "/v1/resources/image_policy/signed",
@@ -52,11 +52,11 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	submit("web").contains(t, 403, "ask an operator to change sidecar/metrics")
 
 	// The refused tasks of one sidecar do not block the update of another.
-	sidecar("logs", "signed")
-	sidecar("metrics", "signed")
+	declare("logs", "signed")
+	declare("metrics", "signed")
 	sources := sidecar.Sources(api.store.View())
 	logs := sources[slices.IndexFunc(sources, func(s sidecar.Source) bool { return s.Name == "sidecar/logs" })]
-	noError(t, injectWriter{api}.UpdateInjected(t.Context(), stored("web"), logs))
+	noError(t, api.features.Workload.UpdateInjected(t.Context(), stored("web"), logs))
 	wantSigned("web", 1)
 
 	// A submission does not keep refused tasks.
@@ -66,7 +66,7 @@ func TestSidecarsUnderAnImagePolicy(t *testing.T) {
 	}
 
 	// Tasks that admission refuses everywhere fail the update, so that jobs can still be submitted.
-	sidecar("trace", "plain")
+	declare("trace", "plain")
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -16,12 +17,12 @@ type allocService struct {
 }
 
 func (s allocService) ListAllocs(ctx context.Context, q *berthv1.ListAllocsRequest) (*berthv1.ListAllocsResponse, error) {
-	p, err := newPager(q, &berthv1.Alloc{})
+	p, err := rpc.NewPager(q, &berthv1.Alloc{})
 	if err != nil {
 		return nil, err
 	}
-	return read(ctx, s.a, q, topicsOfAllocs(q), func(view *state.View) (*berthv1.ListAllocsResponse, error) {
-		items, next, err := p.page(ctx, pageOfAllocs(view, q, p), (*berthv1.Alloc).GetId)
+	return rpc.Read(ctx, s.a.backend, q, topicsOfAllocs(q), func(view *state.View) (*berthv1.ListAllocsResponse, error) {
+		items, next, err := p.Page(ctx, pageOfAllocs(view, q, p), (*berthv1.Alloc).GetId)
 		return &berthv1.ListAllocsResponse{Allocs: items, NextPageToken: next}, err
 	})
 }
@@ -29,8 +30,8 @@ func (s allocService) ListAllocs(ctx context.Context, q *berthv1.ListAllocsReque
 // topicsOfAllocs returns the narrowest topic that an allocation list depends on.
 func topicsOfAllocs(q *berthv1.ListAllocsRequest) []state.Topic {
 	topic := state.Topic{Table: state.TableAllocs}
-	switch ns := namespaceOf(q); {
-	case q.GetJob() != "" && ns != anyNamespace:
+	switch ns := rpc.NamespaceOf(q); {
+	case q.GetJob() != "" && ns != rpc.AnyNamespace:
 		topic.Key = state.JobKey(ns, q.GetJob())
 	case q.GetNodeId() != "":
 		topic.Key = state.NodeKey(q.GetNodeId())
@@ -40,21 +41,21 @@ func topicsOfAllocs(q *berthv1.ListAllocsRequest) []state.Topic {
 
 // pageOfAllocs returns a page's candidates in ID order. It uses the most selective index, and then
 // applies the other criteria.
-func pageOfAllocs(view *state.View, q *berthv1.ListAllocsRequest, p *pager[*berthv1.Alloc]) iter.Seq[*berthv1.Alloc] {
-	ns := namespaceOf(q)
+func pageOfAllocs(view *state.View, q *berthv1.ListAllocsRequest, p *rpc.Pager[*berthv1.Alloc]) iter.Seq[*berthv1.Alloc] {
+	ns := rpc.NamespaceOf(q)
 	var items iter.Seq[*berthv1.Alloc]
 	switch {
-	case q.GetJob() != "" && ns != anyNamespace:
-		items = view.AllocsByJobFrom(ns, q.GetJob(), p.start())
+	case q.GetJob() != "" && ns != rpc.AnyNamespace:
+		items = view.AllocsByJobFrom(ns, q.GetJob(), p.Start())
 	case q.GetNodeId() != "":
-		items = skipBefore(view.AllocsByNode(q.GetNodeId()), p.start(), (*berthv1.Alloc).GetId)
+		items = skipBefore(view.AllocsByNode(q.GetNodeId()), p.Start(), (*berthv1.Alloc).GetId)
 	case q.GetEvalId() != "":
-		items = skipBefore(view.AllocsByEval(q.GetEvalId()), p.start(), (*berthv1.Alloc).GetId)
+		items = skipBefore(view.AllocsByEval(q.GetEvalId()), p.Start(), (*berthv1.Alloc).GetId)
 	default:
-		items = view.Allocs(p.start())
+		items = view.Allocs(p.Start())
 	}
-	return filterSeq(withPrefix(items, p.prefix, (*berthv1.Alloc).GetId, true), func(a *berthv1.Alloc) bool {
-		return (ns == anyNamespace || a.GetNamespace() == ns) &&
+	return rpc.FilterSeq(rpc.WithPrefix(items, p.Prefix, (*berthv1.Alloc).GetId, true), func(a *berthv1.Alloc) bool {
+		return (ns == rpc.AnyNamespace || a.GetNamespace() == ns) &&
 			(q.GetJob() == "" || a.GetJob() == q.GetJob()) &&
 			(q.GetNodeId() == "" || a.GetNodeId() == q.GetNodeId()) &&
 			(q.GetEvalId() == "" || a.GetEvalId() == q.GetEvalId())
@@ -62,19 +63,19 @@ func pageOfAllocs(view *state.View, q *berthv1.ListAllocsRequest, p *pager[*bert
 }
 
 func (s allocService) GetAlloc(ctx context.Context, q *berthv1.GetAllocRequest) (*berthv1.Alloc, error) {
-	alloc, err := allocs.find(s.a.store.View(), q.GetAllocId())
+	alloc, err := rpc.Allocs.Find(s.a.store.View(), q.GetAllocId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableAllocs, Key: alloc.GetId()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Alloc, error) {
-		return allocs.find(view, alloc.GetId())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Alloc, error) {
+		return rpc.Allocs.Find(view, alloc.GetId())
 	})
 }
 
 func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest) (*berthv1.StopAllocResponse, error) {
 	view := s.a.store.View()
-	alloc, err := allocs.find(view, q.GetAllocId())
+	alloc, err := rpc.Allocs.Find(view, q.GetAllocId())
 	if err != nil {
 		return nil, err
 	}
@@ -89,8 +90,8 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 	if err != nil {
 		return nil, err
 	}
-	eval := newEvaluation(job, berthv1.Evaluation_requested)
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	eval := rpc.NewEvaluation(job, berthv1.Evaluation_requested)
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{change}, Evaluations: []*berthv1.Evaluation{eval}}}
 	})
 	return &berthv1.StopAllocResponse{EvaluationId: eval.GetId()}, err
@@ -121,5 +122,5 @@ func skipBefore[T any](items iter.Seq[T], start string, id func(T) string) iter.
 	if start == "" {
 		return items
 	}
-	return filterSeq(items, func(item T) bool { return id(item) >= start })
+	return rpc.FilterSeq(items, func(item T) bool { return id(item) >= start })
 }

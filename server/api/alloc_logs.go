@@ -18,7 +18,7 @@ func (s allocService) checkLogTimes(ctx context.Context, q *berthv1.LogsRequest)
 	if q.GetSince() != nil && !q.GetSince().IsValid() {
 		return problem.New(problem.Invalid, "since", "invalid time")
 	}
-	_, _, node, err := s.locate(ctx, q.GetAllocId())
+	_, _, node, err := s.a.backend.Locate(ctx, q.GetAllocId())
 	if err == nil && node != nil && node.AgentFeatureLevel() < logTimesLevel {
 		return problem.New(problem.Unsupported, "", "the agent of node %s does not record the times of output", node.GetName()).
 			WithRemedy("upgrade the agent, or omit -since and -timestamps")

@@ -4,18 +4,19 @@ import (
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // MigrateAlloc starts a live migration. The plan loop places the successor.
 func (s allocService) MigrateAlloc(ctx context.Context, q *berthv1.MigrateAllocRequest) (*berthv1.MigrateAllocResponse, error) {
 	view := s.a.store.View()
-	a, err := allocs.find(view, q.GetAllocId())
+	a, err := rpc.Allocs.Find(view, q.GetAllocId())
 	if err != nil {
 		return nil, err
 	}
 	node := ""
 	if q.GetNodeId() != "" {
-		n, err := findNode(view, q.GetNodeId())
+		n, err := rpc.FindNode(view, q.GetNodeId())
 		if err != nil {
 			return nil, err
 		}

@@ -1,8 +1,11 @@
 // Package api serves the public services over gRPC and as REST/JSON, together with the event
 // stream, metrics and the OpenAPI document.
 //
+// This package has authentication, forwarding and the core services. The other services belong to
+// the features that package features lists.
+//
 // Any server accepts any request. Calls that need the leader are forwarded to it, and wait during
-// an election (forward.go). Reads see the state at one revision and may block (read.go). Every
+// an election (forward.go). Reads see the state at one revision and may block (package rpc). Every
 // error is a problem with a location, a cause and a remedy. The HTTP gateway calls the gRPC
 // services, so all requests pass the same checks.
 //
@@ -34,22 +37,15 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
-	"github.com/berthd/berth/server/internal/fleet/rebalancer"
-	"github.com/berthd/berth/server/internal/fleet/remediation"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/features"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/fleet/usage"
-	"github.com/berthd/berth/server/internal/image/imagepolicy"
-	"github.com/berthd/berth/server/internal/image/registry"
-	"github.com/berthd/berth/server/internal/metal"
-	"github.com/berthd/berth/server/internal/packs"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/security/trust"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/internal/traffic/peering"
-	"github.com/berthd/berth/server/internal/workload/autoscale"
-	"github.com/berthd/berth/server/internal/workload/sidecar"
-	"github.com/berthd/berth/server/internal/workload/webhook"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -113,6 +109,9 @@ type Config struct {
 	// Peering maintains the connections to other clusters. May be nil.
 	Peering *peering.Manager
 
+	// Leader holds what LeaderLoops need. It may be empty if they never run.
+	Leader features.Leader
+
 	// Process describes the daemon in diagnostics. May be nil.
 	Process *Process
 
@@ -140,20 +139,8 @@ type API struct {
 	logger     *slog.Logger
 	version    *berthv1.Version
 	broker     func() *external.Desk
-	images     *images.Store
-	containers *registry.Registry
 	keyring    *keyring.Keyring
-	spiffe     *spiffe.Authority
-	metal      *metal.Controller
-	volumes    *volumes.Manager
-	vmBackups  vmBackups
-	incidents  *remediation.Records
-	rebalancer *rebalancer.Controller
-	repairs    *remediation.Controller
 	telemetry  *telemetry.Store
-	autoscaler *autoscale.Autoscaler
-	webhooks   *webhook.Reviewer
-	packs      *packs.Manager
 	exportKeys func() []byte
 	process    *Process
 	cluster    berthv1.ClusterServiceServer
@@ -161,18 +148,16 @@ type API struct {
 	metrics    *metrics
 	serverTLS  *tls.Config
 	leaderWait time.Duration
-	features   func(berthv1.Requirement) error
+	checkLevel func(berthv1.Requirement) error
 
-	imagePolicies *imagepolicy.Checker
-	revertChecks  revertChecks
-	peering       *peering.Manager
+	backend   *rpc.Backend
+	features  *features.Set
+	admission []feature.Step
 
 	onDemandOVN func() error
 	auth        *accessControl
 	usage       usage.Cache
 	health      healthCache
-	volumeLocks volumeLocks
-	prefetches  *prometheus.CounterVec
 	peers       *peers.Pool
 	pipe        *bufconn.Listener // connects the HTTP gateway to the gRPC services
 	inner       *grpc.Server      // serves pipe
@@ -196,10 +181,10 @@ func New(c Config) (*API, error) {
 	}
 	a := &API{
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
-		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk, images: c.Images,
-		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
+		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk,
+		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, checkLevel: c.CheckFeature,
 		keyring: c.keyring(), exportKeys: c.ExportKeys, onDemandOVN: c.OnDemandOVN,
-		peering:    c.Peering,
+		telemetry:  cmp.Or(c.Telemetry, telemetry.New()),
 		process:    cmp.Or(c.Process, &Process{}),
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
@@ -209,16 +194,7 @@ func New(c Config) (*API, error) {
 	if a.cluster = c.Cluster; a.cluster == nil {
 		a.cluster = &trust.Service{Store: c.Store}
 	}
-	a.metal, a.volumes = a.newMachineController(), a.newVolumeManager()
-	a.initAutoscaler(c.Telemetry)
-	a.spiffe = cmp.Or(c.SPIFFE, spiffe.New(spiffe.Config{Store: a.store, Propose: a.proposer.Propose, Keyring: a.keyring}))
-	a.initBalance()
-	a.initRepairs()
-	a.containers = &registry.Registry{Store: c.Store, Files: c.ImageKeeper, Builder: c.ImageBuilder, Propose: a.propose}
-	a.initImagePolicies()
-	a.initPacks()
-	a.webhooks = webhook.New(a.keyring.Decrypt, a.logger, a.registry)
-	a.registry.MustRegister(sidecar.Collector{Store: a.store})
+	a.initFeatures(c)
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -229,7 +205,6 @@ func New(c Config) (*API, error) {
 	if a.metrics, err = newMetrics(c.Metrics, a); err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
-	a.prefetches = newPrefetchCounter(c.Metrics)
 	// Packs connect with package client, which pings during a silent call. gRPC's default policy would disconnect it.
 	pings := grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})
 	a.inner = grpc.NewServer(append(a.ServerOptions(), pings)...)
@@ -275,25 +250,16 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterReservationServiceServer(r, reservationService{a: a})
 	berthv1.RegisterResourceServiceServer(r, resourceService{a: a})
 	berthv1.RegisterServiceServiceServer(r, discoveryService{a: a})
-	berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
-	berthv1.RegisterCertificateServiceServer(r, certificateService{a: a})
-	berthv1.RegisterMeshServiceServer(r, meshService{a: a})
-	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
-	berthv1.RegisterNetworkServiceServer(r, networkService{a: a})
-	berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
-	berthv1.RegisterPackServiceServer(r, packService{a: a})
-	berthv1.RegisterImageUseServiceServer(r, imageUseService{a: a})
-	berthv1.RegisterPeeringServiceServer(r, peeringService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
-	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
-	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})
-	berthv1.RegisterImageServiceServer(r, imageService{a: a})
-	berthv1.RegisterRegistryServiceServer(r, registryService{a: a})
-	berthv1.RegisterBackupServiceServer(r, backupService{a: a})
 	berthv1.RegisterOperatorServiceServer(r, operatorService{a: a})
 	berthv1.RegisterSchedulerServiceServer(r, schedulerService{a: a})
 	berthv1.RegisterStatusServiceServer(r, statusService{a: a})
+	for _, f := range a.features.All {
+		if f.Register != nil {
+			f.Register(r)
+		}
+	}
 }
 
 // Run serves the gateway's calls until ctx is cancelled, and then aborts all blocking queries and
@@ -322,7 +288,7 @@ func (a *API) Close() {
 	_ = a.gatewayConn.Close() // closing an in-memory connection cannot lose data
 	a.peers.Close()
 	a.inner.Stop()
-	a.containers.Close()
+	a.features.Image.Close()
 }
 
 // start runs a goroutine that belongs to a call. It returns false if the API is closed.

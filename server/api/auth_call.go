@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/audit"
 )
@@ -39,27 +40,26 @@ type call struct {
 	concealed bool // the object exists, but the caller received "not found"
 }
 
-type callKey struct{}
-
 // callFrom returns the call of a handler's context, or nil outside a call.
 func callFrom(ctx context.Context) *call {
-	c, _ := ctx.Value(callKey{}).(*call)
+	c, _ := rpc.CallerOf(ctx).(*call)
 	return c
 }
 
-// permissionsOf returns the caller's permissions. Outside a call, it returns all permissions.
-func permissionsOf(ctx context.Context) acl.Permissions {
-	if c := callFrom(ctx); c != nil {
-		return c.permissions
-	}
-	return acl.All()
-}
+// Permissions implements rpc.Caller.
+func (c *call) Permissions() acl.Permissions { return c.permissions }
+
+// Visible implements rpc.Caller.
+func (c *call) Visible(item proto.Message) bool { return visible(c.permissions, item) }
+
+// Redacted implements rpc.Caller.
+func (c *call) Redacted(item proto.Message) proto.Message { return redacted(c, item) }
 
 // admitCall authenticates a call and authorizes its method. req is nil for streams and HTTP routes.
 func (a *API) admitCall(ctx context.Context, method string, req proto.Message) (context.Context, *call, error) {
 	c := &call{api: a, method: strings.TrimPrefix(method, "/berth.v1."), mode: a.auth.EffectiveMode(), request: req}
 	c.identifyPeer(ctx)
-	ctx = context.WithValue(ctx, callKey{}, c)
+	ctx = rpc.WithCaller(ctx, c)
 	if err := c.admit(ctx); err != nil {
 		c.decided = true
 		c.finish(err)
@@ -100,7 +100,7 @@ func (c *call) guardUnary(handler grpc.UnaryHandler) grpc.UnaryHandler {
 		if err := c.authorizeRequest(ctx, req.(proto.Message)); err != nil {
 			return nil, err
 		}
-		if q, ok := req.(blocking); ok && q.GetIndex() > 0 || c.rule.needs == acl.Schedule {
+		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 || c.rule.needs == acl.Schedule {
 			var stop func()
 			ctx, stop = c.whileAuthorized(ctx)
 			defer stop()
@@ -144,8 +144,8 @@ func (c *call) record(result string) audit.Record {
 		Principal: c.principal.String(), Name: c.principal.Name, Source: c.source, Method: c.method,
 		Namespace: c.namespace, Target: audit.Target(c.request), Result: result, WouldDeny: c.wouldDeny,
 	}
-	if q, ok := c.request.(namespaced); ok && r.Namespace == "" {
-		r.Namespace = namespaceOf(q)
+	if q, ok := c.request.(rpc.Namespaced); ok && r.Namespace == "" {
+		r.Namespace = rpc.NamespaceOf(q)
 	}
 	if t := c.changed; t != nil {
 		r.Target = tokenTarget(t)

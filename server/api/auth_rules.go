@@ -9,7 +9,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/storage"
 )
 
 // rule is the permission that a method needs.
@@ -59,7 +61,9 @@ func checked(needs acl.Capability, check requestCheck) rule {
 // everywhere requires needs and read access to every namespace. It is for results that cannot be
 // filtered.
 func everywhere(needs acl.Capability) rule {
-	return checked(needs, func(_ context.Context, c *call, _ proto.Message) error { return c.require(acl.Read, anyNamespace, "") })
+	return checked(needs, func(_ context.Context, c *call, _ proto.Message) error {
+		return c.require(acl.Read, rpc.AnyNamespace, "")
+	})
 }
 
 // inNamespace requires a capability in the namespace of the request, or of the object in the
@@ -75,7 +79,7 @@ func creatingVolume() rule {
 	one := inNamespace(acl.Storage)
 	return checked(acl.Storage, func(ctx context.Context, c *call, req proto.Message) error {
 		if fieldOf(req, "adopt").get() != "" {
-			if err := c.require(acl.Storage, anyNamespace, "adopt"); err != nil {
+			if err := c.require(acl.Storage, rpc.AnyNamespace, "adopt"); err != nil {
 				return err
 			}
 		}
@@ -88,7 +92,7 @@ func creatingVolume() rule {
 func listing(needs acl.Capability) rule {
 	one := inNamespace(needs)
 	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
-		if c.namespace = fieldOf(req, "namespace").get(); c.namespace == anyNamespace {
+		if c.namespace = fieldOf(req, "namespace").get(); c.namespace == rpc.AnyNamespace {
 			return nil
 		}
 		return one.check(ctx, c, req)
@@ -103,7 +107,7 @@ func onNamespace(needs acl.Capability) rule {
 }
 
 // onObject requires a capability in the namespace of the object that the request names by ID.
-func onObject[T namespaced](needs acl.Capability, k resolver[T]) rule {
+func onObject[T rpc.Namespaced](needs acl.Capability, k rpc.Resolver[T]) rule {
 	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
 		_, err := authorizeObject(c, k, req, needs)
 		return err
@@ -121,12 +125,12 @@ func insideAlloc(needs, inherited acl.Capability) rule {
 		if err != nil || c.permissions.Allows(inherited, alloc.GetNamespace()) {
 			return err
 		}
-		job := jobOfAlloc(c.api.store.View(), alloc)
+		job := rpc.JobOfAlloc(c.api.store.View(), alloc)
 		group := job.GroupNamed(alloc.GetGroup())
 		if group == nil || job.GetOwner() != "" { // an owned job receives secrets that its spec does not show
 			return c.require(inherited, alloc.GetNamespace(), "")
 		}
-		return c.authorizeGroup(alloc.GetNamespace(), group, inherited)
+		return c.AuthorizeGroup(alloc.GetNamespace(), group, inherited)
 	})
 }
 
@@ -135,13 +139,13 @@ func insideAlloc(needs, inherited acl.Capability) rule {
 func onRetainedDisk() rule {
 	return checked(acl.Storage, func(ctx context.Context, c *call, req proto.Message) error {
 		id := fieldOf(req, "disk_id")
-		disk, err := findRetained(c.api.store.View(), id.get())
+		disk, err := storage.FindRetained(c.api.store.View(), id.get())
 		if err != nil {
 			return err
 		}
 		if !c.permissions.Allows(acl.Read, disk.GetNamespace()) {
 			c.concealed = true
-			return errNoRetainedDisk(id.get())
+			return storage.ErrNoRetainedDisk(id.get())
 		}
 		id.set(disk.GetId())
 		if fieldOf(req, "alloc_id").get() != "" {
@@ -149,7 +153,7 @@ func onRetainedDisk() rule {
 				return err
 			}
 		}
-		return c.require(acl.Storage, cmp.Or(disk.GetNamespace(), anyNamespace), "")
+		return c.require(acl.Storage, cmp.Or(disk.GetNamespace(), rpc.AnyNamespace), "")
 	})
 }
 
@@ -164,7 +168,7 @@ func onBackup(needs acl.Capability) rule {
 			}
 		}
 		namespace, _, _ := strings.Cut(vmName, "/")
-		return c.require(acl.Storage, cmp.Or(namespace, anyNamespace), "")
+		return c.require(acl.Storage, cmp.Or(namespace, rpc.AnyNamespace), "")
 	})
 }
 
@@ -199,3 +203,10 @@ func (f stringField) get() string {
 }
 
 func (f stringField) set(value string) { f.message.Set(f.field, protoreflect.ValueOfString(value)) }
+
+// prefetching is the rule of PrefetchImage. A prefetch fills the nodes' disks, and grants them the
+// namespace's access to an image.
+func prefetching() rule {
+	submit := inNamespace(acl.Submit)
+	return checked(acl.NodeWrite, submit.check)
+}

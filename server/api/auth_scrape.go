@@ -5,6 +5,7 @@ import (
 
 	"github.com/berthd/berth/internal/identity"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/keyring"
 )
@@ -40,10 +41,10 @@ func (c *call) authorizeScrapers(group *berthv1.Group) error {
 		}
 		field := "job.groups[" + group.GetName() + "].tasks[" + task.GetName() + "].identity.scrape"
 		if missing := c.permissions.Missing(acl.ClusterRead); missing != 0 {
-			return c.errDenied(field, missing, "")
+			return c.Denied(field, missing, "")
 		}
-		if scope == berthv1.ScrapeAll && !c.permissions.Allows(acl.Read, anyNamespace) {
-			return c.errDenied(field, acl.Read, " in every namespace")
+		if scope == berthv1.ScrapeAll && !c.permissions.Allows(acl.Read, rpc.AnyNamespace) {
+			return c.Denied(field, acl.Read, " in every namespace")
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -9,13 +10,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/state"
 )
-
-type namespaced interface{ GetNamespace() string }
 
 // authorizeMethod applies the part of the rule that does not depend on the request.
 func (c *call) authorizeMethod() error {
@@ -33,7 +35,7 @@ func (c *call) authorizeMethod() error {
 		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
 	case c.permissions.Holds(c.rule.instead, ""):
 	case c.permissions.Missing(c.rule.needs) != 0:
-		return c.errDenied("", c.permissions.Missing(c.rule.needs), "")
+		return c.Denied("", c.permissions.Missing(c.rule.needs), "")
 	}
 	return nil
 }
@@ -53,58 +55,58 @@ func (c *call) require(needs acl.Capability, namespace, field string) error {
 	switch {
 	case missing == 0:
 		return nil
-	case namespace == anyNamespace:
-		return c.errDenied(field, missing, " in every namespace")
+	case namespace == rpc.AnyNamespace:
+		return c.Denied(field, missing, " in every namespace")
 	}
-	return c.errDenied(field, missing, fmt.Sprintf(" in namespace %q", namespace))
+	return c.Denied(field, missing, fmt.Sprintf(" in namespace %q", namespace))
 }
 
-func (c *call) errDenied(field string, missing acl.Capability, where string) error {
+func (c *call) Denied(field string, missing acl.Capability, where string) error {
 	return problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
 		WithRemedy("see `berth whoami` for your permissions")
 }
 
 // authorizeObject resolves an ID or prefix among the objects that the caller may see. It writes the
 // full ID into the request, so that the handler acts on the object that was authorized.
-func authorizeObject[T namespaced](c *call, k resolver[T], req proto.Message, needs acl.Capability) (T, error) {
+func authorizeObject[T rpc.Namespaced](c *call, k rpc.Resolver[T], req proto.Message, needs acl.Capability) (T, error) {
 	readable := func(item T) bool {
 		ok := c.permissions.Allows(acl.Read, item.GetNamespace())
 		c.concealed = c.concealed || !ok
 		return ok
 	}
 	visible := k
-	visible.from = func(v *state.View, id string) iter.Seq[T] {
-		return filterSeq(withPrefix(k.from(v, id), id, k.id, true), readable)
+	visible.From = func(v *state.View, id string) iter.Seq[T] {
+		return rpc.FilterSeq(rpc.WithPrefix(k.From(v, id), id, k.ID, true), readable)
 	}
-	visible.get = func(v *state.View, id string) (T, bool) {
-		item, ok := k.get(v, id)
+	visible.Get = func(v *state.View, id string) (T, bool) {
+		item, ok := k.Get(v, id)
 		return item, ok && readable(item)
 	}
-	id := fieldOf(req, protoreflect.Name(k.field))
-	item, err := visible.find(c.api.store.View(), id.get())
+	id := fieldOf(req, protoreflect.Name(k.Field))
+	item, err := visible.Find(c.api.store.View(), id.get())
 	if err != nil {
 		return item, err
 	}
 	c.concealed = false
-	id.set(k.id(item))
+	id.set(k.ID(item))
 	return item, c.require(needs, item.GetNamespace(), "")
 }
 
 // authorizeAlloc is like authorizeObject for an allocation. It waits if this server is a follower
 // that has not applied the allocation yet.
 func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.Capability) (*berthv1.Alloc, error) {
-	alloc, err := authorizeObject(c, allocs, req, needs)
+	alloc, err := authorizeObject(c, rpc.Allocs, req, needs)
 	if !problem.Is(err, problem.NotFound) || c.concealed || isStale(req) {
 		return alloc, err
 	}
-	latest, _, _, err := allocService{a: c.api}.locate(ctx, fieldOf(req, "alloc_id").get())
+	latest, _, _, err := c.api.backend.Locate(ctx, fieldOf(req, "alloc_id").get())
 	if err == nil {
 		err = c.api.catchUp(ctx, latest.GetCreateRevision())
 	}
 	if err != nil {
 		return nil, err
 	}
-	return authorizeObject(c, allocs, req, needs)
+	return authorizeObject(c, rpc.Allocs, req, needs)
 }
 
 // authorizeJob checks the capabilities that the content of a canonical job requires. Injected tasks
@@ -123,7 +125,7 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 		return nil
 	}
 	for _, group := range job.WithoutInjected().GetGroups() {
-		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
+		if err := c.AuthorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return err
 		}
 	}
@@ -136,16 +138,36 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 		return problem.New(problem.Conflict, "name", "job %q belongs to %s", job.GetName(), owner).WithRemedy("choose another name")
 	}
 	for _, group := range current.WithoutInjected().GetGroups() {
-		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
+		if err := c.AuthorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return problem.From(err).WithRemedy("the job's current version needs this capability; stop the job first")
 		}
 	}
 	return nil
 }
 
-func (c *call) authorizeGroup(namespace string, group *berthv1.Group, mask acl.Capability) error {
+func (c *call) AuthorizeGroup(namespace string, group *berthv1.Group, mask acl.Capability) error {
 	for _, need := range acl.GroupNeeds(group) {
 		if err := c.require(need.Capability&mask, namespace, need.Field); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// authorizeSidecar requires the capabilities that submitting a sidecar's tasks would need in each of
+// its namespaces. The submitters of jobs need none of them.
+func authorizeSidecar(ctx context.Context, spec *berthv1.Sidecar) error {
+	c, namespaces := callFrom(ctx), spec.GetNamespaces()
+	if c == nil {
+		return nil
+	}
+	if len(namespaces) == 0 {
+		namespaces = []string{rpc.AnyNamespace}
+	}
+	defer func(audited string) { c.namespace = audited }(c.namespace)
+	group := &berthv1.Group{Name: "*", Tasks: sidecar.NewSet(resource.Sidecar.Name, spec.GetTasks(), nil)}
+	for _, namespace := range namespaces {
+		if err := cmp.Or(c.require(acl.Submit, namespace, "namespaces"), c.AuthorizeGroup(namespace, group, acl.Sensitive), c.authorizeScrapers(group)); err != nil {
 			return err
 		}
 	}

@@ -8,7 +8,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -18,38 +20,38 @@ type deploymentService struct {
 	a *API
 }
 
-var deployments = resolver[*berthv1.Deployment]{
-	noun: "deployment", field: "deployment_id", list: "berth deployment list", namespaced: []string{"berth deployment list"},
-	get:          func(v *state.View, id string) (*berthv1.Deployment, bool) { d := v.Deployment(id); return d, d != nil },
-	from:         func(v *state.View, id string) iter.Seq[*berthv1.Deployment] { return v.Deployments(id) },
-	id:           (*berthv1.Deployment).GetId,
-	describeItem: func(d *berthv1.Deployment) string { return fmt.Sprintf("%s v%d", d.GetJob(), d.GetJobVersion()) },
+var deployments = rpc.Resolver[*berthv1.Deployment]{
+	Noun: "deployment", Field: "deployment_id", List: "berth deployment list", Namespaced: []string{"berth deployment list"},
+	Get:      func(v *state.View, id string) (*berthv1.Deployment, bool) { d := v.Deployment(id); return d, d != nil },
+	From:     func(v *state.View, id string) iter.Seq[*berthv1.Deployment] { return v.Deployments(id) },
+	ID:       (*berthv1.Deployment).GetId,
+	Describe: func(d *berthv1.Deployment) string { return fmt.Sprintf("%s v%d", d.GetJob(), d.GetJobVersion()) },
 }
 
 func (s deploymentService) ListDeployments(ctx context.Context, q *berthv1.ListDeploymentsRequest) (*berthv1.ListDeploymentsResponse, error) {
-	p, err := newPager(q, &berthv1.Deployment{})
+	p, err := rpc.NewPager(q, &berthv1.Deployment{})
 	if err != nil {
 		return nil, err
 	}
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topic, key := state.Topic{Table: state.TableDeployments}, (*berthv1.Deployment).GetId
-	ofJob := q.GetJob() != "" && ns != anyNamespace
+	ofJob := q.GetJob() != "" && ns != rpc.AnyNamespace
 	if ofJob {
 		topic.Key, key = state.JobKey(ns, q.GetJob()), versionKey
 	}
-	return read(ctx, s.a, q, []state.Topic{topic}, func(view *state.View) (*berthv1.ListDeploymentsResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, []state.Topic{topic}, func(view *state.View) (*berthv1.ListDeploymentsResponse, error) {
 		var items iter.Seq[*berthv1.Deployment]
 		if ofJob {
 			all := slices.Collect(view.DeploymentsByJob(ns, q.GetJob()))
 			slices.Reverse(all)
-			items = filterSeq(slices.Values(all), func(d *berthv1.Deployment) bool { return p.from == "" || versionKey(d) <= p.from })
+			items = rpc.FilterSeq(slices.Values(all), func(d *berthv1.Deployment) bool { return p.From == "" || versionKey(d) <= p.From })
 		} else {
-			items = filterSeq(view.Deployments(p.start()), func(d *berthv1.Deployment) bool {
-				return (ns == anyNamespace || d.GetNamespace() == ns) && (q.GetJob() == "" || d.GetJob() == q.GetJob())
+			items = rpc.FilterSeq(view.Deployments(p.Start()), func(d *berthv1.Deployment) bool {
+				return (ns == rpc.AnyNamespace || d.GetNamespace() == ns) && (q.GetJob() == "" || d.GetJob() == q.GetJob())
 			})
 		}
-		items = withPrefix(items, p.prefix, (*berthv1.Deployment).GetId, !ofJob)
-		page, next, err := p.page(ctx, items, key)
+		items = rpc.WithPrefix(items, p.Prefix, (*berthv1.Deployment).GetId, !ofJob)
+		page, next, err := p.Page(ctx, items, key)
 		return &berthv1.ListDeploymentsResponse{Deployments: page, NextPageToken: next}, err
 	})
 }
@@ -58,18 +60,18 @@ func (s deploymentService) ListDeployments(ctx context.Context, q *berthv1.ListD
 func versionKey(d *berthv1.Deployment) string { return fmt.Sprintf("%020d", d.GetJobVersion()) }
 
 func (s deploymentService) GetDeployment(ctx context.Context, q *berthv1.GetDeploymentRequest) (*berthv1.Deployment, error) {
-	d, err := deployments.find(s.a.store.View(), q.GetDeploymentId())
+	d, err := deployments.Find(s.a.store.View(), q.GetDeploymentId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableDeployments, Key: d.GetId()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Deployment, error) {
-		return deployments.find(view, d.GetId())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Deployment, error) {
+		return deployments.Find(view, d.GetId())
 	})
 }
 
 func (s deploymentService) ChangeDeployment(ctx context.Context, q *berthv1.ChangeDeploymentRequest) (*berthv1.ChangeDeploymentResponse, error) {
-	d, err := deployments.find(s.a.store.View(), q.GetDeploymentId())
+	d, err := deployments.Find(s.a.store.View(), q.GetDeploymentId())
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +81,7 @@ func (s deploymentService) ChangeDeployment(ctx context.Context, q *berthv1.Chan
 	if len(q.GetGroups()) > 0 && q.GetAction() != berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
 		return nil, problem.New(problem.Invalid, "groups", "only a promotion can select groups").WithRemedy("omit the groups")
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_DeploymentChanged{DeploymentChanged: &berthv1.DeploymentChanged{
 			DeploymentId: d.GetId(), Action: q.GetAction(), Groups: q.GetGroups(),
 		}}
@@ -99,7 +101,7 @@ func newestDeployment(view *state.View, job *berthv1.Job) (newest *berthv1.Deplo
 }
 
 func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) (*berthv1.RegisterJobResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored, err := findJob(view, ns, q.GetJob())
 		if err != nil {
@@ -112,7 +114,7 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 		if err != nil {
 			return registration{}, err
 		}
-		r, err := s.admitted(ctx, &submission{op: opRevert, view: view, job: withAutoscaledCounts(to, stored)})
+		r, err := s.admitted(ctx, &feature.Submission{Op: feature.OpRevert, View: view, Job: withAutoscaledCounts(to, stored)})
 		if err != nil {
 			return registration{}, err
 		}
@@ -139,7 +141,7 @@ func revertTarget(view *state.View, stored *berthv1.Job, version uint64) (*berth
 }
 
 func (s allocService) SetAllocHealth(ctx context.Context, q *berthv1.SetAllocHealthRequest) (*berthv1.Alloc, error) {
-	alloc, err := allocs.find(s.a.store.View(), q.GetAllocId())
+	alloc, err := rpc.Allocs.Find(s.a.store.View(), q.GetAllocId())
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +149,7 @@ func (s allocService) SetAllocHealth(ctx context.Context, q *berthv1.SetAllocHea
 	if q.GetHealthy() {
 		health = berthv1.Alloc_healthy
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_AllocHealthSet{AllocHealthSet: &berthv1.AllocHealthSet{AllocIds: []string{alloc.GetId()}, Health: health}}
 	})
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // deviceService relays device requests to a node's agent.
@@ -19,7 +20,7 @@ func (s deviceService) GetDeviceStats(ctx context.Context, q *berthv1.GetDeviceS
 	if err != nil {
 		return nil, err
 	}
-	return checkResponse(frame.GetDeviceStats())
+	return rpc.CheckResponse(frame.GetDeviceStats())
 }
 
 func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.PartitionDeviceRequest) (*berthv1.PartitionDeviceResponse, error) {
@@ -33,14 +34,14 @@ func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.Partition
 	if err != nil {
 		return nil, err
 	}
-	return checkResponse(frame.GetPartitionDevice())
+	return rpc.CheckResponse(frame.GetPartitionDevice())
 }
 
 // checkUngranted refuses a GPU that is granted to an allocation. The server must check this,
 // because the agent knows only the tasks that have started.
 func (s deviceService) checkUngranted(q *berthv1.PartitionDeviceRequest) error {
 	view := s.a.store.View()
-	node, err := findNode(view, q.GetNodeId())
+	node, err := rpc.FindNode(view, q.GetNodeId())
 	if err != nil {
 		return err
 	}
@@ -62,7 +63,7 @@ func (s deviceService) checkUngranted(q *berthv1.PartitionDeviceRequest) error {
 
 // call sends a request to a node's agent and returns the single response.
 func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
-	node, err := findNode(s.a.store.View(), nodeID)
+	node, err := rpc.FindNode(s.a.store.View(), nodeID)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +77,7 @@ func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.S
 	}
 	defer agent.Close()
 	var response *berthv1.StreamFrame
-	err = drain(ctx, agent, func(f *berthv1.StreamFrame) error {
+	err = rpc.Drain(ctx, agent, func(f *berthv1.StreamFrame) error {
 		response = f
 		return nil
 	})

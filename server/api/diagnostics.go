@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/diagnostics"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -38,8 +39,8 @@ type Process struct {
 }
 
 func (s operatorService) GetDiagnostics(ctx context.Context, q *berthv1.GetDiagnosticsRequest) (*berthv1.Diagnostics, error) {
-	if q.GetDetails() && permissionsOf(ctx).Missing(acl.Admin) != 0 { // logs name the objects of every namespace
-		return nil, callFrom(ctx).errDenied("details", acl.Admin, "")
+	if q.GetDetails() && rpc.PermissionsOf(ctx).Missing(acl.Admin) != 0 { // logs name the objects of every namespace
+		return nil, callFrom(ctx).Denied("details", acl.Admin, "")
 	}
 	ctx, cancel := context.WithTimeout(ctx, diagnosticsTimeout)
 	defer cancel()
@@ -51,7 +52,7 @@ func (s operatorService) GetDiagnostics(ctx context.Context, q *berthv1.GetDiagn
 		if err != nil {
 			return nil, err
 		}
-		return checkResponse(frame.GetDiagnostics())
+		return rpc.CheckResponse(frame.GetDiagnostics())
 	case q.GetServer() == "":
 		return s.a.diagnose(q.GetDetails()), nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -18,21 +19,21 @@ type discoveryService struct {
 }
 
 func (s discoveryService) ListServices(ctx context.Context, q *berthv1.ListServicesRequest) (*berthv1.ListServicesResponse, error) {
-	p, err := newPager(q, &berthv1.ServiceSummary{})
+	p, err := rpc.NewPager(q, &berthv1.ServiceSummary{})
 	if err != nil {
 		return nil, err
 	}
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableServices}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListServicesResponse, error) {
-		fromNamespace, fromName, _ := strings.Cut(p.from, "/")
-		if ns != anyNamespace {
-			fromNamespace, fromName = ns, max(fromName, p.prefix)
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListServicesResponse, error) {
+		fromNamespace, fromName, _ := strings.Cut(p.From, "/")
+		if ns != rpc.AnyNamespace {
+			fromNamespace, fromName = ns, max(fromName, p.Prefix)
 		}
-		items := filterSeq(servicesFrom(view, fromNamespace, fromName), func(x *berthv1.ServiceSummary) bool {
-			return (ns == anyNamespace || x.GetNamespace() == ns) && strings.HasPrefix(x.GetName(), p.prefix)
+		items := rpc.FilterSeq(servicesFrom(view, fromNamespace, fromName), func(x *berthv1.ServiceSummary) bool {
+			return (ns == rpc.AnyNamespace || x.GetNamespace() == ns) && strings.HasPrefix(x.GetName(), p.Prefix)
 		})
-		page, next, err := p.page(ctx, items, func(x *berthv1.ServiceSummary) string { return state.JobKey(x.GetNamespace(), x.GetName()) })
+		page, next, err := p.Page(ctx, items, func(x *berthv1.ServiceSummary) string { return state.JobKey(x.GetNamespace(), x.GetName()) })
 		return &berthv1.ListServicesResponse{Services: page, NextPageToken: next}, err
 	})
 }
@@ -74,9 +75,9 @@ func addInstance(sum *berthv1.ServiceSummary, i *berthv1.ServiceInstance) {
 }
 
 func (s discoveryService) GetService(ctx context.Context, q *berthv1.GetServiceRequest) (*berthv1.GetServiceResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableServices, Key: state.JobKey(ns, q.GetService())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.GetServiceResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.GetServiceResponse, error) {
 		r := &berthv1.GetServiceResponse{Namespace: ns, Name: q.GetService()}
 		found := false
 		for i := range view.ServiceInstances(ns, q.GetService()) {
@@ -94,12 +95,12 @@ func (s discoveryService) GetService(ctx context.Context, q *berthv1.GetServiceR
 }
 
 func (s discoveryService) ListAllocServices(ctx context.Context, q *berthv1.ListAllocServicesRequest) (*berthv1.ListAllocServicesResponse, error) {
-	alloc, err := allocs.find(s.a.store.View(), q.GetAllocId())
+	alloc, err := rpc.Allocs.Find(s.a.store.View(), q.GetAllocId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableServices}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListAllocServicesResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListAllocServicesResponse, error) {
 		return &berthv1.ListAllocServicesResponse{Instances: slices.Collect(view.ServicesOfAlloc(alloc.GetId()))}, nil
 	})
 }

@@ -8,11 +8,12 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // DrainNode starts, updates or cancels a drain. The plan loop moves the allocations.
 func (s nodeService) DrainNode(ctx context.Context, q *berthv1.DrainNodeRequest) (*berthv1.Node, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
@@ -24,12 +25,12 @@ func (s nodeService) DrainNode(ctx context.Context, q *berthv1.DrainNodeRequest)
 		return node, nil
 	}
 	change.NodeIds = []string{node.GetId()}
-	if _, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	if _, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: change}
 	}); err != nil {
 		return nil, err
 	}
-	return nodes.find(s.a.store.View(), node.GetId())
+	return rpc.Nodes.Find(s.a.store.View(), node.GetId())
 }
 
 // drainOf returns the node change for a request, or nil. An updated drain keeps its start time,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -18,27 +19,27 @@ type evaluationService struct {
 }
 
 func (s evaluationService) ListEvaluations(ctx context.Context, q *berthv1.ListEvaluationsRequest) (*berthv1.ListEvaluationsResponse, error) {
-	p, err := newPager(q, &berthv1.Evaluation{})
+	p, err := rpc.NewPager(q, &berthv1.Evaluation{})
 	if err != nil {
 		return nil, err
 	}
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topic, key := state.Topic{Table: state.TableEvaluations}, (*berthv1.Evaluation).GetId
-	ofJob := q.GetJob() != "" && ns != anyNamespace
+	ofJob := q.GetJob() != "" && ns != rpc.AnyNamespace
 	if ofJob {
 		topic.Key, key = state.JobKey(ns, q.GetJob()), ageKey
 	}
-	return read(ctx, s.a, q, []state.Topic{topic}, func(view *state.View) (*berthv1.ListEvaluationsResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, []state.Topic{topic}, func(view *state.View) (*berthv1.ListEvaluationsResponse, error) {
 		var items iter.Seq[*berthv1.Evaluation]
 		if ofJob {
-			items = newestFirst(view, ns, q.GetJob(), p.from)
+			items = newestFirst(view, ns, q.GetJob(), p.From)
 		} else {
-			items = filterSeq(view.Evaluations(p.start()), func(e *berthv1.Evaluation) bool {
-				return (ns == anyNamespace || e.GetNamespace() == ns) && (q.GetJob() == "" || e.GetJob() == q.GetJob())
+			items = rpc.FilterSeq(view.Evaluations(p.Start()), func(e *berthv1.Evaluation) bool {
+				return (ns == rpc.AnyNamespace || e.GetNamespace() == ns) && (q.GetJob() == "" || e.GetJob() == q.GetJob())
 			})
 		}
-		items = withPrefix(items, p.prefix, (*berthv1.Evaluation).GetId, !ofJob)
-		page, next, err := p.page(ctx, items, key)
+		items = rpc.WithPrefix(items, p.Prefix, (*berthv1.Evaluation).GetId, !ofJob)
+		page, next, err := p.Page(ctx, items, key)
 		return &berthv1.ListEvaluationsResponse{Evaluations: page, NextPageToken: next}, err
 	})
 }
@@ -53,11 +54,11 @@ func ageKey(e *berthv1.Evaluation) string {
 func newestFirst(view *state.View, namespace, job, from string) iter.Seq[*berthv1.Evaluation] {
 	all := slices.Collect(view.EvaluationsByJob(namespace, job))
 	slices.Reverse(all)
-	return filterSeq(slices.Values(all), func(e *berthv1.Evaluation) bool { return from == "" || ageKey(e) <= from })
+	return rpc.FilterSeq(slices.Values(all), func(e *berthv1.Evaluation) bool { return from == "" || ageKey(e) <= from })
 }
 
 func (s jobService) ExplainJob(ctx context.Context, q *berthv1.ExplainJobRequest) (*berthv1.Evaluation, error) {
-	job, err := findJob(s.a.store.View(), namespaceOf(q), q.GetJob())
+	job, err := findJob(s.a.store.View(), rpc.NamespaceOf(q), q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -73,12 +74,12 @@ func (s jobService) ExplainJob(ctx context.Context, q *berthv1.ExplainJobRequest
 }
 
 func (s evaluationService) GetEvaluation(ctx context.Context, q *berthv1.GetEvaluationRequest) (*berthv1.Evaluation, error) {
-	eval, err := evaluations.find(s.a.store.View(), q.GetEvaluationId())
+	eval, err := rpc.Evaluations.Find(s.a.store.View(), q.GetEvaluationId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableEvaluations, Key: eval.GetId()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Evaluation, error) {
-		return evaluations.find(view, eval.GetId())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Evaluation, error) {
+		return rpc.Evaluations.Find(view, eval.GetId())
 	})
 }

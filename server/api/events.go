@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
@@ -103,7 +103,7 @@ type eventFilter struct {
 }
 
 func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
-	f := &eventFilter{namespace: namespaceOf(q), job: q.GetJob()}
+	f := &eventFilter{namespace: rpc.NamespaceOf(q), job: q.GetJob()}
 	var names []string
 	for _, t := range state.EventTables() {
 		names = append(names, t.String())
@@ -113,7 +113,7 @@ func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
 	}
 	for _, topic := range q.GetTopics() {
 		if !slices.Contains(names, topic) {
-			return nil, problem.New(problem.Invalid, "topics", "unknown topic %q", topic).WithRemedy("use %s", gateway.OrList(names))
+			return nil, problem.New(problem.Invalid, "topics", "unknown topic %q", topic).WithRemedy("use %s", rpc.OrList(names))
 		}
 	}
 	return f, nil
@@ -127,7 +127,7 @@ func (f *eventFilter) send(stream grpc.ServerStreamingServer[berthv1.Event], cha
 		return after, nil
 	}
 	newest := changes[len(changes)-1].Revision
-	allowed := permissionsOf(stream.Context())
+	allowed := rpc.PermissionsOf(stream.Context())
 	wanted := slices.DeleteFunc(changes, func(c state.Change) bool { return !f.wants(c) || !visibleChange(allowed, c) })
 	for i, c := range wanted {
 		event := eventOf(c)
@@ -149,7 +149,7 @@ func (f *eventFilter) wants(c state.Change) bool {
 	if c.Table.Scope() == state.ScopeCluster || c.Table == state.TableResources && c.Namespace == "" {
 		return f.job == ""
 	}
-	if f.namespace != anyNamespace && c.Namespace != f.namespace {
+	if f.namespace != rpc.AnyNamespace && c.Namespace != f.namespace {
 		return false
 	}
 	if c.Table.Scope() == state.ScopeNamespace {

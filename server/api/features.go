@@ -8,14 +8,6 @@ import (
 	"github.com/berthd/berth/server/fsm"
 )
 
-// checkFeatures refuses a request that uses a feature which some server does not support yet.
-func (a *API) checkFeatures(req proto.Message) error {
-	if a.features == nil {
-		return nil
-	}
-	return a.features(berthv1.RequirementOf(req))
-}
-
 // jobEntryOverhead is the maximum number of bytes that a registration's log entry needs in
 // addition to the job.
 const jobEntryOverhead = 512
@@ -24,15 +16,15 @@ const jobEntryOverhead = 512
 // plan and run share it, so they apply the same limits.
 func (a *API) acceptJob(sent *berthv1.Job) (*berthv1.Job, error) {
 	job, err := canonical(sent)
-	if err != nil || a.features == nil {
+	if err != nil || a.checkLevel == nil {
 		return job, err
 	}
 	if proto.Size(job)-proto.Size(job.GetSource())+jobEntryOverhead > fsm.MaxEntry {
-		if err := a.features(fsm.LargeJobRequirement()); err != nil {
+		if err := a.checkLevel(fsm.LargeJobRequirement()); err != nil {
 			return nil, err
 		}
 	}
-	return job, a.checkFeatures(job)
+	return job, a.backend.CheckFeatures(job)
 }
 
 // maxJobWithSource returns the size in bytes above which a job is stored without its source text.

@@ -16,7 +16,9 @@ import (
 
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/peers"
 )
 
@@ -78,7 +80,7 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 				return err
 			}
 			if index := header.Get(HeaderIndex); len(index) > 0 {
-				setHeader(ctx, HeaderIndex, index[0])
+				rpc.SetHeader(ctx, HeaderIndex, index[0])
 			}
 			resp = reply
 			return nil
@@ -88,13 +90,13 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 
 // shortenWait subtracts elapsed from a blocking query's wait, so that a retry does not restart it.
 func shortenWait(req proto.Message, elapsed time.Duration) proto.Message {
-	q, ok := req.(blocking)
+	q, ok := req.(rpc.Blocking)
 	if !ok || q.GetIndex() == 0 {
 		return req
 	}
-	wait := defaultWait
+	wait := rpc.DefaultWait
 	if q.GetWait() != nil {
-		wait = min(q.GetWait().AsDuration(), maxWait)
+		wait = min(q.GetWait().AsDuration(), rpc.MaxWait)
 	}
 	retry := proto.Clone(req).ProtoReflect()
 	retry.Set(retry.Descriptor().Fields().ByName("wait"), protoreflect.ValueOfMessage(durationpb.New(max(wait-elapsed, 0)).ProtoReflect()))
@@ -241,4 +243,17 @@ func outgoing(ctx context.Context) context.Context {
 func isForwarded(ctx context.Context) bool {
 	md, _ := metadata.FromIncomingContext(ctx)
 	return len(md.Get(forwardedKey)) > 0
+}
+
+// leaderAlloc implements rpc.Backend.LeaderAlloc.
+func (a *API) leaderAlloc(ctx context.Context, idPrefix string) (alloc *berthv1.Alloc, asked bool, err error) {
+	address, _ := a.leadership.Leader()
+	if address == "" || isForwarded(ctx) {
+		return nil, false, nil
+	}
+	err = a.onRemote(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		alloc, err = berthv1.NewAllocServiceClient(conn).GetAlloc(outgoing(ctx), &berthv1.GetAllocRequest{AllocId: idPrefix})
+		return err
+	})
+	return alloc, true, err
 }

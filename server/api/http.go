@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/server/api/internal/distribution"
 	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // Limits of the HTTP port. Responses have no timeout, because some are streams.
@@ -69,3 +70,13 @@ func (a *API) guardRoute(route string, next http.HandlerFunc) http.HandlerFunc {
 		next(w, r.WithContext(ctx))
 	}
 }
+
+// Response headers. They are capitalized over HTTP.
+const (
+	// HeaderIndex is the result's revision. Pass it as index to wait for the next change.
+	HeaderIndex = rpc.HeaderIndex
+	// HeaderKnownLeader reports whether the responding server knows a leader.
+	HeaderKnownLeader = "berth-known-leader"
+	// HeaderLastContact is the time since that server's last leader contact, in milliseconds.
+	HeaderLastContact = "berth-last-contact-ms"
+)

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/internal/panics"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/peers"
 )
 
@@ -53,13 +54,13 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	if err := checkMessage(req.(proto.Message)); err != nil {
 		return nil, err
 	}
-	if err := a.checkFeatures(req.(proto.Message)); err != nil {
+	if err := a.backend.CheckFeatures(req.(proto.Message)); err != nil {
 		return nil, err
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		limit := defaultTimeout + a.leaderWait
-		if q, ok := req.(blocking); ok && q.GetIndex() > 0 {
-			limit += maxWait + maxWait/16
+		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 {
+			limit += rpc.MaxWait + rpc.MaxWait/16
 		}
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
@@ -111,7 +112,7 @@ func (a *API) begin(ctx context.Context, fullMethod string, req any) func(panick
 		elapsed := time.Since(start)
 		a.metrics.inFlight.WithLabelValues(name).Dec()
 		a.metrics.calls.WithLabelValues(name, string(problem.KindOf(err))).Inc()
-		if q, waits := req.(blocking); m != nil && req != nil && (!waits || q.GetIndex() == 0) {
+		if q, waits := req.(rpc.Blocking); m != nil && req != nil && (!waits || q.GetIndex() == 0) {
 			a.metrics.seconds.WithLabelValues(name).Observe(elapsed.Seconds())
 		}
 		if a.logger.Enabled(ctx, slog.LevelDebug) {

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,43 +10,28 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/workload/autoscale"
-	"github.com/berthd/berth/server/state"
 )
 
-func (a *API) initAutoscaler(store *telemetry.Store) {
-	a.telemetry = cmp.Or(store, telemetry.New())
-	a.autoscaler = autoscale.New(autoscale.Config{
-		Store: a.store, Telemetry: a.telemetry, Decrypt: a.keyring.Decrypt, Log: a.logger,
-		Scale: func(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error {
-			_, err := a.scaleInPlace(ctx, opAutoscale, job, event)
-			return err
-		},
-	})
-	a.registry.MustRegister(a.autoscaler)
-}
-
-// RunAutoscaler scales groups until ctx is cancelled. Only the leader calls it.
-func (a *API) RunAutoscaler(ctx context.Context) { a.autoscaler.Run(ctx) }
-
 // scaleInPlace commits the counts in an event without a job version, and returns the evaluation.
-func (a *API) scaleInPlace(ctx context.Context, op operation, job *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Evaluation, error) {
+func (a *API) scaleInPlace(ctx context.Context, op feature.Operation, job *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Evaluation, error) {
 	event.Namespace, event.Job, event.Previous = job.GetNamespace(), job.GetName(), job.GroupNamed(event.GetGroup()).GetCount()
 	if event.GetCount() > event.GetPrevious() {
 		scaled := proto.CloneOf(job)
 		if g := scaled.GroupNamed(event.GetGroup()); g != nil {
 			g.Count = new(event.GetCount())
 		}
-		if err := a.admit(ctx, &submission{op: op, view: a.store.View(), job: scaled}); err != nil {
+		if err := a.admit(ctx, &feature.Submission{Op: op, View: a.store.View(), Job: scaled}); err != nil {
 			return nil, err
 		}
-		if err := a.limitShare(ctx, job.GetNamespace()); err != nil {
+		if err := a.backend.LimitShare(ctx, job.GetNamespace()); err != nil {
 			return nil, err
 		}
 	}
-	eval := newEvaluation(job, berthv1.Evaluation_job_changed)
-	_, err := a.propose(ctx, func(e *berthv1.LogEntry) {
+	eval := rpc.NewEvaluation(job, berthv1.Evaluation_job_changed)
+	_, err := a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_GroupScaled{GroupScaled: &berthv1.GroupScaled{Event: event, SpecRevision: job.GetSpecRevision(), Evaluation: eval}}
 	})
 	return eval, err
@@ -64,7 +48,7 @@ func scaledGroup(job *berthv1.Job, name string) *berthv1.Group {
 // scaleAutoscaled sets a count from which the autoscaler continues.
 func (s jobService) scaleAutoscaled(ctx context.Context, q *berthv1.ScaleJobRequest, group string) (*berthv1.RegisterJobResponse, error) {
 	for try := 1; ; try++ {
-		job, err := findJob(s.a.store.View(), namespaceOf(q), q.GetJob())
+		job, err := findJob(s.a.store.View(), rpc.NamespaceOf(q), q.GetJob())
 		if err != nil {
 			return nil, err
 		}
@@ -76,7 +60,7 @@ func (s jobService) scaleAutoscaled(ctx context.Context, q *berthv1.ScaleJobRequ
 			return nil, problem.New(problem.Invalid, "count", "group %q may have %d to %d instances%s, not %d", group, b.Min, b.Max, b.During(), q.GetCount()).
 				WithRemedy("choose a count within these bounds, or submit the job with other bounds")
 		}
-		eval, err := s.a.scaleInPlace(ctx, opScale, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
+		eval, err := s.a.scaleInPlace(ctx, feature.OpScale, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
 		if problem.Is(err, problem.Conflict) && try < registerAttempts {
 			continue
 		} else if err != nil {
@@ -109,16 +93,4 @@ func ignoredCounts(sent, stored *berthv1.Job) (warnings []string) {
 		}
 	}
 	return warnings
-}
-
-// checkMetricsSources refuses a job that queries a source which its namespace may not use.
-func checkMetricsSources(view *state.View, job *berthv1.Job) error {
-	for _, g := range job.GetGroups() {
-		if t := g.GetScaling().Target(berthv1.MetricPrometheus); t != nil {
-			if _, err := autoscale.SourceFor(view, job.GetNamespace(), t.SourceName()); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

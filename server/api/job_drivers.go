@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -35,7 +35,7 @@ func missingDrivers(view *state.View, job *berthv1.Job) (warnings []string) {
 	}
 	slices.Sort(present)
 	for _, driver := range missing {
-		warnings = append(warnings, fmt.Sprintf("no node has the driver %q; use %s, or add a node that has it", driver, gateway.OrList(present)))
+		warnings = append(warnings, fmt.Sprintf("no node has the driver %q; use %s, or add a node that has it", driver, rpc.OrList(present)))
 	}
 	return warnings
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/workload/jobhealth"
 	"github.com/berthd/berth/server/state"
@@ -90,7 +91,7 @@ func (a *API) JobHealth(view *state.View, job *berthv1.Job) *berthv1.JobHealth {
 
 // shortenedWait is a blocking query with a shorter wait.
 type shortenedWait struct {
-	blocking
+	rpc.Blocking
 	wait time.Duration
 }
 
@@ -98,13 +99,13 @@ func (q shortenedWait) GetWait() *durationpb.Duration { return durationpb.New(q.
 
 // untilExpiry shortens a query's wait, so that it returns when a crash loop ends: that changes the
 // health without a new revision. key is the job's state.JobKey, or "" for all jobs.
-func (c *healthCache) untilExpiry(q blocking, key string) blocking {
+func (c *healthCache) untilExpiry(q rpc.Blocking, key string) rpc.Blocking {
 	if q.GetIndex() == 0 {
 		return q
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	limit := waitOf(q)
+	limit := rpc.WaitOf(q)
 	for k, at := range c.expiries {
 		if left := time.Until(at); (key == "" || k == key) && left > 0 && left < limit {
 			q, limit = shortenedWait{q, left}, left

@@ -18,6 +18,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -95,7 +96,7 @@ func TestImagePolicyCoversEverySubmission(t *testing.T) {
 	c.call("shop", "GET", "jobs/web?namespace=shop", 200, web+":signed@"+signed)
 
 	c.call("shop", "GET", "image-uses?namespace=shop&prefix=web", 200, `"digest":"`+signed+`"`)
-	c.call("shop", "GET", "image-uses?namespace=shop&page_size=2", 200, `"next_page_token":"`+encodeToken("shop/web"))
+	c.call("shop", "GET", "image-uses?namespace=shop&page_size=2", 200, `"next_page_token":"`+rpc.EncodeToken("shop/web"))
 	c.call("shop", "GET", "image-uses?namespace=shop&package=zlib&version=%3C1.3", 200, `"version":"1.2.13"`)
 	c.call("shop", "GET", "image-uses?namespace=shop&package=zlib&prefix=task", 200, "the image has no SBOM")
 	c.call("shop", "GET", "image-uses?namespace=shop&package=zlib&version=%3Cx", 400, "invalid version range")

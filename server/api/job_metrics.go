@@ -7,10 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/fleet/maintenance"
-	"github.com/berthd/berth/server/internal/image/imagepolicy"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/traffic/certificates"
 )
 
 // The label for a job's name is "workload", because Prometheus reserves "job".
@@ -26,13 +24,16 @@ var (
 func (a *API) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	jobs := prometheus.NewRegistry()
 	if a.leadership.IsLeader() {
-		jobs.MustRegister(jobCollector{a, permissionsOf(r.Context())}, resourceCollector{a.store.View()}, a.packs, imagepolicy.StatusCollector{View: a.store.View()})
-		jobs.MustRegister(unchecked{certificates.Collector(a.store.View(), func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
-		jobs.MustRegister(unchecked{a.containers.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
-		jobs.MustRegister(unchecked{maintenance.Collector(a.store.View())})
-		jobs.MustRegister(addressCollector{a.store.View(), permissionsOf(r.Context())})
-		jobs.MustRegister(unchecked{a.vmBackups.collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
-		jobs.MustRegister(unchecked{a.volumes.Collector(func(namespace string) bool { return permissionsOf(r.Context()).Allows(acl.Read, namespace) })})
+		view, allowed := a.store.View(), rpc.PermissionsOf(r.Context())
+		jobs.MustRegister(jobCollector{a, allowed}, resourceCollector{view})
+		for _, f := range a.features.All {
+			if f.LeaderMetrics == nil {
+				continue
+			}
+			for _, c := range f.LeaderMetrics(view, func(namespace string) bool { return allowed.Allows(acl.Read, namespace) }) {
+				jobs.MustRegister(unchecked{c})
+			}
+		}
 	}
 	promhttp.HandlerFor(prometheus.Gatherers{a.registry, jobs}, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }

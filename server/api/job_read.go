@@ -3,12 +3,12 @@ package api
 import (
 	"context"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -32,26 +32,16 @@ func findJob(view *state.View, namespace, name string) (*berthv1.Job, error) {
 }
 
 func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*berthv1.ListJobsResponse, error) {
-	p, err := newPager(q, &berthv1.JobSummary{})
+	p, err := rpc.NewPager(q, &berthv1.JobSummary{})
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableJobs}, {Table: state.TableAllocs}, {Table: state.TableEvaluations}}
-	return read(ctx, s.a, s.a.health.untilExpiry(q, ""), topics, func(view *state.View) (*berthv1.ListJobsResponse, error) {
-		listed := filterSeq(jobsFromPageStart(view, namespaceOf(q), p), func(job *berthv1.Job) bool { return q.GetOwned() || job.GetOwner() == "" })
-		jobs, next, err := p.page(ctx, s.a.summaries(view, listed), summaryKey)
+	return rpc.Read(ctx, s.a.backend, s.a.health.untilExpiry(q, ""), topics, func(view *state.View) (*berthv1.ListJobsResponse, error) {
+		listed := rpc.FilterSeq(rpc.JobsFromPageStart(view, rpc.NamespaceOf(q), p), func(job *berthv1.Job) bool { return q.GetOwned() || job.GetOwner() == "" })
+		jobs, next, err := p.Page(ctx, s.a.summaries(view, listed), summaryKey)
 		return &berthv1.ListJobsResponse{Jobs: jobs, NextPageToken: next}, err
 	})
-}
-
-// jobsFromPageStart returns the jobs that match the pager's prefix, starting at its page token.
-// The pager applies the filter and the page size.
-func jobsFromPageStart(view *state.View, namespace string, p *pager[*berthv1.JobSummary]) iter.Seq[*berthv1.Job] {
-	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
-	if namespace == anyNamespace {
-		return withPrefix(view.JobsFrom(fromNamespace, fromName), p.prefix, (*berthv1.Job).GetName, false)
-	}
-	return withPrefix(view.Jobs(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Job).GetName, true)
 }
 
 func summaryKey(j *berthv1.JobSummary) string { return state.JobKey(j.GetNamespace(), j.GetName()) }
@@ -67,9 +57,9 @@ func (a *API) summaries(view *state.View, jobs iter.Seq[*berthv1.Job]) iter.Seq[
 }
 
 func (s jobService) GetJob(ctx context.Context, q *berthv1.GetJobRequest) (*berthv1.Job, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableJobs, Key: state.JobKey(ns, q.GetJob())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Job, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Job, error) {
 		job, err := findJob(view, ns, q.GetJob())
 		if err != nil || q.GetVersion() == 0 {
 			return job, err
@@ -83,9 +73,9 @@ func (s jobService) GetJob(ctx context.Context, q *berthv1.GetJobRequest) (*bert
 }
 
 func (s jobService) GetJobHistory(ctx context.Context, q *berthv1.GetJobHistoryRequest) (*berthv1.GetJobHistoryResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableJobs, Key: state.JobKey(ns, q.GetJob())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.GetJobHistoryResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.GetJobHistoryResponse, error) {
 		if _, err := findJob(view, ns, q.GetJob()); err != nil {
 			return nil, err
 		}
@@ -103,7 +93,7 @@ func (s jobService) GetJobHistory(ctx context.Context, q *berthv1.GetJobHistoryR
 }
 
 func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusRequest) (*berthv1.JobStatus, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	key := state.JobKey(ns, q.GetJob())
 	topics := []state.Topic{
 		{Table: state.TableJobs, Key: key}, {Table: state.TableAllocs, Key: key}, {Table: state.TableEvaluations, Key: key},
@@ -112,7 +102,7 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 	if s.a.store.View().Job(ns, q.GetJob()).IsParent() {
 		topics[0].Key = "" // the status includes its child jobs
 	}
-	return read(ctx, s.a, s.a.health.untilExpiry(q, key), topics, func(view *state.View) (*berthv1.JobStatus, error) {
+	return rpc.Read(ctx, s.a.backend, s.a.health.untilExpiry(q, key), topics, func(view *state.View) (*berthv1.JobStatus, error) {
 		job, err := findJob(view, ns, q.GetJob())
 		if err != nil {
 			return nil, err
@@ -126,7 +116,7 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 			Evaluation: newestEvaluation(view, job),
 			Deployment: newestDeployment(view, job),
 		}
-		status.Scaling, status.Recommendations = s.a.autoscaler.Decisions(job), s.a.autoscaler.Recommend(job, time.Now())
+		status.Scaling, status.Recommendations = s.a.features.Workload.Autoscaler.Decisions(job), s.a.features.Workload.Autoscaler.Recommend(job, time.Now())
 		s.a.addChildren(view, status)
 		return status, nil
 	})

@@ -12,7 +12,8 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -28,7 +29,7 @@ const (
 func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobRequest) (*berthv1.DispatchJobResponse, error) {
 	for try := 1; ; try++ {
 		view := s.a.store.View()
-		parent, err := findJob(view, namespaceOf(q), q.GetJob())
+		parent, err := findJob(view, rpc.NamespaceOf(q), q.GetJob())
 		if err != nil {
 			return nil, err
 		}
@@ -45,12 +46,12 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 		if err := invalid(jobspec.Validate(child)); err != nil {
 			return nil, err
 		}
-		if err := s.a.limitShare(ctx, child.GetNamespace()); err != nil {
+		if err := s.a.backend.LimitShare(ctx, child.GetNamespace()); err != nil {
 			return nil, err
 		}
 		child.SubmitTime = timestamppb.Now()
-		eval := newEvaluation(child, berthv1.Evaluation_job_changed)
-		_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+		eval := rpc.NewEvaluation(child, berthv1.Evaluation_job_changed)
+		_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: child, Evaluation: eval, UniqueToken: q.GetToken() != ""}}
 		})
 		if err == nil {
@@ -65,9 +66,9 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 
 // admitChild returns a child job as the cluster would store it.
 func (s jobService) admitChild(ctx context.Context, view *state.View, child *berthv1.Job) (*berthv1.Job, error) {
-	sub := &submission{op: opLaunch, view: view, job: child}
+	sub := &feature.Submission{Op: feature.OpLaunch, View: view, Job: child}
 	err := s.a.admit(ctx, sub)
-	return sub.job, err
+	return sub.Job, err
 }
 
 // checkDispatch validates a dispatch request.
@@ -107,7 +108,7 @@ func listOrNone(list []string) string {
 	if len(list) == 0 {
 		return "none"
 	}
-	return gateway.OrList(list)
+	return rpc.OrList(list)
 }
 
 func errJobStopped(job *berthv1.Job) error {
@@ -117,7 +118,7 @@ func errJobStopped(job *berthv1.Job) error {
 // ForceSchedule launches a scheduled job immediately, subject to its overlap policy.
 func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleRequest) (*berthv1.ForceScheduleResponse, error) {
 	view, now := s.a.store.View(), time.Now()
-	job, err := findJob(view, namespaceOf(q), q.GetJob())
+	job, err := findJob(view, rpc.NamespaceOf(q), q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -135,10 +136,10 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	if err != nil {
 		return nil, err
 	}
-	if err := s.a.limitShare(ctx, child.GetNamespace()); err != nil {
+	if err := s.a.backend.LimitShare(ctx, child.GetNamespace()); err != nil {
 		return nil, err
 	}
-	eval := newEvaluation(child, berthv1.Evaluation_requested)
+	eval := rpc.NewEvaluation(child, berthv1.Evaluation_requested)
 	commands := schedule.Replace(job, running, now)
 	last := commands[len(commands)-1]
 	last.Child, last.Evaluation = child, eval
@@ -148,7 +149,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 // runSchedule commits, in order, the log entries that start or stop child jobs.
 func (a *API) runSchedule(ctx context.Context, commands []*berthv1.ScheduleRun) error {
 	for _, command := range commands {
-		if _, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command} }); err != nil {
+		if _, err := a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command} }); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -22,20 +23,20 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 	if len(q.GetReason()) > maxReason {
 		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes; the limit is %d", len(q.GetReason()), maxReason)
 	}
-	stored := s.a.store.View().Job(namespaceOf(q), q.GetJob())
+	stored := s.a.store.View().Job(rpc.NamespaceOf(q), q.GetJob())
 	if g := scaledGroup(stored, q.GetGroup()); g.Autoscaled() && !stored.GetStopped() {
 		return s.scaleAutoscaled(ctx, q, g.GetName())
 	}
 	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
-		stored, err := findJob(view, namespaceOf(q), q.GetJob())
+		stored, err := findJob(view, rpc.NamespaceOf(q), q.GetJob())
 		if err != nil {
 			return registration{}, err
 		}
 		r := registration{stored: stored, updatedBy: stored.GetUpdatedBy(), scaling: &berthv1.ScalingEvent{Group: q.GetGroup(), Count: q.GetCount(), Reason: q.GetReason()}}
 		if r.job, err = scale(stored, r.scaling); err == nil && r.scaling.GetCount() > r.scaling.GetPrevious() {
-			sub := &submission{op: opScale, view: view, job: r.job}
+			sub := &feature.Submission{Op: feature.OpScale, View: view, Job: r.job}
 			err = s.a.admit(ctx, sub)
-			r.job, r.warnings = sub.job, sub.warnings
+			r.job, r.warnings = sub.Job, sub.Warnings
 		}
 		return r, err
 	})
@@ -70,9 +71,9 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 		return scaled, invalid(jobspec.Validate(scaled))
 	}
 	if event.GetGroup() == "" {
-		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("specify %s", gateway.OrList(names))
+		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("specify %s", rpc.OrList(names))
 	}
-	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", gateway.OrList(names))
+	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", rpc.OrList(names))
 }
 
 // keepCounts preserves the current count of each group that has a scaling block and no explicit
@@ -102,15 +103,15 @@ func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 }
 
 func (s jobService) ListScalingEvents(ctx context.Context, q *berthv1.ListScalingEventsRequest) (*berthv1.ListScalingEventsResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableJobs, Key: state.JobKey(ns, q.GetJob())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListScalingEventsResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListScalingEventsResponse, error) {
 		job, err := findJob(view, ns, q.GetJob())
 		if err != nil {
 			return nil, err
 		}
 		events := slices.Collect(view.ScalingEvents(ns, q.GetJob()))
 		slices.SortStableFunc(events, func(a, b *berthv1.ScalingEvent) int { return cmp.Compare(b.GetCreateRevision(), a.GetCreateRevision()) })
-		return &berthv1.ListScalingEventsResponse{Events: events, Decisions: s.a.autoscaler.Decisions(job)}, nil
+		return &berthv1.ListScalingEventsResponse{Events: events, Decisions: s.a.features.Workload.Autoscaler.Decisions(job)}, nil
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/workload/specparse"
@@ -20,11 +21,11 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		return nil, err
 	}
 	view := s.a.store.View()
-	sub := &submission{op: opSubmit, dryRun: true, view: view, job: job, sent: q.GetJob()}
+	sub := &feature.Submission{Op: feature.OpSubmit, DryRun: true, View: view, Job: job, Sent: q.GetJob()}
 	if err := s.a.admit(ctx, sub); err != nil {
 		return nil, err
 	}
-	job, stored := sub.job, sub.stored()
+	job, stored := sub.Job, sub.Stored()
 	if err := s.a.checkProtectedVersion(ctx, job, stored); err != nil {
 		return nil, err
 	}
@@ -38,7 +39,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	resp := &berthv1.PlanJobResponse{
 		SpecRevision:  stored.GetSpecRevision(),
 		Changes:       job.GetVersion() != stored.GetVersion(),
-		Warnings:      append(jobspec.Warnings(job), sub.warnings...),
+		Warnings:      append(jobspec.Warnings(job), sub.Warnings...),
 		NextScheduled: nextRuns(job),
 	}
 	if resp.GetChanges() {

@@ -11,9 +11,10 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/feature"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
@@ -29,11 +30,11 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 		return nil, err
 	}
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
-		sub := &submission{op: opSubmit, view: view, job: job, sent: q.GetJob()}
+		sub := &feature.Submission{Op: feature.OpSubmit, View: view, Job: job, Sent: q.GetJob()}
 		if id := q.GetRestoreDiskId(); id != "" {
 			return s.withRestore(ctx, sub, id)
 		}
-		sub.warnings = inheritedDiskWarnings(view, sub.stored())
+		sub.Warnings = inheritedDiskWarnings(view, sub.Stored())
 		r, err := s.admitted(ctx, sub)
 		if q.GetRetry() && r.stored != nil {
 			d := newestDeployment(view, r.stored)
@@ -49,9 +50,9 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 }
 
 // admitted runs admission and returns the resulting registration.
-func (s jobService) admitted(ctx context.Context, sub *submission) (registration, error) {
+func (s jobService) admitted(ctx context.Context, sub *feature.Submission) (registration, error) {
 	err := s.a.admit(ctx, sub)
-	return registration{job: sub.job, stored: sub.stored(), warnings: sub.warnings}, err
+	return registration{job: sub.Job, stored: sub.Stored(), warnings: sub.Warnings}, err
 }
 
 // registration is a job to be written.
@@ -98,12 +99,12 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if check && stored.GetSpecRevision() != checkRevision {
 			return nil, revisionConflict(job.GetName(), checkRevision, stored.GetSpecRevision())
 		}
-		if err := s.a.limitShare(ctx, job.GetNamespace()); err != nil {
+		if err := s.a.backend.LimitShare(ctx, job.GetNamespace()); err != nil {
 			return nil, err
 		}
 		rerun := stored.Failed() && r.scaling == nil || r.retry
 		if stored != nil && !stored.GetStopped() && !rerun && sameSpec(job, stored) {
-			eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
+			eval, err := s.a.backend.Evaluate(ctx, stored, berthv1.Evaluation_job_changed)
 			return &berthv1.RegisterJobResponse{
 				EvaluationId: eval.GetId(), Version: stored.GetVersion(), SpecRevision: stored.GetSpecRevision(), Unchanged: true,
 				Warnings: r.warnings,
@@ -140,8 +141,8 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 		job.Source = nil
 		resp.Warnings = append(resp.Warnings, "the spec's source is too long to store, so only the parsed job is kept")
 	}
-	eval := newEvaluation(job, berthv1.Evaluation_job_changed)
-	result, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	eval := rpc.NewEvaluation(job, berthv1.Evaluation_job_changed)
+	result, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{
 			Job: job, Check: check, CheckRevision: checkRevision, Evaluation: eval, Scaling: r.scaling,
 		}}
@@ -154,7 +155,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 }
 
 func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*berthv1.StopJobResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	view := s.a.store.View()
 	stored, err := findJob(view, ns, q.GetJob())
 	if err != nil {
@@ -167,7 +168,7 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 		return nil, revisionConflict(q.GetJob(), q.GetCheckRevision(), stored.GetSpecRevision())
 	}
 	if stored.GetStopped() && !q.GetPurge() && !q.GetChildren() {
-		eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
+		eval, err := s.a.backend.Evaluate(ctx, stored, berthv1.Evaluation_job_changed)
 		return &berthv1.StopJobResponse{EvaluationId: eval.GetId()}, err
 	}
 	f := &berthv1.JobStopped{Namespace: ns, Job: q.GetJob(), Purge: q.GetPurge(), Discard: q.GetDiscard(),
@@ -182,24 +183,24 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 		}
 		f.Check = false
 	}
-	f.Evaluation = newEvaluation(stored, berthv1.Evaluation_job_changed)
+	f.Evaluation = rpc.NewEvaluation(stored, berthv1.Evaluation_job_changed)
 	if err = s.a.stop(ctx, f); err == nil && q.GetPurge() && q.GetDiscard() {
-		s.a.discardDisks(ctx, view, stored)
+		s.a.features.Storage.DiscardDisks(ctx, view, stored)
 	}
 	return &berthv1.StopJobResponse{EvaluationId: f.GetEvaluation().GetId()}, err
 }
 
 func (a *API) stop(ctx context.Context, f *berthv1.JobStopped) error {
-	_, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: f} })
+	_, err := a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: f} })
 	return err
 }
 
 func (s jobService) EvaluateJob(ctx context.Context, q *berthv1.EvaluateJobRequest) (*berthv1.EvaluateJobResponse, error) {
-	job, err := findJob(s.a.store.View(), namespaceOf(q), q.GetJob())
+	job, err := findJob(s.a.store.View(), rpc.NamespaceOf(q), q.GetJob())
 	if err != nil {
 		return nil, err
 	}
-	eval, err := s.a.evaluate(ctx, job, berthv1.Evaluation_requested)
+	eval, err := s.a.backend.Evaluate(ctx, job, berthv1.Evaluation_requested)
 	return &berthv1.EvaluateJobResponse{EvaluationId: eval.GetId()}, err
 }
 
@@ -222,7 +223,7 @@ func checkDrivers(view *state.View, job *berthv1.Job) error {
 			if !slices.Contains(allowed, t.GetDriver()) {
 				return problem.New(problem.Denied, "job.groups["+g.GetName()+"].tasks["+t.GetName()+"].driver",
 					"driver %q is not allowed in namespace %q", t.GetDriver(), job.GetNamespace()).
-					WithRemedy("use %s, or another namespace", gateway.OrList(allowed))
+					WithRemedy("use %s, or another namespace", rpc.OrList(allowed))
 			}
 		}
 	}

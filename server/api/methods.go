@@ -5,10 +5,10 @@ import (
 	"net/http"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // method describes an RPC for the interceptors. Everything except local comes from the schema.
@@ -87,21 +87,12 @@ func newMethod(service protoreflect.ServiceDescriptor, desc protoreflect.MethodD
 	return &method{
 		name:  fmt.Sprintf("/%s/%s", service.FullName(), desc.Name()),
 		short: short,
-		in:    messageType(desc.Input()),
-		out:   messageType(desc.Output()),
+		in:    rpc.MessageType(desc.Input()),
+		out:   rpc.MessageType(desc.Output()),
 		desc:  desc,
 		local: localMethods[short],
 		route: gateway.RouteOf(desc),
 	}
-}
-
-// messageType returns a message's Go type, which is always registered for a compiled-in schema.
-func messageType(desc protoreflect.MessageDescriptor) protoreflect.MessageType {
-	t, err := protoregistry.GlobalTypes.FindMessageByName(desc.FullName())
-	if err != nil {
-		panic(fmt.Sprintf("message %s is not registered: %v", desc.FullName(), err))
-	}
-	return t
 }
 
 // idempotent lists the writes that are safe to repeat.

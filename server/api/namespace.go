@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/state"
 )
@@ -19,30 +20,30 @@ type namespaceService struct {
 }
 
 func (s namespaceService) ListNamespaces(ctx context.Context, q *berthv1.ListNamespacesRequest) (*berthv1.ListNamespacesResponse, error) {
-	p, err := newPager(q, &berthv1.Namespace{})
+	p, err := rpc.NewPager(q, &berthv1.Namespace{})
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableNamespaces}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListNamespacesResponse, error) {
-		items := skipBefore(view.Namespaces(), p.start(), (*berthv1.Namespace).GetName)
-		items = withPrefix(items, p.prefix, (*berthv1.Namespace).GetName, true)
-		page, next, err := p.page(ctx, items, (*berthv1.Namespace).GetName)
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListNamespacesResponse, error) {
+		items := skipBefore(view.Namespaces(), p.Start(), (*berthv1.Namespace).GetName)
+		items = rpc.WithPrefix(items, p.Prefix, (*berthv1.Namespace).GetName, true)
+		page, next, err := p.Page(ctx, items, (*berthv1.Namespace).GetName)
 		return &berthv1.ListNamespacesResponse{Namespaces: page, NextPageToken: next}, err
 	})
 }
 
 func (s namespaceService) GetNamespace(ctx context.Context, q *berthv1.GetNamespaceRequest) (*berthv1.Namespace, error) {
 	topics := []state.Topic{{Table: state.TableNamespaces, Key: q.GetName()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Namespace, error) {
-		return findNamespace(view, q.GetName())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Namespace, error) {
+		return rpc.FindNamespace(view, q.GetName())
 	})
 }
 
 // GetNamespaceUsage sums the current grants by scanning the namespace's allocations.
 func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetNamespaceUsageRequest) (*berthv1.NamespaceUsage, error) {
 	view := s.a.store.View()
-	ns, err := findNamespace(view, q.GetName())
+	ns, err := rpc.FindNamespace(view, q.GetName())
 	if err != nil {
 		return nil, err
 	}
@@ -62,13 +63,6 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: total}, nil
 }
 
-func findNamespace(view *state.View, name string) (*berthv1.Namespace, error) {
-	if ns := view.Namespace(name); ns != nil {
-		return ns, nil
-	}
-	return nil, problem.New(problem.NotFound, "name", "namespace %q not found", name).WithRemedy("list the namespaces with berth namespace list")
-}
-
 func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamespaceRequest) (*berthv1.Namespace, error) {
 	name := q.GetNamespace().GetName()
 	if err := checkNamespaceName("namespace.name", name); err != nil {
@@ -86,21 +80,21 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	if q.GetDryRun() {
 		return ns, nil
 	}
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceSet{NamespaceSet: ns} })
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceSet{NamespaceSet: ns} })
 	if err != nil {
 		return nil, err
 	}
-	return findNamespace(s.a.store.View(), name)
+	return rpc.FindNamespace(s.a.store.View(), name)
 }
 
 func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.DeleteNamespaceRequest) (*berthv1.DeleteNamespaceResponse, error) {
 	if q.GetName() == defaultNamespace {
 		return nil, problem.New(problem.Invalid, "name", "the namespace %q cannot be deleted", defaultNamespace)
 	}
-	if _, err := findNamespace(s.a.store.View(), q.GetName()); err != nil {
+	if _, err := rpc.FindNamespace(s.a.store.View(), q.GetName()); err != nil {
 		return nil, err
 	}
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NamespaceDeleted{NamespaceDeleted: &berthv1.NamespaceDeleted{Name: q.GetName()}}
 	})
 	return &berthv1.DeleteNamespaceResponse{}, err

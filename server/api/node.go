@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/external"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -18,37 +19,37 @@ type nodeService struct {
 }
 
 func (s nodeService) ListNodes(ctx context.Context, q *berthv1.ListNodesRequest) (*berthv1.ListNodesResponse, error) {
-	p, err := newPager(q, &berthv1.Node{})
+	p, err := rpc.NewPager(q, &berthv1.Node{})
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableNodes}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListNodesResponse, error) {
-		items := withPrefix(view.Nodes(p.start()), p.prefix, (*berthv1.Node).GetId, true)
-		page, next, err := p.page(ctx, items, (*berthv1.Node).GetId)
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListNodesResponse, error) {
+		items := rpc.WithPrefix(view.Nodes(p.Start()), p.Prefix, (*berthv1.Node).GetId, true)
+		page, next, err := p.Page(ctx, items, (*berthv1.Node).GetId)
 		return &berthv1.ListNodesResponse{Nodes: page, NextPageToken: next}, err
 	})
 }
 
 func (s nodeService) GetNode(ctx context.Context, q *berthv1.GetNodeRequest) (*berthv1.Node, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableNodes, Key: node.GetId()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Node, error) {
-		return nodes.find(view, node.GetId())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Node, error) {
+		return rpc.Nodes.Find(view, node.GetId())
 	})
 }
 
 func (s nodeService) GetNodeUsage(ctx context.Context, q *berthv1.GetNodeRequest) (*berthv1.NodeUsage, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableNodes, Key: node.GetId()}, {Table: state.TableAllocs, Key: state.NodeKey(node.GetId())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.NodeUsage, error) {
-		node, err := nodes.find(view, node.GetId())
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.NodeUsage, error) {
+		node, err := rpc.Nodes.Find(view, node.GetId())
 		if err != nil {
 			return nil, err
 		}
@@ -70,14 +71,14 @@ func holders(view *state.View, node *berthv1.Node) (held []*berthv1.Alloc) {
 }
 
 func (s nodeService) SetNodeEligibility(ctx context.Context, q *berthv1.SetNodeEligibilityRequest) (*berthv1.SetNodeEligibilityResponse, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
 	if node.GetEligibility() == q.GetEligibility() {
 		return &berthv1.SetNodeEligibilityResponse{}, nil
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		eligibility := q.GetEligibility()
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
 			NodeIds: []string{node.GetId()}, Eligibility: &eligibility,
@@ -87,7 +88,7 @@ func (s nodeService) SetNodeEligibility(ctx context.Context, q *berthv1.SetNodeE
 }
 
 func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaintsRequest) (*berthv1.Node, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,7 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 	if len(q.GetAdd())+len(q.GetRemove()) == 0 {
 		return node, nil
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
 			NodeIds: []string{node.GetId()}, AddTaints: q.GetAdd(), RemoveTaints: q.GetRemove(),
 		}}
@@ -119,11 +120,11 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 	if err != nil {
 		return nil, err
 	}
-	return nodes.find(s.a.store.View(), node.GetId())
+	return rpc.Nodes.Find(s.a.store.View(), node.GetId())
 }
 
 func (s nodeService) RemoveNode(ctx context.Context, q *berthv1.RemoveNodeRequest) (*berthv1.RemoveNodeResponse, error) {
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +138,7 @@ func (s nodeService) RemoveNode(ctx context.Context, q *berthv1.RemoveNodeReques
 	if err := checkNoProtectedDisks(s.a.store.View(), node); err != nil {
 		return nil, err
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{node.GetId()}, Remove: true}}
 	})
 	return &berthv1.RemoveNodeResponse{}, err

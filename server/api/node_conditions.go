@@ -5,6 +5,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/conditions"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -13,11 +14,11 @@ func (s nodeService) ClearNodeConditions(ctx context.Context, q *berthv1.ClearNo
 	if err != nil {
 		return nil, err
 	}
-	return checkResponse(frame.GetClearedConditions())
+	return rpc.CheckResponse(frame.GetClearedConditions())
 }
 
 func (s nodeService) ListCrashGroups(ctx context.Context, q *berthv1.ListCrashGroupsRequest) (*berthv1.ListCrashGroupsResponse, error) {
-	return read(ctx, s.a, q, []state.Topic{{Table: state.TableNodes}}, func(view *state.View) (*berthv1.ListCrashGroupsResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, []state.Topic{{Table: state.TableNodes}}, func(view *state.View) (*berthv1.ListCrashGroupsResponse, error) {
 		return &berthv1.ListCrashGroupsResponse{Groups: conditions.GroupCrashes(view.Nodes(""), q.GetSignature())}, nil
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // chunkSize is the number of file bytes per frame.
@@ -56,7 +56,7 @@ func (s operatorService) checkPeer(ctx context.Context, id string) error {
 		}
 		names = append(names, p.GetId()+" ("+p.GetName()+")")
 	}
-	return problem.New(problem.NotFound, "server_id", "server %q is not in the Raft configuration", id).WithRemedy("use %s", gateway.OrList(names))
+	return problem.New(problem.NotFound, "server_id", "server %q is not in the Raft configuration", id).WithRemedy("use %s", rpc.OrList(names))
 }
 
 func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]) error {
@@ -136,7 +136,7 @@ func (s operatorService) SetSchedulerConfig(ctx context.Context, q *berthv1.SetS
 	}
 	config := proto.CloneOf(q.GetConfig())
 	config.ModifyRevision = 0
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: config}
 	})
 	if err != nil {

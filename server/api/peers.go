@@ -7,13 +7,15 @@ import (
 	"strconv"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // setContactHeaders adds the leader contact headers to a response.
 func (a *API) setContactHeaders(ctx context.Context) {
 	address, _ := a.leadership.Leader()
-	setHeader(ctx, HeaderKnownLeader, strconv.FormatBool(address != "" || a.leadership.IsLeader()))
-	setHeader(ctx, HeaderLastContact, strconv.FormatInt(a.leadership.LastContact().Milliseconds(), 10))
+	rpc.SetHeader(ctx, HeaderKnownLeader, strconv.FormatBool(address != "" || a.leadership.IsLeader()))
+	rpc.SetHeader(ctx, HeaderLastContact, strconv.FormatInt(a.leadership.LastContact().Milliseconds(), 10))
 }
 
 type sender interface{ SendMsg(m any) error }

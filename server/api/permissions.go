@@ -2,6 +2,7 @@ package api
 
 import (
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -48,7 +49,7 @@ var permissions = map[string]rule{
 
 	"EvaluationService/ListEvaluations": listing(acl.Read),
 	"EvaluationService/GetQueue":        listing(acl.Read),
-	"EvaluationService/GetEvaluation":   onObject(acl.Read, evaluations),
+	"EvaluationService/GetEvaluation":   onObject(acl.Read, rpc.Evaluations),
 
 	"DeploymentService/ListDeployments":  listing(acl.Read),
 	"DeploymentService/GetDeployment":    onObject(acl.Read, deployments),

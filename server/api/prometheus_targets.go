@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
@@ -53,7 +54,7 @@ func (a *API) serveTargets(list func(*state.View, url.Values, acl.Permissions) [
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(append([]target{}, list(view, query, permissionsOf(r.Context()))...))
+		_ = json.NewEncoder(w).Encode(append([]target{}, list(view, query, rpc.PermissionsOf(r.Context()))...))
 	}
 }
 
@@ -78,7 +79,7 @@ func agentTargets(view *state.View, _ url.Values, _ acl.Permissions) (all []targ
 // serviceTargets omits standby instances, which do not answer.
 func serviceTargets(view *state.View, query url.Values, allowed acl.Permissions) (all []target) {
 	selects := func(parameter, value string) bool {
-		return !query.Has(parameter) || slices.Contains(query[parameter], value) || query.Get(parameter) == anyNamespace
+		return !query.Has(parameter) || slices.Contains(query[parameter], value) || query.Get(parameter) == rpc.AnyNamespace
 	}
 	for i := range view.Services("", "") {
 		lacksTag := slices.ContainsFunc(query["tag"], func(tag string) bool { return !slices.Contains(i.GetTags(), tag) })

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -37,9 +38,9 @@ func (s evaluationService) GetQueue(ctx context.Context, q *berthv1.GetQueueRequ
 	if err != nil {
 		return nil, err
 	}
-	selected, allowed := namespaceOf(q), permissionsOf(ctx)
+	selected, allowed := rpc.NamespaceOf(q), rpc.PermissionsOf(ctx)
 	omit := func(namespace string) bool {
-		return selected != anyNamespace && namespace != selected || !allowed.Allows(acl.Read, namespace)
+		return selected != rpc.AnyNamespace && namespace != selected || !allowed.Allows(acl.Read, namespace)
 	}
 	queue.Shares = slices.DeleteFunc(queue.Shares, func(s *berthv1.NamespaceShare) bool { return omit(s.GetNamespace()) })
 	queue.Jobs = slices.DeleteFunc(queue.Jobs, func(j *berthv1.QueuedJob) bool { return omit(j.GetNamespace()) })

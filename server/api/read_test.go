@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
@@ -127,7 +125,7 @@ func TestClosingWakesQueries(t *testing.T) {
 		index := m.store.Revision()
 		errs := make(chan error, 1)
 		go func() {
-			_, _, err := m.api.wait(context.Background(), &berthv1.ListJobsRequest{Index: index}, nil)
+			_, _, err := m.api.backend.Wait(context.Background(), &berthv1.ListJobsRequest{Index: index}, nil)
 			errs <- err
 		}()
 		synctest.Wait()
@@ -211,21 +209,6 @@ func TestListRefuses(t *testing.T) {
 		p := m.call(t, "GET", "/v1/jobs?"+test.query, "").problem(t, 400)
 		if p["field"] != test.field || !strings.Contains(p["reason"].(string), test.reason) {
 			t.Errorf("%s: field %q, reason %q", test.query, p["field"], p["reason"])
-		}
-	}
-}
-
-// TestEveryFilterField filters on every field of every list item type. Each item's filter form
-// must be finite, and every field must be addressable.
-func TestEveryFilterField(t *testing.T) {
-	for _, item := range []proto.Message{&berthv1.JobSummary{}, &berthv1.Alloc{}, &berthv1.Node{}, &berthv1.Evaluation{}, &berthv1.Namespace{}} {
-		fields := item.ProtoReflect().Descriptor().Fields()
-		for i := range fields.Len() {
-			f := &filter{}
-			f.fields = append(f.fields, fields.Get(i))
-			if form := f.fieldValues(item.ProtoReflect()); len(form) != 1 {
-				t.Errorf("%s: %v", fields.Get(i).FullName(), form)
-			}
 		}
 	}
 }

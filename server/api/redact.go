@@ -8,12 +8,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
-
-// hidden replaces a name from a namespace that the caller cannot read.
-const hidden = "(hidden)"
 
 // visible reports whether an item may appear in a list.
 func visible(p acl.Permissions, item proto.Message) bool {
@@ -28,7 +26,7 @@ func visible(p acl.Permissions, item proto.Message) bool {
 		return mayRead(p, item.Ref()) || sharedWith(p, item)
 	case *berthv1.Preemption:
 		return true // anonymized instead, so that a plan still shows its cost
-	case namespaced:
+	case rpc.Namespaced:
 		return p.Allows(acl.Read, item.GetNamespace())
 	}
 	return true
@@ -50,16 +48,6 @@ func visibleChange(p acl.Permissions, c state.Change) bool {
 	return p.Allows(acl.Read, c.Namespace)
 }
 
-// hideNames replaces each "namespace" or "namespace/..." that the caller cannot read.
-func hideNames(p acl.Permissions, names ...string) []string {
-	for i, name := range names {
-		if namespace, _, _ := strings.Cut(name, "/"); !p.Allows(acl.Read, namespace) {
-			names[i] = hidden
-		}
-	}
-	return slices.Compact(names)
-}
-
 // mentioned returns text if the caller can read every namespace that it mentions. Otherwise it
 // returns the anonymous text, and clears the namespaces of m.
 func mentioned(p acl.Permissions, text string, m *berthv1.Mention) string {
@@ -73,7 +61,7 @@ func mentioned(p acl.Permissions, text string, m *berthv1.Mention) string {
 // redacted returns m without its references to namespaces that the caller cannot read. It does not
 // modify m. c may be nil.
 func redacted[T proto.Message](c *call, m T) T {
-	if c == nil || c.permissions.Allows(acl.Read, anyNamespace) {
+	if c == nil || c.permissions.Allows(acl.Read, rpc.AnyNamespace) {
 		return m
 	}
 	m = proto.CloneOf(m)
@@ -111,7 +99,7 @@ func (c *call) redactText(m proto.Message) {
 	switch m := m.(type) {
 	case *berthv1.Alloc:
 		if by := m.GetPreemptedBy(); by != "" {
-			m.PreemptedBy = hideNames(p, by)[0]
+			m.PreemptedBy = rpc.HideNames(p, by)[0]
 			replace := strings.NewReplacer(by, m.GetPreemptedBy()).Replace
 			m.DesiredReason, m.StatusReason = replace(m.GetDesiredReason()), replace(m.GetStatusReason())
 			for _, task := range m.GetTasks() {
@@ -122,7 +110,7 @@ func (c *call) redactText(m proto.Message) {
 		}
 	case *berthv1.Preemption:
 		if !p.Allows(acl.Read, m.GetNamespace()) {
-			m.AllocId, m.Namespace, m.Job, m.Group, m.Index = "", hidden, hidden, hidden, 0
+			m.AllocId, m.Namespace, m.Job, m.Group, m.Index = "", rpc.Hidden, rpc.Hidden, rpc.Hidden, 0
 		}
 	case *berthv1.Explanation:
 		if len(m.GetRemedies()) > 0 {
@@ -138,14 +126,14 @@ func (c *call) redactText(m proto.Message) {
 		}
 	case *berthv1.MachineOwner:
 		if !p.Allows(acl.Read, m.GetNamespace()) {
-			m.Namespace, m.Job, m.Group, m.Index = hidden, hidden, hidden, 0
+			m.Namespace, m.Job, m.Group, m.Index = rpc.Hidden, rpc.Hidden, rpc.Hidden, 0
 		}
 	case *berthv1.Image:
-		m.Jobs = hideNames(p, m.Jobs...)
+		m.Jobs = rpc.HideNames(p, m.Jobs...)
 	case *berthv1.Reservation:
-		m.Namespaces, m.Jobs = hideNames(p, m.Namespaces...), hideNames(p, m.Jobs...)
+		m.Namespaces, m.Jobs = rpc.HideNames(p, m.Namespaces...), rpc.HideNames(p, m.Jobs...)
 	case *berthv1.Scheduler:
-		m.Namespaces = hideNames(p, m.Namespaces...)
+		m.Namespaces = rpc.HideNames(p, m.Namespaces...)
 	case *berthv1.ListRetainedDisksResponse:
 		view := c.api.store.View()
 		m.AwaitedAllocs = slices.DeleteFunc(m.AwaitedAllocs, func(id string) bool { return !visible(p, view.Alloc(id)) })

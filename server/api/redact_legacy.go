@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // Explanations that were stored below feature level 3 have no mentions. These patterns describe
@@ -47,7 +48,7 @@ func (c *call) redactLegacy(m proto.Message) {
 // hideLegacyHolds hides the owners of held capacity that the caller cannot read.
 func (c *call) hideLegacyHolds(text string) string {
 	return legacyHold.ReplaceAllStringFunc(text, func(match string) string {
-		return legacyHeldFor + hideNames(c.permissions, strings.TrimPrefix(match, legacyHeldFor))[0]
+		return legacyHeldFor + rpc.HideNames(c.permissions, strings.TrimPrefix(match, legacyHeldFor))[0]
 	})
 }
 
@@ -62,7 +63,7 @@ func (c *call) hideLegacyHolders(nodeID string, holders []string) {
 	}
 	for i, holder := range holders {
 		if name, rest, _ := strings.Cut(holder, " "); !own[name] && strings.HasSuffix(name, "]") {
-			holders[i] = hidden + " " + rest
+			holders[i] = rpc.Hidden + " " + rest
 		}
 	}
 }

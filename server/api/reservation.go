@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/workload/recurring"
 	"github.com/berthd/berth/server/state"
 )
@@ -23,22 +23,22 @@ type reservationService struct {
 }
 
 func (s reservationService) ListReservations(ctx context.Context, q *berthv1.ListReservationsRequest) (*berthv1.ListReservationsResponse, error) {
-	p, err := newPager(q, &berthv1.Reservation{})
+	p, err := rpc.NewPager(q, &berthv1.Reservation{})
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableReservations}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListReservationsResponse, error) {
-		items := skipBefore(view.Reservations(), p.start(), (*berthv1.Reservation).GetName)
-		items = withPrefix(items, p.prefix, (*berthv1.Reservation).GetName, true)
-		page, next, err := p.page(ctx, items, (*berthv1.Reservation).GetName)
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListReservationsResponse, error) {
+		items := skipBefore(view.Reservations(), p.Start(), (*berthv1.Reservation).GetName)
+		items = rpc.WithPrefix(items, p.Prefix, (*berthv1.Reservation).GetName, true)
+		page, next, err := p.Page(ctx, items, (*berthv1.Reservation).GetName)
 		return &berthv1.ListReservationsResponse{Reservations: page, NextPageToken: next}, err
 	})
 }
 
 func (s reservationService) GetReservation(ctx context.Context, q *berthv1.GetReservationRequest) (*berthv1.Reservation, error) {
 	topics := []state.Topic{{Table: state.TableReservations, Key: q.GetName()}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Reservation, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Reservation, error) {
 		return findReservation(view, "name", q.GetName())
 	})
 }
@@ -77,7 +77,7 @@ func (s reservationService) CreateReservation(ctx context.Context, q *berthv1.Cr
 	if err := calendar.CheckOverlaps(view, r); err != nil {
 		return nil, err
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ReservationSet{ReservationSet: r} })
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ReservationSet{ReservationSet: r} })
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func checkReservation(r *berthv1.Reservation) error {
 func nodeIDs(view *state.View, namesOrIDs []string) ([]string, error) {
 	var ids []string
 	for _, name := range namesOrIDs {
-		node, err := findNode(view, name)
+		node, err := rpc.FindNode(view, name)
 		if err != nil {
 			return nil, err
 		}
@@ -157,7 +157,7 @@ func (s reservationService) DeleteReservation(ctx context.Context, q *berthv1.De
 	if _, err := findReservation(s.a.store.View(), "name", q.GetName()); err != nil {
 		return nil, err
 	}
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ReservationDeleted{ReservationDeleted: &berthv1.ReservationDeleted{Name: q.GetName()}}
 	})
 	return &berthv1.DeleteReservationResponse{}, err
@@ -174,7 +174,7 @@ func checkClaim(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	}
 	if !scheduler.ReservationAllows(r, job.GetNamespace(), job.GetName()) {
 		return problem.New(problem.Denied, "job.reservation", "reservation %q is not for job %q of namespace %q", r.GetName(), job.GetName(), job.GetNamespace()).
-			WithRemedy("the reservation is for %s", gateway.OrList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
+			WithRemedy("the reservation is for %s", rpc.OrList(rpc.HideNames(rpc.PermissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
 	}
 	return nil
 }

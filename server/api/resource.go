@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/resourcerules"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/traffic/balancer"
@@ -44,18 +45,18 @@ func (s resourceService) ListResources(ctx context.Context, q *berthv1.ListResou
 	if err != nil {
 		return nil, err
 	}
-	p, err := newPager(q, &berthv1.Resource{})
+	p, err := rpc.NewPager(q, &berthv1.Resource{})
 	if err != nil {
 		return nil, err
 	}
-	all := start.GetNamespace() == anyNamespace
-	namespace, name, _ := strings.Cut(p.from, "/")
+	all := start.GetNamespace() == rpc.AnyNamespace
+	namespace, name, _ := strings.Cut(p.From, "/")
 	if start.Name = name; all {
 		start.Namespace = namespace
 	}
-	return read(ctx, s.a, q, []state.Topic{{Table: state.TableResources}}, func(view *state.View) (*berthv1.ListResourcesResponse, error) {
-		items := withPrefix(allAsShared(permissionsOf(ctx), kind, view.ResourcesFrom(start, all)), p.prefix, (*berthv1.Resource).GetName, false)
-		page, next, err := p.page(ctx, items, func(r *berthv1.Resource) string { return r.GetNamespace() + "/" + r.GetName() })
+	return rpc.Read(ctx, s.a.backend, q, []state.Topic{{Table: state.TableResources}}, func(view *state.View) (*berthv1.ListResourcesResponse, error) {
+		items := rpc.WithPrefix(allAsShared(rpc.PermissionsOf(ctx), kind, view.ResourcesFrom(start, all)), p.Prefix, (*berthv1.Resource).GetName, false)
+		page, next, err := p.Page(ctx, items, func(r *berthv1.Resource) string { return r.GetNamespace() + "/" + r.GetName() })
 		for i, r := range page {
 			page[i] = withColumns(kind, r)
 		}
@@ -76,8 +77,8 @@ func (s resourceService) GetResource(ctx context.Context, q *berthv1.GetResource
 	if err != nil {
 		return nil, err
 	}
-	return read(ctx, s.a, q, []state.Topic{state.ResourceTopic(ref)}, func(view *state.View) (*berthv1.Resource, error) {
-		r := withColumns(kind, asShared(permissionsOf(ctx), kind, view.Resource(ref)))
+	return rpc.Read(ctx, s.a.backend, q, []state.Topic{state.ResourceTopic(ref)}, func(view *state.View) (*berthv1.Resource, error) {
+		r := withColumns(kind, asShared(rpc.PermissionsOf(ctx), kind, view.Resource(ref)))
 		if r == nil {
 			return nil, resourcerules.NotFound(ref)
 		}
@@ -90,8 +91,8 @@ func (s resourceService) GetResource(ctx context.Context, q *berthv1.GetResource
 func usersOf(ctx context.Context, view *state.View, ref *berthv1.ResourceRef) (users []string) {
 	for user := range resourcerules.Users(view, ref) {
 		name := user.Key()
-		if !mayRead(permissionsOf(ctx), user) {
-			name = user.GetKind() + "/" + hidden + "/" + hidden
+		if !mayRead(rpc.PermissionsOf(ctx), user) {
+			name = user.GetKind() + "/" + rpc.Hidden + "/" + rpc.Hidden
 		}
 		if users = append(users, name); len(users) == maxUsedBy {
 			break
@@ -114,12 +115,12 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	}
 	view := s.a.store.View()
 	if ref.GetKind() == resource.ApplySet.Name {
-		set.Spec = deletableMembers(permissionsOf(ctx), set.GetSpec(), view.Resource(ref))
+		set.Spec = deletableMembers(rpc.PermissionsOf(ctx), set.GetSpec(), view.Resource(ref))
 	}
 	if kind.About().Scope == resource.Namespaced {
-		set.MaxCount = resource.MaxCount(limitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
+		set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, view, ref.GetNamespace()), ref.GetKind())
 	}
-	set.ByTenant = permissionsOf(ctx).Missing(acl.ClusterWrite) != 0
+	set.ByTenant = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0
 	var planned []*berthv1.ResourceRef
 	if q.GetDryRun() {
 		planned = q.GetPlanned()
@@ -178,9 +179,9 @@ func (s resourceService) accept(kind resource.Definition, ref *berthv1.ResourceR
 	}
 	jobspec.ApplyDefaults(spec)
 	refs, err := kind.Check(spec)
-	if err == nil && s.a.features != nil {
-		if err = s.a.features(berthv1.Requirement{Level: info.Since, Feature: "the kind " + info.Name}); err == nil {
-			err = s.a.checkFeatures(spec)
+	if err == nil && s.a.checkLevel != nil {
+		if err = s.a.checkLevel(berthv1.Requirement{Level: info.Since, Feature: "the kind " + info.Name}); err == nil {
+			err = s.a.backend.CheckFeatures(spec)
 		}
 	}
 	set := &berthv1.ResourceSpecSet{Spec: resource.Encode(spec), Finalizers: info.Controllers}
@@ -192,7 +193,7 @@ func (s resourceService) accept(kind resource.Definition, ref *berthv1.ResourceR
 
 // change commits a change and returns the resource, or nil if it is gone.
 func (s resourceService) change(ctx context.Context, kind resource.Definition, change *berthv1.ResourceChanged) (*berthv1.Resource, error) {
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
 	return withColumns(kind, s.a.store.View().Resource(change.GetRef())), err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/remediation"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
@@ -22,18 +23,18 @@ type resourceRequest interface {
 }
 
 // locateResource returns the kind and the resource that a request names. For a list, the reference
-// has no name, and its namespace may be anyNamespace.
+// has no name, and its namespace may be rpc.AnyNamespace.
 func locateResource(q resourceRequest) (resource.Definition, *berthv1.ResourceRef, error) {
 	kind, err := resource.Find(q.GetKind())
 	if err != nil {
 		return nil, nil, err
 	}
 	if one, ok := q.(interface{ GetName() string }); ok {
-		return kind, kind.About().Ref(namespaceOf(q), one.GetName()), nil
+		return kind, kind.About().Ref(rpc.NamespaceOf(q), one.GetName()), nil
 	}
-	ref := &berthv1.ResourceRef{Kind: q.GetKind(), Namespace: namespaceOf(q)}
+	ref := &berthv1.ResourceRef{Kind: q.GetKind(), Namespace: rpc.NamespaceOf(q)}
 	if scope := kind.About().Scope; scope == resource.Cluster || scope == resource.PerNamespace && q.GetNamespace() == "" {
-		ref.Namespace = anyNamespace
+		ref.Namespace = rpc.AnyNamespace
 	}
 	return kind, ref, nil
 }
@@ -66,13 +67,13 @@ func onResource(write bool) rule {
 			return nil // the handler hides those that are not shared with the caller
 		}
 		_, list := req.(*berthv1.ListResourcesRequest)
-		if c.permissions.Holds(needs, ref.GetNamespace()) || list && ref.GetNamespace() == anyNamespace && c.permissions.Missing(needs) == 0 {
+		if c.permissions.Holds(needs, ref.GetNamespace()) || list && ref.GetNamespace() == rpc.AnyNamespace && c.permissions.Missing(needs) == 0 {
 			if kind.About().SpansNamespaces {
-				return c.require(acl.Read, anyNamespace, "")
+				return c.require(acl.Read, rpc.AnyNamespace, "")
 			}
 			return nil
 		}
-		return c.errDenied("", needs, where)
+		return c.Denied("", needs, where)
 	}}
 }
 
@@ -83,10 +84,10 @@ func authorizeSpec(ctx context.Context, kind resource.Definition, ref *berthv1.R
 	}
 	for _, need := range kind.Requires(spec) {
 		if c := acl.Named(need.Capability); kind.About().Scope == resource.Cluster {
-			if !permissionsOf(ctx).Holds(c, "") {
-				return callFrom(ctx).errDenied(need.Field, c, "")
+			if !rpc.PermissionsOf(ctx).Holds(c, "") {
+				return callFrom(ctx).Denied(need.Field, c, "")
 			}
-		} else if !permissionsOf(ctx).Allows(c, ref.GetNamespace()) {
+		} else if !rpc.PermissionsOf(ctx).Allows(c, ref.GetNamespace()) {
 			return callFrom(ctx).require(c, ref.GetNamespace(), need.Field)
 		}
 	}
@@ -100,10 +101,10 @@ func mayRead(p acl.Permissions, ref *berthv1.ResourceRef) bool {
 		needs = acl.ClusterRead
 	} else if kind := resource.Lookup(ref.GetKind()); kind != nil {
 		needs = acl.Named(kind.About().Read)
-		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, anyNamespace) {
+		if kind.About().SharedWith != "" && p.Missing(acl.ClusterWrite) != 0 && !p.Allows(acl.Read, rpc.AnyNamespace) {
 			return false // the spec names other tenants; see asShared
 		}
-		if kind.About().SpansNamespaces && !p.Allows(acl.Read, anyNamespace) {
+		if kind.About().SpansNamespaces && !p.Allows(acl.Read, rpc.AnyNamespace) {
 			return false
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/internal/resource/resourcetest"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
@@ -134,7 +135,7 @@ func TestResourceLifecycle(t *testing.T) {
 	call := func(verb, path string) response { return c.rest(admin, verb, "/v1/resources/"+path, "") }
 	write := func(name string, change *berthv1.ResourceChanged) error {
 		change.Ref = resourcetest.Widget.Ref("default", name)
-		_, err := c.leader.api.propose(t.Context(), func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
+		_, err := c.leader.api.backend.Propose(t.Context(), func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
 		return err
 	}
 
@@ -156,8 +157,8 @@ func TestResourceLifecycle(t *testing.T) {
 	put("widget/a", `{"spec": {"searches": ["b"]}}`).contains(t, 400, "would refer to itself")
 	call("DELETE", "widget/a").contains(t, 409, "used by widget/default/b")
 	wantRefusal(t, write("a", &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Delete{Delete: true}}), problem.Conflict, "in use")
-	call("GET", "widget?page_size=1").contains(t, 200, `"next_page_token":"`+encodeToken("default/b"))
-	call("GET", "widget?page_token="+encodeToken("default/b")).contains(t, 200, `"resources":[{"kind":"widget","namespace":"default","name":"b"`)
+	call("GET", "widget?page_size=1").contains(t, 200, `"next_page_token":"`+rpc.EncodeToken("default/b"))
+	call("GET", "widget?page_token="+rpc.EncodeToken("default/b")).contains(t, 200, `"resources":[{"kind":"widget","namespace":"default","name":"b"`)
 
 	// A status does not change the generation, and a new spec makes the resource unready.
 	noError(t, write("b", &berthv1.ResourceChanged{Change: &berthv1.ResourceChanged_Status{

@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/external"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -115,6 +116,6 @@ func sendNode(view *state.View, node *berthv1.Node, end *berthv1.FleetEnd, send 
 // StreamChanges is the event stream of nodes and allocations, in every namespace.
 func (s schedulerService) StreamChanges(q *berthv1.StreamChangesRequest, stream grpc.ServerStreamingServer[berthv1.Event]) error {
 	return statusService{a: s.a}.StreamEvents(&berthv1.StreamEventsRequest{
-		Index: q.GetIndex(), Topics: []string{state.TableNodes.String(), state.TableAllocs.String()}, Namespace: anyNamespace,
+		Index: q.GetIndex(), Topics: []string{state.TableNodes.String(), state.TableAllocs.String()}, Namespace: rpc.AnyNamespace,
 	}, stream)
 }

@@ -68,3 +68,23 @@ func (s statusService) GetVersion(context.Context, *berthv1.GetVersionRequest) (
 	v.FeatureLevel, v.ClusterFeatureLevel = berthv1.FeatureLevel(), s.a.store.FeatureLevel()
 	return v, nil
 }
+
+// ClusterHealth summarizes the cluster for its peers.
+func (a *API) ClusterHealth() *berthv1.ClusterHealth {
+	fleet := a.usage.Report(a.store.View()).Fleet
+	h := &berthv1.ClusterHealth{
+		Version: a.version.GetVersion(), Capacity: fleet.GetCapacity(), Allocated: fleet.GetAllocated(), ReadyNodes: fleet.GetNodes()[berthv1.Node_ready.String()],
+	}
+	for _, n := range fleet.GetNodes() {
+		h.Nodes += n
+	}
+	for _, m := range a.gossip.Members() {
+		if m.GetState() != "left" {
+			h.Servers++
+		}
+		if m.GetState() == "alive" {
+			h.AliveServers++
+		}
+	}
+	return h
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/state"
 )
@@ -29,7 +30,7 @@ type authService struct {
 }
 
 func (s authService) change(ctx context.Context, change *berthv1.AccessChanged) error {
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_AccessChanged{AccessChanged: change} })
+	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_AccessChanged{AccessChanged: change} })
 	return err
 }
 
@@ -77,12 +78,12 @@ func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, t
 }
 
 func (s authService) ListTokens(ctx context.Context, q *berthv1.ListTokensRequest) (*berthv1.ListTokensResponse, error) {
-	p, err := newPager(q, &berthv1.Token{})
+	p, err := rpc.NewPager(q, &berthv1.Token{})
 	if err != nil {
 		return nil, err
 	}
-	page, next, err := p.page(ctx, func(yield func(*berthv1.Token) bool) {
-		for token := range withPrefix(s.a.store.View().Tokens(p.start()), p.prefix, (*berthv1.Token).GetId, true) {
+	page, next, err := p.Page(ctx, func(yield func(*berthv1.Token) bool) {
+		for token := range rpc.WithPrefix(s.a.store.View().Tokens(p.Start()), p.Prefix, (*berthv1.Token).GetId, true) {
 			if !yield(withoutHash(token)) {
 				return
 			}
@@ -107,8 +108,8 @@ func findToken(view *state.View, nameOrID string) (*berthv1.Token, error) {
 	if token := view.Token(nameOrID); token != nil {
 		return token, nil
 	}
-	found := slices.Collect(filterSeq(view.Tokens(""), func(t *berthv1.Token) bool {
-		return t.GetName() == nameOrID && t.ActiveAt(time.Now()) || len(nameOrID) >= minPrefix && strings.HasPrefix(t.GetId(), nameOrID)
+	found := slices.Collect(rpc.FilterSeq(view.Tokens(""), func(t *berthv1.Token) bool {
+		return t.GetName() == nameOrID && t.ActiveAt(time.Now()) || len(nameOrID) >= rpc.MinPrefix && strings.HasPrefix(t.GetId(), nameOrID)
 	}))
 	switch len(found) {
 	case 0:
@@ -138,7 +139,7 @@ func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berth
 		return nil, err
 	}
 	creator := "oidc:" + user.Subject
-	active := slices.Collect(filterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
+	active := slices.Collect(rpc.FilterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
 		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
 	}))
 	if len(active) >= maxLogins {

@@ -13,8 +13,6 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )
@@ -40,7 +38,7 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 		Now: time.Now(), Leader: health.GetLeader(), HasLeader: health.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(), Peers: raft.GetPeers(),
 		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
 		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
-		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.backupDeadlines(view),
+		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
 	}
 	for n := range view.Nodes("") {
 		if !n.IsMachine() {
@@ -103,27 +101,5 @@ func certificateDeadlines(view *state.View) (all []upgradecheck.Deadline) {
 			}
 		}
 	}
-	return all
-}
-
-// backupDeadlines lists the scheduled backups. Only the leader knows those of VMs.
-func (a *API) backupDeadlines(view *state.View) (all []upgradecheck.Deadline) {
-	for v := range volumerules.Live(view, "") {
-		if due := volumes.BackupDue(v); v.GetSpec() != nil && !due.IsZero() {
-			all = append(all, upgradecheck.Deadline{
-				Subject: "volume " + v.GetNamespace() + "/" + v.GetName(), Time: due,
-				Remedy: fmt.Sprintf("see berth volume status -n %s %s", v.GetNamespace(), v.GetName()),
-			})
-		}
-	}
-	for _, stored := range a.vmBackups.byJob.Range {
-		vms, _ := stored.(map[string]vmBackup)
-		for name, b := range vms {
-			if !b.due.IsZero() {
-				all = append(all, upgradecheck.Deadline{Subject: "VM " + name, Remedy: "the leader's log names the cause", Time: b.due})
-			}
-		}
-	}
-	slices.SortFunc(all, func(x, y upgradecheck.Deadline) int { return cmp.Compare(x.Subject, y.Subject) })
 	return all
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 func (s usageService) GetNodeUsageHistory(_ context.Context, q *berthv1.GetNodeUsageHistoryRequest) (*berthv1.UsageHistory, error) {
 	window, invalidWindow := historyWindow(q.GetWindow())
-	node, err := findNode(s.a.store.View(), q.GetNodeId())
+	node, err := rpc.FindNode(s.a.store.View(), q.GetNodeId())
 	if err = cmp.Or(invalidWindow, err); err != nil {
 		return nil, err
 	}
@@ -23,7 +24,7 @@ func (s usageService) GetNodeUsageHistory(_ context.Context, q *berthv1.GetNodeU
 
 func (s usageService) GetJobUsageHistory(_ context.Context, q *berthv1.GetJobUsageHistoryRequest) (*berthv1.UsageHistory, error) {
 	window, invalidWindow := historyWindow(q.GetWindow())
-	job, err := findJob(s.a.store.View(), namespaceOf(q), q.GetJob())
+	job, err := findJob(s.a.store.View(), rpc.NamespaceOf(q), q.GetJob())
 	if err = cmp.Or(invalidWindow, err); err != nil {
 		return nil, err
 	}

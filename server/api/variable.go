@@ -14,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/state"
 )
@@ -28,14 +29,14 @@ type variableService struct {
 }
 
 func (s variableService) ListVariables(ctx context.Context, q *berthv1.ListVariablesRequest) (*berthv1.ListVariablesResponse, error) {
-	p, err := newPager(q, &berthv1.Variable{})
+	p, err := rpc.NewPager(q, &berthv1.Variable{})
 	if err != nil {
 		return nil, err
 	}
 	topics := []state.Topic{{Table: state.TableVariables}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListVariablesResponse, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.ListVariablesResponse, error) {
 		var decryptErr error
-		page, next, err := p.page(ctx, s.decryptEach(view, pageOfVariables(view, namespaceOf(q), p), &decryptErr), variableKey)
+		page, next, err := p.Page(ctx, s.decryptEach(view, pageOfVariables(view, rpc.NamespaceOf(q), p), &decryptErr), variableKey)
 		return &berthv1.ListVariablesResponse{Variables: page, NextPageToken: next}, cmp.Or(err, decryptErr)
 	})
 }
@@ -68,18 +69,18 @@ func usersVariables(view *state.View, namespace string) iter.Seq[*berthv1.Variab
 func variableKey(v *berthv1.Variable) string { return state.JobKey(v.GetNamespace(), v.GetName()) }
 
 // pageOfVariables returns a page's candidates.
-func pageOfVariables(view *state.View, namespace string, p *pager[*berthv1.Variable]) iter.Seq[*berthv1.Variable] {
-	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
-	if namespace == anyNamespace {
-		return withPrefix(view.VariablesFrom(fromNamespace, fromName), p.prefix, (*berthv1.Variable).GetName, false)
+func pageOfVariables(view *state.View, namespace string, p *rpc.Pager[*berthv1.Variable]) iter.Seq[*berthv1.Variable] {
+	fromNamespace, fromName, _ := strings.Cut(p.From, "/")
+	if namespace == rpc.AnyNamespace {
+		return rpc.WithPrefix(view.VariablesFrom(fromNamespace, fromName), p.Prefix, (*berthv1.Variable).GetName, false)
 	}
-	return withPrefix(view.Variables(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Variable).GetName, true)
+	return rpc.WithPrefix(view.Variables(namespace, max(fromName, p.Prefix)), p.Prefix, (*berthv1.Variable).GetName, true)
 }
 
 func (s variableService) GetVariable(ctx context.Context, q *berthv1.GetVariableRequest) (*berthv1.Variable, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	topics := []state.Topic{{Table: state.TableVariables, Key: state.JobKey(ns, q.GetName())}}
-	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Variable, error) {
+	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Variable, error) {
 		stored, err := findVariable(view, ns, q.GetName())
 		if err != nil {
 			return nil, err
@@ -104,11 +105,11 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 		return nil, err
 	}
 	view := s.a.store.View()
-	if _, err := findNamespace(view, v.GetNamespace()); err != nil {
+	if _, err := rpc.FindNamespace(view, v.GetNamespace()); err != nil {
 		return nil, err
 	}
 	if view.Variable(v.GetNamespace(), v.GetName()) == nil {
-		if err := checkCount(ctx, view, "variable", v.GetNamespace(), usersVariables(view, v.GetNamespace())); err != nil {
+		if err := rpc.CheckCount(ctx, view, "variable", v.GetNamespace(), usersVariables(view, v.GetNamespace())); err != nil {
 			return nil, err
 		}
 	}
@@ -122,7 +123,7 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 	}
 	var revision uint64
 	err := s.a.keyring.Write(ctx, v, func(stored *berthv1.Variable) error {
-		result, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+		result, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision()}}
 		})
 		revision = result.Revision
@@ -183,7 +184,7 @@ func checkVariableAt(stored *berthv1.Variable, name string, revision uint64) err
 }
 
 func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVariableRequest) (*berthv1.DeleteVariableResponse, error) {
-	ns := namespaceOf(q)
+	ns := rpc.NamespaceOf(q)
 	stored, err := findVariable(s.a.store.View(), ns, q.GetName())
 	if err != nil {
 		return nil, err
@@ -198,7 +199,7 @@ func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVa
 			return nil, err
 		}
 	}
-	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_VariableDeleted{VariableDeleted: &berthv1.VariableDeleted{
 			Namespace: ns, Name: q.GetName(), Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(),
 		}}

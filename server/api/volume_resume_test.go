@@ -66,11 +66,11 @@ func TestInterruptedVolumeCommandsFinish(t *testing.T) {
 		}
 		leader := c.members[0]
 		create := func() error {
-			_, err := volumeService{a: leader.api}.CreateVolume(t.Context(), &berthv1.CreateVolumeRequest{Name: "data", Owner: "9:9", Mode: "0750"})
+			_, err := leader.api.features.Storage.VolumeServer().CreateVolume(t.Context(), &berthv1.CreateVolumeRequest{Name: "data", Owner: "9:9", Mode: "0750"})
 			return err
 		}
 		remove := func() error {
-			_, err := volumeService{a: leader.api}.DeleteVolume(t.Context(), &berthv1.DeleteVolumeRequest{Name: "data"})
+			_, err := leader.api.features.Storage.VolumeServer().DeleteVolume(t.Context(), &berthv1.DeleteVolumeRequest{Name: "data"})
 			return err
 		}
 		want := func(err error, fails bool, want string) {

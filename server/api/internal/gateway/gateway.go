@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // Config configures a Gateway.
@@ -150,7 +151,7 @@ func (g *Gateway) noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Mars
 		status = http.StatusMethodNotAllowed
 		w.Header().Set("Allow", strings.Join(verbs, ", "))
 		writeProblemAs(w, status, problem.New(problem.Unsupported, "method", "method %s is not allowed for %s", r.Method, r.URL.Path).
-			WithRemedy("use %s", OrList(verbs)))
+			WithRemedy("use %s", rpc.OrList(verbs)))
 	case status == http.StatusNotFound:
 		WriteProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
 			WithRemedy("%s", g.hint(r.URL.Path)))
@@ -191,7 +192,7 @@ func (g *Gateway) hint(path string) string {
 	}
 	if len(paths) > 0 {
 		slices.Sort(paths)
-		return "use " + OrList(paths)
+		return "use " + rpc.OrList(paths)
 	}
 	return "see /v1/openapi.json for all paths"
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // checkParameters validates a request's path and query parameters. It returns the query with
@@ -80,7 +81,7 @@ func parameters(fields protoreflect.FieldDescriptors, m Route, params map[string
 
 func parameterHint(fields protoreflect.FieldDescriptors, m Route, params map[string]string) string {
 	if names := parameters(fields, m, params); len(names) > 0 {
-		return "use " + OrList(names)
+		return "use " + rpc.OrList(names)
 	}
 	return "this route has no parameters"
 }
@@ -105,13 +106,5 @@ func EnumNames(enum protoreflect.EnumDescriptor) string {
 	for i := range enum.Values().Len() {
 		names = append(names, string(enum.Values().Get(i).Name()))
 	}
-	return OrList(names)
-}
-
-// OrList joins items as "a, b or c".
-func OrList(items []string) string {
-	if len(items) < 2 {
-		return strings.Join(items, "")
-	}
-	return strings.Join(items[:len(items)-1], ", ") + " or " + items[len(items)-1]
+	return rpc.OrList(names)
 }

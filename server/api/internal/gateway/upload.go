@@ -14,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 )
 
 // Routes whose request body is a file.
@@ -63,7 +64,7 @@ func imageMetadata(r *http.Request) (*berthv1.ImportImageRequest, error) {
 		switch {
 		case fields[name] == nil:
 			return nil, problem.New(problem.Invalid, "query", "unknown parameter %q", name).
-				WithRemedy("use %s", OrList(slices.Sorted(maps.Keys(fields))))
+				WithRemedy("use %s", rpc.OrList(slices.Sorted(maps.Keys(fields))))
 		case len(query[name]) > 1:
 			return nil, problem.New(problem.Invalid, name, "the parameter is repeated")
 		}

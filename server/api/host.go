@@ -1,0 +1,117 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/features"
+	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/spiffe"
+	"github.com/berthd/berth/server/internal/traffic"
+	"github.com/berthd/berth/server/state"
+)
+
+// initFeatures creates the features, and registers their admission steps and metrics.
+func (a *API) initFeatures(c Config) {
+	a.backend = &rpc.Backend{
+		Store: a.store, Log: a.logger, Leadership: a.leadership, Proposer: a.proposer.Propose,
+		Require: a.require, LeaderAlloc: a.leaderAlloc, Lifetime: a.ctx, Go: a.start,
+		Open: func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (rpc.Stream, error) {
+			return a.streams.Open(ctx, nodeID, order)
+		},
+	}
+	authority := cmp.Or(c.SPIFFE, spiffe.New(spiffe.Config{Store: a.store, Propose: a.proposer.Propose, Keyring: a.keyring}))
+	host := &feature.Host{Backend: a.backend, Core: core{a}, Keyring: a.keyring, Telemetry: a.telemetry, Registry: a.registry}
+	a.features = features.New(host, features.Config{
+		Images:  image.Config{Files: c.Images, Keeper: c.ImageKeeper, Builder: c.ImageBuilder},
+		Traffic: traffic.Config{SPIFFE: authority, Peering: c.Peering},
+		Cluster: a.cluster, Leader: c.Leader,
+	})
+	a.admission = a.features.Admission(coreAdmission()...)
+	for _, f := range a.features.All {
+		a.registry.MustRegister(f.Metrics...)
+	}
+}
+
+// require implements rpc.Backend.Require.
+func (a *API) require(r berthv1.Requirement) error {
+	if a.checkLevel == nil {
+		return nil
+	}
+	return a.checkLevel(r)
+}
+
+// LeaderLoops returns the loops that the leader runs in each term, by name.
+func (a *API) LeaderLoops() map[string]func(context.Context) { return a.features.Loops() }
+
+// core implements feature.Core.
+type core struct{ a *API }
+
+func (c core) Admit(ctx context.Context, s *feature.Submission) error { return c.a.admit(ctx, s) }
+
+func (c core) UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy string) error {
+	_, err := jobService{a: c.a}.proposeJob(ctx, registration{job: job, stored: stored, updatedBy: updatedBy}, true, stored.GetSpecRevision())
+	return err
+}
+
+func (c core) Autoscale(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error {
+	_, err := c.a.scaleInPlace(ctx, feature.OpAutoscale, job, event)
+	return err
+}
+
+func (c core) JobHealth(view *state.View, job *berthv1.Job) *berthv1.JobHealth {
+	return c.a.JobHealth(view, job)
+}
+
+func (c core) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest) (*berthv1.StopAllocResponse, error) {
+	return allocService{a: c.a}.StopAlloc(ctx, q)
+}
+
+func (c core) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string) error {
+	_, err := c.a.planner.Migrate(ctx, a, nodeID, false)
+	return err
+}
+
+func (c core) Dial(ctx context.Context, _ string) (net.Conn, error) { return c.a.pipe.DialContext(ctx) }
+
+func (c core) AuthEnforced() bool { return c.a.auth.EffectiveMode() == AuthEnforce }
+
+func (c core) Members() []*berthv1.Member { return c.a.gossip.Members() }
+
+func (c core) RaftStatus(ctx context.Context) (*berthv1.GetRaftResponse, error) {
+	return c.a.raft.Status(ctx)
+}
+
+func (core) AsCaller(ctx context.Context) context.Context {
+	md, _ := metadata.FromOutgoingContext(outgoing(ctx))
+	md.Delete(forwardedKey)
+	return metadata.NewOutgoingContext(ctx, md)
+}
+
+func (c core) WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error) {
+	service, kind := resourceService{a: c.a}, resource.Lookup(ref.GetKind())
+	change := &berthv1.ResourceChanged{Ref: ref, Change: &berthv1.ResourceChanged_Delete{Delete: true}}
+	if check != nil {
+		change.Check, change.CheckRevision = true, *check
+	}
+	if spec != nil {
+		set, err := service.accept(kind, ref, &berthv1.SetResourceRequest{Spec: resource.Encode(spec)})
+		if err != nil {
+			return 0, err
+		}
+		if kind == resource.Pack { // its history bounds the archives
+			set.MaxCount = resource.MaxCount(rpc.LimitsOf(ctx, c.a.store.View(), ref.GetNamespace()), ref.GetKind())
+		}
+		change.Change = &berthv1.ResourceChanged_Set{Set: set}
+	}
+	r, err := service.change(ctx, kind, change)
+	return r.GetSpecRevision(), err
+}

@@ -1,0 +1,79 @@
+// Package feature is the contract between a server and its features, such as storage and traffic.
+// A feature gets a Host, and declares its services, leader loops, admission steps and metrics.
+// Package features lists them.
+package feature
+
+import (
+	"context"
+	"net"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/state"
+)
+
+// Feature is what a feature adds to a server. Every field may be empty.
+type Feature struct {
+	// Register registers the feature's services. Their access rules are in package api.
+	Register func(grpc.ServiceRegistrar)
+	// Loops run on the leader until its term ends, and are restarted after a panic. Their names appear in logs.
+	Loops map[string]func(context.Context)
+	// Admission refuses or changes jobs before they are stored.
+	Admission []Step
+	// Metrics are served by every server.
+	Metrics []prometheus.Collector
+	// LeaderMetrics returns the collectors for one scrape of the leader. They name only the namespaces
+	// that mayRead accepts.
+	LeaderMetrics func(view *state.View, mayRead func(namespace string) bool) []prometheus.Collector
+}
+
+// Host is what a server offers to its features.
+type Host struct {
+	*rpc.Backend
+	Core      Core
+	Keyring   *keyring.Keyring
+	Telemetry *telemetry.Store
+	// Registry is for components that register their own metrics.
+	Registry *prometheus.Registry
+}
+
+// Leader returns the configuration of a controller.
+func (h *Host) Leader() controllers.Leader {
+	return controllers.Leader{Store: h.Store, Propose: h.Proposer, Log: h.Log}
+}
+
+// Core holds the operations of the core services that features use.
+type Core interface {
+	// Admit leaves in s.Job the job as the cluster would store it.
+	Admit(ctx context.Context, s *Submission) error
+	// UpdateJob stores an admitted version of a job, unless the stored one has changed.
+	UpdateJob(ctx context.Context, job, stored *berthv1.Job, updatedBy string) error
+	// Autoscale admits and commits the count in an event.
+	Autoscale(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error
+	// JobHealth returns a job's health, which callers must not modify.
+	JobHealth(view *state.View, job *berthv1.Job) *berthv1.JobHealth
+	// StopAlloc stops an allocation, so that it is replaced.
+	StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest) (*berthv1.StopAllocResponse, error)
+	// Migrate places the successor of a live migration on a node.
+	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string) error
+	// WriteResource validates and sets a resource without checking permissions, or deletes it if spec is
+	// nil. check is the expected spec revision, or nil. It returns the new spec revision.
+	WriteResource(ctx context.Context, ref *berthv1.ResourceRef, spec proto.Message, check *uint64) (uint64, error)
+	// Dial connects to this server's own API.
+	Dial(ctx context.Context, address string) (net.Conn, error)
+	// AsCaller returns ctx with the caller's credentials, for calls through Dial.
+	AsCaller(ctx context.Context) context.Context
+	// AuthEnforced reports whether calls without credentials are refused.
+	AuthEnforced() bool
+	// Members returns the servers in the gossip pool.
+	Members() []*berthv1.Member
+	// RaftStatus returns the Raft configuration and each server's progress.
+	RaftStatus(ctx context.Context) (*berthv1.GetRaftResponse, error)
+}

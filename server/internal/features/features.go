@@ -1,0 +1,97 @@
+// Package features is the list of a server's features. It creates them and connects those that use
+// each other. Nothing registers itself.
+package features
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/fleet"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/network"
+	"github.com/berthd/berth/server/internal/network/ovndb"
+	"github.com/berthd/berth/server/internal/packs"
+	"github.com/berthd/berth/server/internal/storage"
+	"github.com/berthd/berth/server/internal/storage/backup"
+	"github.com/berthd/berth/server/internal/traffic"
+	"github.com/berthd/berth/server/internal/workload"
+)
+
+// Config holds the components that features share with the rest of the server.
+type Config struct {
+	Images  image.Config
+	Traffic traffic.Config
+	Cluster berthv1.ClusterServiceServer
+	Leader
+}
+
+// Leader holds what only the leader's loops use. It may be empty if they never run.
+type Leader struct {
+	OVN *ovndb.Service
+	// Plan returns the plan loop of the current term.
+	Plan func() rebalancer.Loop
+	// Commit proposes an entry without going through the plan loop.
+	Commit func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
+}
+
+// Set holds a server's features. The named ones are also called by the core services.
+type Set struct {
+	All []feature.Feature
+
+	Backup   *backup.Service
+	Fleet    *fleet.Service
+	Image    *image.Service
+	Storage  *storage.Service
+	Workload *workload.Service
+}
+
+// New creates the features, and starts nothing.
+func New(h *feature.Host, c Config) *Set {
+	machines := metal.NewService(h, c.Cluster)
+	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
+	s.Backup = backup.New(h, s.Storage.Volumes, s.Image)
+	c.Traffic.Commit = c.Commit
+	s.All = []feature.Feature{
+		s.Workload.Feature(),
+		network.Feature(h, c.OVN),
+		traffic.Feature(h, c.Traffic),
+		s.Image.Feature(),
+		s.Storage.Feature(),
+		s.Backup.Feature(),
+		s.Fleet.Feature(),
+		machines.Feature(),
+		packs.Feature(h, packs.Config{
+			CheckSource: s.Image.CheckPackSource,
+			CheckBackupTarget: func(namespace, name string) error {
+				_, _, err := s.Storage.Volumes.Target(h.Store.View(), namespace, name)
+				return err
+			},
+		}),
+	}
+	return s
+}
+
+// Loops returns the leader loops of all features by name.
+func (s *Set) Loops() map[string]func(context.Context) {
+	all := map[string]func(context.Context){}
+	for _, f := range s.All {
+		maps.Copy(all, f.Loops)
+	}
+	return all
+}
+
+// Admission returns the core's and the features' steps in the order in which they run.
+func (s *Set) Admission(core ...feature.Step) []feature.Step {
+	for _, f := range s.All {
+		core = append(core, f.Admission...)
+	}
+	slices.SortStableFunc(core, func(a, b feature.Step) int { return cmp.Compare(a.Phase, b.Phase) })
+	return core
+}

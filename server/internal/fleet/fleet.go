@@ -1,0 +1,75 @@
+// Package fleet is the server's feature for operating nodes: conditions, remediation and its
+// incidents, maintenance, rebalancing, node pools and measured usage.
+package fleet
+
+import (
+	"context"
+	"iter"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/fleet/conditions"
+	"github.com/berthd/berth/server/internal/fleet/maintenance"
+	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/internal/fleet/nodepool"
+	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/fleet/remediation"
+	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/state"
+)
+
+// Service is the fleet feature.
+type Service struct {
+	*feature.Host
+	// Ops holds the operations with which the leader's controllers act on nodes.
+	Ops        nodeops.Ops
+	Rebalancer *rebalancer.Controller
+	plan       func() rebalancer.Loop
+	incidents  *remediation.Records
+	repairs    *remediation.Controller
+}
+
+// New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
+func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loop) *Service {
+	a := &Service{Host: h, plan: plan}
+	a.Ops = nodeops.Ops{Store: h.Store, Propose: h.Proposer, Send: a.sendHostAction}
+	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
+	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Log: h.Log}
+	return a
+}
+
+// Feature declares the feature.
+func (a *Service) Feature() feature.Feature {
+	return feature.Feature{
+		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
+		Loops: map[string]func(context.Context){
+			"maintenance": func(ctx context.Context) {
+				maintenance.Run(ctx, maintenance.Config{Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob})
+			},
+			"node-conditions": func(ctx context.Context) { conditions.Controller(a.Leader()).Run(ctx) },
+			"node-pools":      func(ctx context.Context) { nodepool.Run(ctx, a.Leader(), a.Telemetry) },
+			"rebalancing":     func(ctx context.Context) { a.Rebalancer.Run(ctx, a.plan()) },
+			"repairs":         a.repairs.Run,
+			"telemetry":       a.Telemetry.Lead,
+		},
+		Metrics: []prometheus.Collector{a.Rebalancer, a.repairs},
+		LeaderMetrics: func(view *state.View, _ func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{
+				maintenance.Collector(view),
+				conditions.Collector(func() iter.Seq[*berthv1.Node] { return view.Nodes("") }),
+				nodepool.Collector(func() *state.View { return view }),
+			}
+		},
+	}
+}
+
+// admitMaintenanceJob checks the stored job instead of its child, because owned jobs do not count
+// against max_count and are exempt from image policies.
+func (a *Service) admitMaintenanceJob(ctx context.Context, parent *berthv1.Job) (*berthv1.Job, error) {
+	sub := &feature.Submission{Op: feature.OpLaunch, View: a.Store.View(), Job: parent}
+	err := a.Core.Admit(ctx, sub)
+	return sub.Job, feature.FirstCause(err)
+}

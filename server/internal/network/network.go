@@ -1,0 +1,44 @@
+// Package network is the server's feature for tenant networks: their service, the loops that drive
+// OVN, and the admission of jobs that attach to networks.
+package network
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/network/dnszone"
+	"github.com/berthd/berth/server/internal/network/northbound"
+	"github.com/berthd/berth/server/internal/network/ovndb"
+	"github.com/berthd/berth/server/state"
+)
+
+type networkService struct {
+	berthv1.UnimplementedNetworkServiceServer
+	a *feature.Host
+}
+
+// Feature declares the feature. Only its loops use ovn.
+func Feature(h *feature.Host, ovn *ovndb.Service) feature.Feature {
+	return feature.Feature{
+		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterNetworkServiceServer(r, networkService{a: h}) },
+		Loops: map[string]func(context.Context){
+			"ovn":       ovn.Lead,
+			"dns-zones": func(ctx context.Context) { dnszone.Controller(h.Leader()).Run(ctx) },
+			"northbound": func(ctx context.Context) {
+				northbound.Run(ctx, northbound.Config{Leader: h.Leader(), Endpoints: ovn.Endpoints})
+			},
+		},
+		Admission: []feature.Step{
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkAttachments)},
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Changing(checkPhysicalAttachments)},
+		},
+		Metrics: northbound.Collectors(),
+		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{addressCollector{view, mayRead}}
+		},
+	}
+}

@@ -1,0 +1,77 @@
+package packs
+
+import (
+	"context"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/resource"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/peers"
+	"github.com/berthd/berth/server/state"
+)
+
+// packService installs and operates packs.
+type packService struct {
+	berthv1.UnimplementedPackServiceServer
+	a       *feature.Host
+	manager *Manager
+}
+
+// Feature declares the feature. It completes c with what the host provides.
+func Feature(h *feature.Host, c Config) feature.Feature {
+	c.Store, c.Write, c.Dial = h.Store, h.Core.WriteResource, h.Core.Dial
+	c.Limits = func(ctx context.Context, namespace string) *berthv1.Limits {
+		return rpc.LimitsOf(ctx, h.Store.View(), namespace)
+	}
+	m := New(c)
+	return feature.Feature{
+		Register:      func(r grpc.ServiceRegistrar) { berthv1.RegisterPackServiceServer(r, packService{a: h, manager: m}) },
+		Metrics:       []prometheus.Collector{m.Operations},
+		LeaderMetrics: func(*state.View, func(string) bool) []prometheus.Collector { return []prometheus.Collector{m} },
+	}
+}
+
+var catalogue = sync.OnceValues(Catalogue)
+
+func (packService) ListCatalogue(context.Context, *berthv1.ListCatalogueRequest) (*berthv1.ListCatalogueResponse, error) {
+	all, err := catalogue()
+	return &berthv1.ListCatalogueResponse{Packs: all}, err
+}
+
+func (s packService) ListPacks(ctx context.Context, q *berthv1.ListPacksRequest) (*berthv1.ListPacksResponse, error) {
+	all, err := s.manager.List(s.a.Core.AsCaller(ctx), rpc.NamespaceOf(q), q.GetAll())
+	return &berthv1.ListPacksResponse{Packs: all}, err
+}
+
+func (s packService) GetPack(ctx context.Context, q *berthv1.GetPackRequest) (*berthv1.PackStatus, error) {
+	return s.manager.Status(s.a.Core.AsCaller(ctx), rpc.NamespaceOf(q), q.GetName())
+}
+
+func (s packService) ChangePack(q *berthv1.ChangePackRequest, stream grpc.ServerStreamingServer[berthv1.PackProgress]) error {
+	if err := s.a.Require(berthv1.Requirement{Level: resource.Pack.Since, Feature: "a pack"}); err != nil {
+		return err
+	}
+	ctx, user := stream.Context(), ""
+	if p := identity.FromContext(ctx); p.Kind != identity.Anonymous {
+		user = p.Name
+	}
+	// The next leader does not know this server's locks.
+	address, _ := s.a.Leadership.Leader()
+	return peers.WhileLeader(s.a.Core.AsCaller(ctx), address, s.a.Leadership.Leader, func(ctx context.Context) error {
+		return s.manager.Change(ctx, rpc.NamespaceOf(q), user, q, progressTo(stream))
+	})
+}
+
+func (s packService) RunPackAction(q *berthv1.RunPackActionRequest, stream grpc.ServerStreamingServer[berthv1.PackProgress]) error {
+	return s.manager.RunAction(s.a.Core.AsCaller(stream.Context()), rpc.NamespaceOf(q), q, progressTo(stream))
+}
+
+func progressTo(stream grpc.ServerStreamingServer[berthv1.PackProgress]) func(*berthv1.PackProgress) {
+	return func(p *berthv1.PackProgress) { _ = stream.Send(p) } // a broken stream cancels its context
+}

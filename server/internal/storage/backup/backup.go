@@ -1,0 +1,66 @@
+// Package backup is the server's feature for the backups and exports of VMs, and their schedules.
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+	"github.com/berthd/berth/server/state"
+)
+
+// Service is the backup feature.
+type Service struct {
+	*feature.Host
+	volumes   *volumes.Manager
+	images    *image.Service
+	vmBackups vmBackups
+}
+
+// New returns the feature, and starts nothing.
+func New(h *feature.Host, volumes *volumes.Manager, images *image.Service) *Service {
+	return &Service{Host: h, volumes: volumes, images: images}
+}
+
+// Feature declares the feature.
+func (a *Service) Feature() feature.Feature {
+	return feature.Feature{
+		Register: func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
+		Loops:    map[string]func(context.Context){"vm-backups": a.RunBackups},
+		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{a.vmBackups.collector(mayRead)}
+		},
+	}
+}
+
+// Deadlines lists the scheduled backups. Only the leader knows those of VMs.
+func (a *Service) Deadlines(view *state.View) (all []upgradecheck.Deadline) {
+	for v := range volumerules.Live(view, "") {
+		if due := volumes.BackupDue(v); v.GetSpec() != nil && !due.IsZero() {
+			all = append(all, upgradecheck.Deadline{
+				Subject: "volume " + v.GetNamespace() + "/" + v.GetName(), Time: due,
+				Remedy: fmt.Sprintf("see berth volume status -n %s %s", v.GetNamespace(), v.GetName()),
+			})
+		}
+	}
+	for _, stored := range a.vmBackups.byJob.Range {
+		vms, _ := stored.(map[string]vmBackup)
+		for name, b := range vms {
+			if !b.due.IsZero() {
+				all = append(all, upgradecheck.Deadline{Subject: "VM " + name, Remedy: "the leader's log names the cause", Time: b.due})
+			}
+		}
+	}
+	slices.SortFunc(all, func(x, y upgradecheck.Deadline) int { return cmp.Compare(x.Subject, y.Subject) })
+	return all
+}

@@ -1,0 +1,144 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/rpc"
+)
+
+// capturedDisk is a VM disk that is being written to the image store.
+type capturedDisk struct {
+	disk  string
+	size  uint64
+	in    *images.Incoming
+	image *berthv1.Image
+}
+
+// CaptureImages runs on the leader, like ImportImage. All disks arrive in one stream from the same
+// point in time, and none is registered before all are complete.
+func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream copyFrames) error {
+	ctx := stream.Context()
+	order, node, arch, err := s.captureOrder(ctx, q)
+	if err != nil {
+		return err
+	}
+	if s.a.images.Files == nil {
+		return problem.New(problem.Unsupported, "", "this server has no image store")
+	}
+	var disks []*capturedDisk
+	defer func() {
+		for _, d := range disks {
+			d.in.Abort()
+		}
+	}()
+	err = s.request(ctx, node, order, func(f *berthv1.StreamFrame) error {
+		if b := f.GetCopy().GetBackup(); b != nil {
+			arch = cmp.Or(guestArch(b.GetJob(), b.GetGroup(), b.GetTask()), arch)
+		}
+		c := f.GetCopy().GetChunk()
+		if c == nil {
+			return forwardFrames(stream)(f)
+		}
+		if len(disks) == 0 || disks[len(disks)-1].disk != c.GetDisk() {
+			in, err := s.a.images.Files.Begin()
+			if err != nil {
+				return err
+			}
+			name := q.GetName()
+			if len(disks) > 0 {
+				name += "-" + c.GetDisk()
+			}
+			disks = append(disks, &capturedDisk{disk: c.GetDisk(), size: c.GetSize(), in: in, image: &berthv1.Image{Name: name, Description: q.GetDescription()}})
+			if err := image.CheckImage(disks[len(disks)-1].image); err != nil {
+				return err
+			}
+		}
+		d := disks[len(disks)-1]
+		at, err := c.AppendTo(d.in, uint64(d.in.Size()))
+		if err != nil {
+			return err
+		}
+		return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{
+			Progress: &berthv1.CopyProgress{Step: "storing " + d.disk, Done: at, Total: d.size},
+		}})
+	})
+	if err != nil {
+		return err
+	}
+	return s.registerCaptured(stream, disks, arch)
+}
+
+// registerCaptured registers completely received disks as images.
+func (s backupService) registerCaptured(stream copyFrames, disks []*capturedDisk, arch string) error {
+	for _, d := range disks {
+		if err := image.Describe(d.image, d.in); err != nil {
+			return err
+		}
+		d.image.Arch = cmp.Or(arch, d.image.GetArch()) // a blank disk has no detectable architecture
+		if err := d.in.Commit(); err != nil {
+			return err
+		}
+	}
+	for _, d := range disks {
+		registered, err := s.a.images.Register(stream.Context(), d.image)
+		if err != nil {
+			return err
+		}
+		err = stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Image{Image: &berthv1.CapturedImage{Disk: d.disk, Image: registered}}})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// captureOrder returns the capture order, the node to send it to and the guest's architecture.
+func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImagesRequest) (*berthv1.StreamOrder, *berthv1.Node, string, error) {
+	if err := image.CheckImage(&berthv1.Image{Name: q.GetName(), Description: q.GetDescription()}); err != nil {
+		return nil, nil, "", err
+	}
+	o := &berthv1.CaptureOrder{}
+	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Capture{Capture: o}}
+	if q.GetBackup() != nil {
+		ref, node, err := s.resolveRef(ctx, q.GetBackup())
+		if err != nil {
+			return nil, nil, "", err
+		}
+		o.From = &berthv1.CaptureOrder_Backup{Backup: ref}
+		return order, node, node.GetArch(), nil
+	}
+	if err := checkCopySource(q.GetAlloc()); err != nil {
+		return nil, nil, "", err
+	}
+	source := proto.CloneOf(q.GetAlloc())
+	if source == nil {
+		return nil, nil, "", problem.New(problem.Invalid, "alloc", "specify a VM or a backup")
+	}
+	source.Disk, source.Format = "", ""
+	alloc, job, node, err := s.a.LocateTask(ctx, source.GetAllocId(), &source.Task)
+	if err != nil {
+		return nil, nil, "", err
+	}
+	o.From, source.AllocId = &berthv1.CaptureOrder_Alloc{Alloc: source}, alloc.GetId()
+	if err := rpc.CheckCapability(job, alloc, node, source.GetTask(), order); err != nil {
+		return nil, nil, "", err
+	}
+	return order, node, cmp.Or(guestArch(job, alloc.GetGroup(), source.GetTask()), node.GetArch()), nil
+}
+
+// guestArch returns the guest architecture in a task's config, or "".
+func guestArch(job *berthv1.Job, group, task string) string {
+	for _, t := range job.GroupNamed(group).GetTasks() {
+		if t.GetName() == task {
+			return t.GetConfig().GetFields()["arch"].GetStringValue()
+		}
+	}
+	return ""
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage"
+)
+
+// backupService copies VM disks. Agents create the copies, and the server streams them through
+// without storing them, except for image captures (capture.go).
+type backupService struct {
+	berthv1.UnimplementedBackupServiceServer
+	a *Service
+}
+
+var exportFormats = []string{"", "qcow2", "raw", "ova"}
+
+type copyFrames = grpc.ServerStreamingServer[berthv1.CopyFrame]
+
+// forwardFrames forwards an agent's frames.
+func forwardFrames(stream copyFrames) func(*berthv1.StreamFrame) error {
+	return func(f *berthv1.StreamFrame) error {
+		if f.GetCopy() == nil {
+			return nil
+		}
+		return stream.Send(f.GetCopy())
+	}
+}
+
+func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFrames) error {
+	if !slices.Contains(exportFormats, q.GetFormat()) {
+		return problem.New(problem.Invalid, "format", "unknown format %q", q.GetFormat()).WithRemedy("use %s", rpc.OrList(exportFormats[1:]))
+	}
+	if q.GetDisk() != "" && q.GetFormat() == "ova" {
+		return problem.New(problem.Invalid, "disk", "an OVA contains the whole VM, so no disk may be specified")
+	}
+	if err := checkCopySource(q); err != nil {
+		return err
+	}
+	q = proto.CloneOf(q)
+	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Export{Export: q}}
+	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
+}
+
+// checkCopySource validates the choice between a snapshot and the current disks.
+func checkCopySource(q *berthv1.ExportAllocRequest) error {
+	if q.GetSnapshot() == "" {
+		return nil
+	}
+	if q.GetConsistent() {
+		return problem.New(problem.Invalid, "consistent", "consistent cannot be combined with a snapshot")
+	}
+	return rpc.CheckSnapshotName(q.GetSnapshot())
+}
+
+// maxKeep is the maximum number of backups that a request may ask to keep.
+const maxKeep = 1000
+
+func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFrames) error {
+	return s.backUp(stream.Context(), q, forwardFrames(stream))
+}
+
+func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest, onFrame func(*berthv1.StreamFrame) error) error {
+	if q.GetKeep() > maxKeep {
+		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
+	}
+	q = proto.CloneOf(q)
+	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
+	if err != nil {
+		return err
+	}
+	group := s.groupOf(alloc)
+	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
+		q.Keep = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep())
+	}
+	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job}
+	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	access := order.GetBackupAccess()
+	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access.GetTarget(), access.GetCredentials()); err != nil {
+		return err
+	}
+	return s.a.FollowAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, order, onFrame)
+}
+
+// groupOf returns an allocation's group in the current version of its job, or nil.
+func (s backupService) groupOf(alloc *berthv1.Alloc) *berthv1.Group {
+	return s.a.Store.View().Job(alloc.GetNamespace(), alloc.GetJob()).GroupNamed(alloc.GetGroup())
+}
+
+// backupVMName returns the name of a VM's backups, which is the same for all its allocations.
+func backupVMName(alloc *berthv1.Alloc, task string) string {
+	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
+}
+
+// resolveRef returns the node to ask for backups, and fills in the VM's name.
+func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*berthv1.BackupRef, *berthv1.Node, error) {
+	q = proto.CloneOf(q)
+	if q.GetAllocId() == "" {
+		if q.GetNode() == "" {
+			return nil, nil, problem.New(problem.Invalid, "alloc_id", "specify an allocation or a node")
+		}
+		node, err := rpc.FindNode(s.a.Store.View(), q.GetNode())
+		return q, node, err
+	}
+	alloc, _, node, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
+	if err != nil {
+		return nil, nil, err
+	}
+	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
+	if q.GetNode() != "" {
+		node, err = rpc.FindNode(s.a.Store.View(), q.GetNode())
+	}
+	if err == nil && node == nil {
+		err = problem.New(problem.NotFound, "alloc_id", "the allocation's node was removed").WithRemedy("specify another node that can access the backups")
+	}
+	return q, node, err
+}
+
+func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	return s.a.Order(ctx, node.GetId(), order, onFrame)
+}
+
+func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {
+	q, node, err := s.resolveRef(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	var found *berthv1.ListBackupsResponse
+	err = s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
+		found = f.GetBackups()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rpc.CheckResponse(found)
+}
+
+func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) error {
+	q, node, err := s.resolveRef(stream.Context(), q)
+	if err != nil {
+		return err
+	}
+	return s.request(stream.Context(), node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_VerifyBackup{VerifyBackup: q}}, forwardFrames(stream))
+}
+
+func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyFrames) error {
+	q = proto.CloneOf(q)
+	alloc, _, _, err := s.a.LocateTask(stream.Context(), q.GetAllocId(), &q.Task)
+	if err != nil {
+		return err
+	}
+	if err := storage.CheckUnprotectedDisks(s.a.Store.View(), alloc.GetId(), "replace"); err != nil {
+		return err
+	}
+	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
+	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
+	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
+}

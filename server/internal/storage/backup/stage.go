@@ -1,0 +1,76 @@
+package backup
+
+import (
+	"context"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// restoreLevel is the feature level from which agents honour Job.restore.
+	restoreLevel = 3
+	// reportTimeout is how long a node may take to report a new entry of its recycle bin.
+	reportTimeout = time.Minute
+)
+
+// StageBackup runs on the leader, and returns once RegisterJob can find the entry.
+func (s backupService) StageBackup(q *berthv1.BackupRef, stream copyFrames) error {
+	ctx := stream.Context()
+	q, node, err := s.resolveRef(ctx, q)
+	if err != nil {
+		return err
+	}
+	if err := CheckAgentsRestore(s.a.Store.View()); err != nil {
+		return err
+	}
+	var staged *berthv1.RetainedDisk
+	err = s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_StageBackup{StageBackup: q}}, func(f *berthv1.StreamFrame) error {
+		if d := f.GetCopy().GetStaged(); d != nil {
+			staged = d
+			return nil
+		}
+		return forwardFrames(stream)(f)
+	})
+	if err == nil {
+		staged, err = rpc.CheckResponse(staged)
+	}
+	if err == nil {
+		staged, err = s.a.awaitRetained(ctx, staged.GetId())
+	}
+	if err != nil {
+		return err
+	}
+	return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Staged{Staged: staged}})
+}
+
+func (a *Service) awaitRetained(ctx context.Context, id string) (*berthv1.RetainedDisk, error) {
+	for deadline := time.Now().Add(reportTimeout); time.Now().Before(deadline); {
+		if d, err := storage.FindRetained(a.Store.View(), id); err == nil {
+			return d, nil
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return nil, problem.New(problem.Unavailable, "node", "the node has unpacked the backup as %s, but has not reported it", id).
+		WithRemedy("check %s", problem.Command("berth recycle list"))
+}
+
+// CheckAgentsRestore refuses a restore while the instance could be placed on an agent that would
+// start it with other disks.
+func CheckAgentsRestore(view *state.View) error {
+	for n := range view.Nodes("") {
+		if !n.IsMachine() && n.GetStatus() != berthv1.Node_down && n.AgentFeatureLevel() < restoreLevel {
+			return problem.New(problem.Conflict, "", "the agent on %s is too old to start a VM from restored disks", n.GetName()).
+				WithRemedy("upgrade all agents, or restore as a clone under another job name")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,25 @@
+package storage
+
+import (
+	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/state"
+)
+
+// ErrProtected refuses an operation that would replace or abandon the disks of a protected job.
+func ErrProtected(field, job, effect string) error {
+	return problem.New(problem.Denied, field, "job %q is protected: %s", job, effect).
+		WithRemedy("remove protected = true from the job spec to allow this")
+}
+
+// CheckUnprotectedDisks refuses an operation on the disks of an allocation whose job is protected.
+// verb says what the operation would do to them.
+func CheckUnprotectedDisks(view *state.View, allocID, verb string) error {
+	alloc, err := rpc.Allocs.Find(view, allocID)
+	if err != nil || !view.Job(alloc.GetNamespace(), alloc.GetJob()).GetProtected() {
+		return err
+	}
+	g := rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup())
+	return ErrProtected("alloc_id", alloc.GetJob(), "this would "+verb+" "+lineage.DescribeDisks(g)+" of "+alloc.Name())
+}

@@ -1,0 +1,53 @@
+// Package storage is the server's feature for volumes and the recycle bin: their services, the
+// leader's loop, and the admission of jobs that use volumes.
+package storage
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+	"github.com/berthd/berth/server/state"
+)
+
+// Service is the storage feature.
+type Service struct {
+	*feature.Host
+	Volumes     *volumes.Manager
+	volumeLocks volumeLocks
+}
+
+// New returns the feature, and starts nothing.
+func New(h *feature.Host) *Service {
+	return &Service{Host: h, Volumes: volumes.New(volumes.Config{
+		Store: h.Store, Propose: h.Proposer, Keyring: h.Keyring, VerifyLeader: h.Leadership.VerifyLeader, Log: h.Log,
+		Open: func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (volumes.Stream, error) {
+			return h.Open(ctx, nodeID, order)
+		},
+	})}
+}
+
+// Feature declares the feature.
+func (a *Service) Feature() feature.Feature {
+	return feature.Feature{
+		Register: func(r grpc.ServiceRegistrar) {
+			berthv1.RegisterVolumeServiceServer(r, a.VolumeServer())
+			berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
+		},
+		Loops: map[string]func(context.Context){"volumes": a.RunVolumes},
+		Admission: []feature.Step{
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},
+			{Phase: feature.Limit, On: feature.OpAny, Run: checkInstanceVolumes},
+		},
+		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{a.Volumes.Collector(mayRead)}
+		},
+	}
+}
+
+// VolumeServer returns the handlers of VolumeService.
+func (a *Service) VolumeServer() berthv1.VolumeServiceServer { return volumeService{a: a} }

@@ -1,0 +1,109 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/berthd/berth/internal/resource"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/state"
+)
+
+// checkVolumeContents refuses a job that mounts a disk, or gives a VM a filesystem as a disk.
+func checkVolumeContents(view *state.View, job *berthv1.Job) error {
+	for _, g := range job.GetGroups() {
+		for _, request := range g.GetVolumes() {
+			name := volumerules.GrantOf(request, job.GetNamespace(), 0).GetName()
+			asDisk := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
+				return slices.ContainsFunc(t.VolumeDisks(), func(d berthv1.VolumeDisk) bool { return d.Volume == request.GetName() })
+			})
+			for v := range view.VolumesNamed(job.GetNamespace(), name) {
+				field := "groups[" + g.GetName() + "].volumes[" + request.GetName() + "]"
+				switch isDisk := v.GetSpec().GetContent() == volumerules.Disk; {
+				case request.GetType() == berthv1.VolumeHost || isDisk == asDisk:
+				case isDisk:
+					return problem.New(problem.Invalid, field, "volume %s is a disk, and no VM of the group uses it", name).WithRemedy("use it in a disk block, or claim a filesystem")
+				default:
+					return problem.New(problem.Invalid, field, "volume %s is a filesystem, and a VM needs a disk", name).
+						WithRemedy(`create the volume with -content disk, or content = "disk"`)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// checkInstanceVolumes refuses a job whose per_instance volumes would exceed the namespace's max_count.
+// The volumes that other jobs have yet to create count too.
+func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {
+	view, job := s.View, s.Job
+	l := rpc.LimitsOf(ctx, view, job.GetNamespace())
+	namespace, limit, missing := job.GetNamespace(), resource.MaxCount(l, "volume"), map[string]bool{}
+	addMissing := func(job *berthv1.Job) {
+		for _, g := range job.GetGroups() {
+			count := scheduler.GroupSize(job, g)
+			if g.Autoscaled() { // no caller's limits apply when the autoscaler adds instances
+				_, highest := g.GetScaling().Range()
+				count = int(highest) + int(g.GetScaling().GetStandby())
+			}
+			for _, request := range g.GetVolumes() {
+				for i := 0; request.GetPerInstance() != nil && i < count && len(missing) <= int(*limit); i++ {
+					if name := volumerules.GrantOf(request, namespace, uint32(i)).GetName(); volumerules.Find(view, namespace, name) == nil {
+						missing[name] = true
+					}
+				}
+			}
+		}
+	}
+	if limit == nil {
+		return nil
+	}
+	if addMissing(job); len(missing) == 0 {
+		return nil
+	}
+	for other := range view.Jobs(namespace, "") {
+		if other.GetName() != job.GetName() && !other.GetStopped() && other.GetStatus() != berthv1.Job_dead {
+			addMissing(other)
+		}
+	}
+	if len(missing)+len(slices.Collect(volumerules.Live(view, namespace))) <= int(*limit) {
+		return nil
+	}
+	return problem.New(problem.Exhausted, "namespace", "the job's per_instance volumes would exceed the limit of %d volumes in namespace %q", *limit, namespace).
+		WithRemedy("lower the count, delete volumes, or ask an operator to raise max_count in the namespace's limits")
+}
+
+// retainedVolume returns a deleted volume as an entry of the recycle bin.
+func retainedVolume(v *berthv1.Volume) *berthv1.RetainedDisk {
+	reason := "the volume was deleted"
+	if v.GetStatus() == berthv1.Volume_deleting {
+		reason = cmp.Or(v.GetStatusReason(), "the volume is being destroyed")
+	}
+	return &berthv1.RetainedDisk{
+		Id: v.GetState().GetId(), Namespace: v.GetNamespace(), Volume: volumerules.Name(v), Pool: v.GetState().GetPool(), NodeId: v.GetNodeId(), NodeName: v.GetNodeName(),
+		Reason: reason, Bytes: volumerules.Size(v) << 20, CreateTime: v.GetCreateTime(), ExpireTime: v.GetState().GetExpireTime(),
+	}
+}
+
+// restoreVolume serves RestoreRetainedDisk for a deleted volume.
+func (s recycleService) restoreVolume(ctx context.Context, d *berthv1.RetainedDisk, allocID string) (*berthv1.RestoreRetainedDiskResponse, error) {
+	if allocID != "" {
+		return nil, problem.New(problem.Invalid, "alloc_id", "a volume is restored under its name, not to an allocation")
+	}
+	_, err := volumeService{a: s.a}.RestoreVolume(ctx, &berthv1.VolumeRef{Namespace: d.GetNamespace(), Name: d.GetVolume(), Item: d.GetId()})
+	return &berthv1.RestoreRetainedDiskResponse{Volume: d.GetVolume()}, err
+}
+
+// checkUnsizedVolume refuses a volume without a size if the limits forbid those.
+func checkUnsizedVolume(ctx context.Context, view *state.View, namespace string) error {
+	if l := rpc.LimitsOf(ctx, view, namespace); l != nil && l.UnsizedVolumes != nil && !l.GetUnsizedVolumes() {
+		return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).WithRemedy("give a size, such as -size 10GiB")
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+	"github.com/berthd/berth/server/state"
+)
+
+// optionalNode returns a node, or nil if nameOrID is empty.
+func optionalNode(view *state.View, nameOrID string) (*berthv1.Node, error) {
+	if nameOrID == "" {
+		return nil, nil
+	}
+	return rpc.FindNode(view, nameOrID)
+}
+
+// describe returns the result of a change as the API shows it.
+func (s volumeService) describe(v *berthv1.Volume, err error) (*berthv1.Volume, error) {
+	if err != nil {
+		return nil, err
+	}
+	if v == nil {
+		return nil, problem.New(problem.NotFound, "name", "the volume was deleted meanwhile")
+	}
+	return s.withUsage(describeVolume(s.a.Store.View(), v)), nil
+}
+
+// withUsage sets the last known usage in the result of describeVolume.
+func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
+	if v.GetState() != nil {
+		v.State.UsedMib = s.a.Volumes.UsedMiB(v)
+	}
+	return v
+}
+
+func (s volumeService) createInPool(ctx context.Context, view *state.View, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
+	spec := proto.CloneOf(cmp.Or(q.GetSpec(), &berthv1.VolumeSpec{}))
+	spec.Owner, spec.Mode = cmp.Or(spec.GetOwner(), q.GetOwner()), cmp.Or(spec.GetMode(), q.GetMode())
+	node, err := optionalNode(view, q.GetNode())
+	if err = cmp.Or(err, checkVolumeCount(ctx, view, q.GetNamespace())); err == nil && !q.GetDryRun() {
+		err = s.a.LimitShare(ctx, q.GetNamespace())
+	}
+	if err != nil {
+		return nil, err
+	}
+	if q.GetAdopt() != "" {
+		return s.describe(s.a.Volumes.Adopt(ctx, q.GetNamespace(), q.GetName(), q.GetAdopt(), spec, node, q.GetDryRun()))
+	}
+	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
+}
+
+func checkVolumeCount(ctx context.Context, view *state.View, namespace string) error {
+	return rpc.CheckCount(ctx, view, "volume", namespace, volumerules.Live(view, namespace))
+}
+
+func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolumeRequest) (*berthv1.Volume, error) {
+	view := s.a.Store.View()
+	v, err := volumes.Find(view, rpc.NamespaceOf(q), q.GetName())
+	node, nodeErr := optionalNode(view, q.GetNode())
+	if err = cmp.Or(err, nodeErr); err == nil && !q.GetDryRun() {
+		err = s.a.LimitShare(ctx, rpc.NamespaceOf(q))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.Volumes.Update(ctx, v, volumes.Change{
+		Spec: q.GetSpec(), Previous: q.GetPrevious(), Node: node, DryRun: q.GetDryRun(), Migrate: s.a.Core.Migrate,
+	}))
+}
+
+func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	view := s.a.Store.View()
+	v, err := volumes.FindDeleted(view, rpc.NamespaceOf(q), q.GetName(), q.GetItem())
+	if err = cmp.Or(err, checkVolumeCount(ctx, view, rpc.NamespaceOf(q))); err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.Volumes.Restore(ctx, v))
+}
+
+func (s volumeService) operate(ctx context.Context, q *berthv1.VolumeRef, action berthv1.VolumeOperation_Action) (*berthv1.Volume, string, error) {
+	v, err := volumes.Find(s.a.Store.View(), rpc.NamespaceOf(q), q.GetName())
+	if err != nil {
+		return nil, "", err
+	}
+	return s.a.Volumes.Operate(ctx, v, action, q.GetItem())
+}
+
+func (s volumeService) SnapshotVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeSnapshot, error) {
+	v, name, err := s.operate(ctx, q, berthv1.VolumeOperation_snapshot)
+	snapshot := volumerules.SnapshotOf(v, name)
+	if err == nil && snapshot == nil {
+		err = volumerules.NoSnapshot(v, name)
+	}
+	return snapshot, err
+}
+
+func (s volumeService) DeleteVolumeSnapshot(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	v, _, err := s.operate(ctx, q, berthv1.VolumeOperation_delete_snapshot)
+	return s.describe(v, err)
+}
+
+func (s volumeService) RevertVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.Volume, error) {
+	v, _, err := s.operate(ctx, q, berthv1.VolumeOperation_revert)
+	return s.describe(v, err)
+}
+
+func (s volumeService) BackupVolume(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeBackup, error) {
+	v, err := volumes.Find(s.a.Store.View(), rpc.NamespaceOf(q), q.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return s.a.Volumes.Backup(ctx, v, q.GetTarget())
+}
+
+func (s volumeService) ListVolumeBackups(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.ListVolumeBackupsResponse, error) {
+	m, namespace := s.a.Volumes, rpc.NamespaceOf(q)
+	if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+		return nil, err
+	}
+	backups, err := m.Backups(ctx, namespace, q.GetName(), m.TargetFor(namespace, q.GetName(), q.GetTarget()))
+	return &berthv1.ListVolumeBackupsResponse{Backups: backups}, err
+}
+
+func (s volumeService) VerifyVolumeBackup(ctx context.Context, q *berthv1.VolumeRef) (*berthv1.VolumeBackup, error) {
+	m, namespace := s.a.Volumes, rpc.NamespaceOf(q)
+	if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+		return nil, err
+	}
+	return m.Verify(ctx, namespace, q.GetName(), m.TargetFor(namespace, q.GetName(), q.GetTarget()), q.GetItem())
+}
+
+func (s volumeService) ListPools(ctx context.Context, q *berthv1.ListPoolsRequest) (*berthv1.ListPoolsResponse, error) {
+	return &berthv1.ListPoolsResponse{Pools: s.a.Volumes.Pools(ctx, q.GetName())}, nil
+}

@@ -1,0 +1,66 @@
+// Package workload is the server's feature for what acts on jobs besides placement: autoscaling,
+// sidecars, admission webhooks, dependencies, default quotas and recurring reservations.
+package workload
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/feature"
+	"github.com/berthd/berth/server/internal/workload/autoscale"
+	"github.com/berthd/berth/server/internal/workload/depends"
+	"github.com/berthd/berth/server/internal/workload/recurring"
+	"github.com/berthd/berth/server/internal/workload/share"
+	"github.com/berthd/berth/server/internal/workload/sidecar"
+	"github.com/berthd/berth/server/internal/workload/webhook"
+	"github.com/berthd/berth/server/state"
+)
+
+// Service is the workload feature.
+type Service struct {
+	*feature.Host
+	Autoscaler *autoscale.Autoscaler
+	webhooks   *webhook.Reviewer
+}
+
+// New returns the feature, and starts nothing.
+func New(h *feature.Host) *Service {
+	return &Service{
+		Host:       h,
+		Autoscaler: autoscale.New(autoscale.Config{Store: h.Store, Telemetry: h.Telemetry, Decrypt: h.Keyring.Decrypt, Log: h.Log, Scale: h.Core.Autoscale}),
+		webhooks:   webhook.New(h.Keyring.Decrypt, h.Log, h.Registry),
+	}
+}
+
+// Feature declares the feature.
+func (a *Service) Feature() feature.Feature {
+	return feature.Feature{
+		Loops: map[string]func(context.Context){
+			"autoscaler":     a.Autoscaler.Run,
+			"default-quotas": func(ctx context.Context) { share.Controller(a.Leader()).Run(ctx) },
+			"reservations":   func(ctx context.Context) { recurring.Controller(a.Leader()).Run(ctx) },
+			"sidecars":       func(ctx context.Context) { sidecar.Controller(a.Leader(), a).Run(ctx) },
+		},
+		Admission: []feature.Step{
+			{Phase: feature.Inject, On: feature.OpSubmit | feature.OpRevert, Run: injectTasks},
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkMetricsSources)},
+			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
+			{Phase: feature.Review, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: a.callWebhooks},
+		},
+		Metrics: []prometheus.Collector{a.Autoscaler, recurring.Metrics{Store: a.Store}, sidecar.Collector{Store: a.Store}},
+	}
+}
+
+// checkMetricsSources refuses a job that queries a source which its namespace may not use.
+func checkMetricsSources(view *state.View, job *berthv1.Job) error {
+	for _, g := range job.GetGroups() {
+		if t := g.GetScaling().Target(berthv1.MetricPrometheus); t != nil {
+			if _, err := autoscale.SourceFor(view, job.GetNamespace(), t.SourceName()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
