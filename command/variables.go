@@ -86,6 +86,7 @@ func (a *app) varGet() *cobra.Command {
 func (a *app) varPut() *cobra.Command {
 	var o cli.Output
 	var check checkRevision
+	var force bool
 	cmd := a.Leaf("put NAME KEY=VALUE...", "Create or replace a variable",
 		"Replaces all keys of the variable. KEY=@FILE reads a value from a file, and KEY=@- from standard input.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -104,7 +105,7 @@ func (a *app) varPut() *cobra.Command {
 			return err
 		}
 		v, err := c.Variables.SetVariable(cmd.Context(), &berthv1.SetVariableRequest{
-			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision,
+			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision, Force: force,
 		})
 		if err != nil {
 			return err
@@ -114,6 +115,7 @@ func (a *app) varPut() *cobra.Command {
 			return nil
 		})
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "also replace the password of a backup target, whose backups then cannot be read")
 	check.register(cmd)
 	o.Register(cmd)
 	return cmd
@@ -150,18 +152,21 @@ func (a *app) readValue(file string) ([]byte, error) {
 
 func (a *app) varDelete() *cobra.Command {
 	var check checkRevision
-	cmd := a.Leaf("delete NAME", "Delete a variable", "", nil)
+	var force bool
+	cmd := a.Leaf("delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.API()
 		if err != nil {
 			return err
 		}
-		if _, err := c.Variables.DeleteVariable(cmd.Context(), &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision}); err != nil {
+		q := &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision, IfUnused: !force, Force: force}
+		if _, err := c.Variables.DeleteVariable(cmd.Context(), q); err != nil {
 			return err
 		}
 		a.Printf("Deleted variable %s.\n", args[0])
 		return nil
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "delete the variable even if it is in use")
 	check.register(cmd)
 	return cmd
 }

@@ -76,6 +76,8 @@ type Kind struct {
 	Columns []string
 	// Persistent objects hold data or settings of the whole cluster. They are never pruned.
 	Persistent bool
+	// settles is as resource.Info.Settles.
+	settles bool
 	handler
 }
 
@@ -92,27 +94,24 @@ func New(c *client.Client) *Cluster {
 		"namespace": namespaces{c}, "policy": policies{c}, "scheduler": scheduler{c}, "machine": machines{c},
 		"reservation": reservations{c}, "var": variables{c}, "volume": volumes{c},
 	}
-	var own, limits, generic []*Kind
+	var own []*Kind
 	for _, m := range resource.Manifests {
-		persistent := slices.Contains([]string{"scheduler", "machine", "var", "volume"}, m.Name)
-		own = append(own, &Kind{DocumentKind: jobspec.DocumentKind(m), Persistent: persistent, handler: handlers[m.Name]})
+		own = append(own, &Kind{DocumentKind: jobspec.DocumentKind{Name: m.Name, Spec: m.Spec, Namespaced: m.Namespaced}, Persistent: m.Persistent, handler: handlers[m.Name]})
 	}
+	generic := map[resource.Order][]*Kind{}
 	for _, def := range resource.Kinds() {
 		info := def.About()
-		persistent := info.Persistent || info.Name == resource.DefaultLimits.Name // every tenant would become unlimited
-		kind := &Kind{
+		generic[info.Order] = append(generic[info.Order], &Kind{
 			DocumentKind: jobspec.DocumentKind{Name: info.Name, Spec: def.New(), Namespaced: info.Scope == resource.Namespaced},
-			Columns:      def.Describe().GetColumns(), Persistent: persistent, handler: resources{c, def},
-		}
-		if info.Name == resource.Limits.Name || info.Name == resource.DefaultLimits.Name {
-			limits = append(limits, kind)
-		} else {
-			generic = append(generic, kind)
-		}
+			Columns:      def.Describe().GetColumns(), Persistent: info.Persistent, settles: info.Settles, handler: resources{c, def},
+		})
 	}
-	job := &Kind{DocumentKind: jobspec.DocumentKind{Name: "job", Spec: &berthv1.Job{}, Namespaced: true}, Columns: []string{"type", "ready"}, handler: jobs{c}}
-	// Limits come directly after their namespaces, because they apply to everything else.
-	return &Cluster{api: c, Kinds: slices.Concat(own[:1], limits, generic, own[1:], []*Kind{job})}
+	job := &Kind{
+		DocumentKind: jobspec.DocumentKind{Name: "job", Spec: &berthv1.Job{}, Namespaced: true},
+		Columns:      []string{"type", "ready"}, settles: true, handler: jobs{c}, // a task that crashes is ready at first
+	}
+	namespace, others := own[:1], own[1:]
+	return &Cluster{api: c, Kinds: slices.Concat(namespace, generic[resource.First], generic[resource.BeforeJobs], others, []*Kind{job}, generic[resource.AfterJobs])}
 }
 
 // DocumentKinds returns the kinds that files may declare in addition to jobs.

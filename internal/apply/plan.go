@@ -146,12 +146,7 @@ func (c *Cluster) Changes(docs []*jobspec.Document) ([]*Change, error) {
 	if len(found) > 0 {
 		return nil, join(found)
 	}
-	rank := func(change *Change) int {
-		if change.Kind == resource.LoadBalancer.Name { // it takes its network from the jobs
-			return len(c.Kinds)
-		}
-		return slices.Index(c.Kinds, change.kind)
-	}
+	rank := func(change *Change) int { return slices.Index(c.Kinds, change.kind) }
 	slices.SortStableFunc(changes, func(a, b *Change) int { return rank(a) - rank(b) })
 	return order(changes, byID)
 }
@@ -192,7 +187,7 @@ func order(changes []*Change, byID map[ID]*Change) (sorted []*Change, _ error) {
 	return sorted, nil
 }
 
-// references lists the objects that the servers require before they accept this one.
+// references lists the objects that this one needs.
 func (c *Change) references() (ids []ID) {
 	add := func(kind, name string) {
 		ref := resource.Lookup(kind).About().Ref(c.Namespace, name)
@@ -202,6 +197,9 @@ func (c *Change) references() (ids []ID) {
 		refs, _ := def.Check(c.spec) // the servers report errors
 		for _, ref := range refs {
 			add(ref.Kind, ref.Name)
+		}
+		for _, v := range def.Reads(&berthv1.Resource{Namespace: c.Namespace, Spec: resource.Encode(c.spec)}) {
+			ids = append(ids, ID{"var", v.Namespace, v.Name})
 		}
 	}
 	if volume, ok := c.spec.(*berthv1.VolumeManifest); ok && volume.GetClone() != "" {

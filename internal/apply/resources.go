@@ -2,9 +2,7 @@ package apply
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/resource"
@@ -35,29 +33,21 @@ func (h resources) object(r *berthv1.Resource) *Object {
 	if err := resource.Decode(r.GetSpec(), spec); err != nil {
 		o.Reason = "this berth is too old to show the whole spec"
 	}
-	if o.Ready = r.Ready(); r.GetDeleteTime() != nil {
+	var health resource.Health
+	if describe := h.def.About().Health; describe != nil && r.GetStatus().GetObservedGeneration() == r.GetGeneration() {
+		health = describe(r)
+	}
+	switch o.Ready = r.Ready(); {
+	case r.GetDeleteTime() != nil:
 		o.Status = "deleting"
-	} else if r.GetKind() == resource.Sidecar.Name && r.GetStatus().GetObservedGeneration() == r.GetGeneration() && resource.SidecarStatus(r).GetFailure() != "" {
-		o.Status, o.Failed = resource.SidecarFailed, true
-	} else if !o.Ready {
+	case health.Failed:
+		o.Status, o.Failed = "failed", true
+	case !o.Ready:
 		o.Status = "pending"
-	} else if r.GetKind() == resource.LoadBalancer.Name {
-		o.Summary = summarize(resource.LoadBalancerStatus(r))
+	default:
+		o.Summary = health.Summary
 	}
 	return o
-}
-
-// summarize returns a load balancer's first URLs, the addresses that they do not show, and its notes.
-func summarize(s *berthv1.LoadBalancerStatus) string {
-	const shown = 3
-	text := strings.Join(s.GetUrls()[:min(len(s.GetUrls()), shown)], " ")
-	if more := len(s.GetUrls()) - shown; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	if addresses := s.GetAddresses(); len(addresses) > 1 || len(addresses) == 1 && !strings.Contains(text, addresses[0]) {
-		text += " (" + strings.Join(addresses, ", ") + ")"
-	}
-	return strings.Join(append([]string{text}, s.GetNotes()...), "; ")
 }
 
 func (h resources) get(ctx context.Context, id ID) (*Object, error) {
@@ -95,12 +85,12 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 		q.Planned = append(q.Planned, &berthv1.ResourceRef{Kind: "namespace", Name: ns})
 	}
 	ids := c.references()
-	if c.Kind == resource.LoadBalancer.Name { // it uses this pool without naming it
-		ids = append(ids, ID{Kind: resource.AddressPool.Name, Name: resource.DefaultAddressPool})
+	for _, ref := range h.def.About().Implicit {
+		ids = append(ids, resourceID(resource.Lookup(ref.Kind).About().Ref(c.Namespace, ref.Name)))
 	}
 	for _, id := range ids {
-		if p.creates(id) {
-			q.Planned = append(q.Planned, resource.Lookup(id.Kind).About().Ref(id.Namespace, id.Name))
+		if def := resource.Lookup(id.Kind); def != nil && p.creates(id) {
+			q.Planned = append(q.Planned, def.About().Ref(id.Namespace, id.Name))
 		}
 	}
 	r, err := h.Resources.SetResource(ctx, q)

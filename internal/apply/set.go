@@ -71,7 +71,7 @@ func (c *Cluster) OpenSet(ctx context.Context, name string, p *Plan) (*Set, erro
 	return s, s.write(ctx, true)
 }
 
-// UsersFirst moves each resource before the resources that it refers to.
+// UsersFirst moves each resource before the resources and variables that it refers to.
 func UsersFirst(objects []*Object) (sorted []*Object) {
 	users := map[ID][]*Object{}
 	for _, o := range objects {
@@ -80,6 +80,10 @@ func UsersFirst(objects []*Object) (sorted []*Object) {
 			if resource.Lookup(ref.GetKind()) != nil {
 				users[resourceID(ref)] = append(users[resourceID(ref)], o)
 			}
+		}
+		for _, v := range resource.VariablesOf(r) {
+			id := ID{"var", v.Namespace, v.Name}
+			users[id] = append(users[id], o)
 		}
 	}
 	seen := map[*Object]bool{}

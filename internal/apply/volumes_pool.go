@@ -90,14 +90,11 @@ func (p *Plan) checkCredentials(ids []ID) error {
 		if p.byID[id] == nil {
 			continue
 		}
-		spec, ok := p.byID[id].spec.(interface{ GetCredentials() string })
-		if !ok {
-			continue
-		}
-		namespace, name, _ := strings.Cut(spec.GetCredentials(), "/")
-		if v := p.byID[ID{"var", namespace, name}]; v != nil && v.Skipped && v.Live == nil {
-			return problem.New(problem.Invalid, "", "the credentials of %s are in %s, which has no values", id, v.ID).
-				WithRemedy("set items at %s, or first create the namespace and run berth var put -namespace %s %s", v.doc.Place(""), namespace, name)
+		for _, used := range p.byID[id].references() {
+			if v := p.byID[used]; v != nil && v.Kind == "var" && v.Skipped && v.Live == nil {
+				return problem.New(problem.Invalid, "", "the credentials of %s are in %s, which has no values", id, v.ID).
+					WithRemedy("set items at %s, or first create the namespace and run berth var put -namespace %s %s", v.doc.Place(""), v.Namespace, v.Name)
+			}
 		}
 	}
 	return nil

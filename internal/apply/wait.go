@@ -6,14 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 const (
 	waitPollInterval = 250 * time.Millisecond
-	// settleTime is how long a changed job must stay ready. A task that crashes is ready at first,
-	// and so is a load balancer whose replicas have yet to reject its configuration.
+	// settleTime is how long a changed object of a kind that settles must stay ready.
 	settleTime = 2 * time.Second
 )
 
@@ -75,7 +73,7 @@ func (w *Waiter) observe(c *watched, o *Object) (done bool) {
 	if !o.Ready || c.readySince.IsZero() {
 		c.readySince = time.Now()
 	}
-	settling := c.Writes() && (c.Kind == "job" || c.Kind == resource.LoadBalancer.Name)
+	settling := c.Writes() && c.kind.settles
 	done = o.Ready && (!settling || time.Since(c.readySince) >= settleTime)
 	if status := o.Status + o.Reason; status != c.shown && (!o.Ready || done && (settling || c.shown != "")) {
 		c.shown = status

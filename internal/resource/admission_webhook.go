@@ -19,8 +19,9 @@ var AdmissionWebhook = &Kind[*berthv1.AdmissionWebhook]{
 		Name: "admission_webhook", Description: "An HTTP service that accepts or refuses jobs.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write",
 	},
-	Example:  &berthv1.AdmissionWebhook{Url: "https://rules.example.com/admit", SkipNamespaces: []string{"platform"}},
-	Validate: validateAdmissionWebhook,
+	Example:   &berthv1.AdmissionWebhook{Url: "https://rules.example.com/admit", SkipNamespaces: []string{"platform"}},
+	Validate:  validateAdmissionWebhook,
+	Variables: credentials[*berthv1.AdmissionWebhook],
 	Needs: func(w *berthv1.AdmissionWebhook) []Need {
 		if w.GetCredentials() != "" {
 			return []Need{{"admin", "credentials"}} // the webhook can send any namespace's secret to any URL

@@ -16,7 +16,12 @@ var BackupTarget = &Kind[*berthv1.BackupTarget]{
 	},
 	Example:  &berthv1.BackupTarget{Location: "/mnt/backups", Credentials: "default/backups"},
 	Validate: validateTarget,
-	Columns:  []Column[*berthv1.BackupTarget]{{"location", (*berthv1.BackupTarget).GetLocation}},
+	Variables: func(t *berthv1.BackupTarget) []Variable {
+		v := variableAt(t.GetCredentials())
+		v.Key = "password"
+		return []Variable{v}
+	},
+	Columns: []Column[*berthv1.BackupTarget]{{"location", (*berthv1.BackupTarget).GetLocation}},
 }
 
 var s3Location = newPattern(`^s3:https?://` + hostPattern + portPattern + `/[a-z0-9][a-z0-9.-]{1,62}(/[A-Za-z0-9._-]{1,128})*/?$`)

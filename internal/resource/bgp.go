@@ -24,6 +24,14 @@ var BGP = &Kind[*berthv1.BGP]{
 		Neighbors: []*berthv1.BGPNeighbor{{Name: "border", Address: "203.0.113.1", Asn: 65000, Accept: []string{"172.16.0.0/12"}, MaxPrefixes: 100}},
 	},
 	Validate: validateBGP,
+	Variables: func(b *berthv1.BGP) (all []Variable) {
+		for _, n := range b.GetNeighbors() {
+			v := variableAt(n.GetPassword())
+			v.OnNodes = true
+			all = append(all, v)
+		}
+		return all
+	},
 	Refs: func(b *berthv1.BGP) []Ref {
 		return append(refsTo("external_network", b.GetExternalNetwork()), refsTo("address_pool", b.GetAddressPools()...)...)
 	},

@@ -46,7 +46,7 @@ type Info struct {
 	// Controllers name the controllers that act on the kind. Each holds a finalizer. Without any,
 	// a resource is ready as soon as it is written.
 	Controllers []string
-	// Persistent is set if deleting a resource deletes data.
+	// Persistent is set if deleting a resource deletes data, or a setting of the whole cluster.
 	Persistent bool
 	// UsedBy returns the names of the resources that a job refers to. It may be nil.
 	UsedBy func(*berthv1.Job) []string
@@ -69,6 +69,36 @@ type Info struct {
 	Feature, EnabledBy string
 	// ManagedBy is the command that writes the resources, if the generic API must refuse to.
 	ManagedBy string
+	// Order is when the resources are written, as far as their references allow.
+	Order Order
+	// Implicit lists the resources that a spec uses without naming them, if they exist.
+	Implicit []Ref
+	// Health describes a resource in addition to its readiness. It may be nil.
+	Health func(r *berthv1.Resource) Health
+	// Settles is set if a changed resource can be ready for a moment before it fails.
+	Settles bool
+	// Generated returns the generated variables that the agents in a resource's status read. It may be nil.
+	Generated func(r *berthv1.Resource) []string
+}
+
+// Order is the position of a kind in an export, and in the writes of berth apply.
+type Order int
+
+// The orders. Namespaces precede all of them.
+const (
+	// First is for kinds that apply to every other object.
+	First Order = iota - 1
+	BeforeJobs
+	// AfterJobs is for kinds that take settings from jobs.
+	AfterJobs
+)
+
+// Health is the result of Info.Health.
+type Health struct {
+	// Failed is set if waiting for the resource is pointless.
+	Failed bool
+	// Summary describes a ready resource, such as where to reach it.
+	Summary string
 }
 
 // Kind declares a kind whose spec is T. The (spec) options of T provide defaults and simple checks.
@@ -82,6 +112,8 @@ type Kind[T proto.Message] struct {
 	Refs func(spec T) []Ref
 	// Needs lists the capabilities that writing a spec requires in addition to Write. It may be nil.
 	Needs func(spec T) []Need
+	// Variables lists the variables that a spec names, which are then protected from deletion. It may be nil.
+	Variables func(spec T) []Variable
 	// Admit checks a valid new or changed spec against the caller and the other resources, of which
 	// those in Refs may be missing. It runs when the change is applied. It may be nil.
 	Admit   func(a Admission, spec T) error
@@ -123,6 +155,8 @@ type Definition interface {
 	Check(spec proto.Message) ([]Ref, error)
 	// Requires calls Needs.
 	Requires(spec *structpb.Struct) []Need
+	// Reads calls Variables.
+	Reads(r *berthv1.Resource) []Variable
 	// Admits calls Admit with the JSON form of a spec.
 	Admits(a Admission, spec *structpb.Struct) error
 	// Row returns the values of a resource's columns.

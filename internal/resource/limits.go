@@ -18,7 +18,7 @@ import (
 var Limits = &Kind[*berthv1.Limits]{
 	Info: Info{
 		Name: "limits", Description: "Limits on the jobs and objects of the namespace with the same name.",
-		Scope: PerNamespace, Since: 3, Read: "read", Write: "cluster-write",
+		Scope: PerNamespace, Since: 3, Read: "read", Write: "cluster-write", Order: First,
 	},
 	Example: &berthv1.Limits{
 		MaxPriority: new(uint32(60)), NodePools: []string{"default"}, HostNetwork: new(false), StaticPorts: []string{"8000-8999"},
@@ -31,7 +31,8 @@ var Limits = &Kind[*berthv1.Limits]{
 var DefaultLimits = &Kind[*berthv1.Limits]{
 	Info: Info{
 		Name: "default_limits", Description: "Limits for callers without the capability cluster-write, where a namespace's own limits leave a field unset.",
-		Scope: Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write",
+		Scope: Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write", Order: First,
+		Persistent: true, // every tenant would become unlimited
 	},
 	Example: &berthv1.Limits{
 		MaxPriority: new(uint32(50)), Preempt: new(false), StaticPorts: []string{"1024-65535"}, MaxMemoryPercent: new(uint32(200)),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -27,12 +28,26 @@ var LoadBalancer = &Kind[*berthv1.LoadBalancer]{
 	Info: Info{
 		Name: "load_balancer", Description: "HAProxy replicas that route connections and requests to services.",
 		Scope: Namespaced, Since: 3, Read: "read", Write: "network", Controllers: []string{"load_balancer"},
+		Order: AfterJobs, Implicit: []Ref{{"address_pool", DefaultAddressPool}},
+		Health: loadBalancerHealth, Settles: true, // the replicas may yet reject the configuration
+		Generated: func(r *berthv1.Resource) (names []string) {
+			for _, c := range LoadBalancerStatus(r).GetCertificates() {
+				names = append(names, c.GetVariable())
+			}
+			return names
+		},
 	},
 	Example: &berthv1.LoadBalancer{Listeners: []*berthv1.Listener{
 		{Name: "http", Port: 8080, Routes: []*berthv1.Route{{Host: "shop.example.com", Service: "web"}}},
 	}},
 	Validate: validateLoadBalancer,
 	Needs:    loadBalancerNeeds,
+	Variables: func(lb *berthv1.LoadBalancer) (all []Variable) {
+		for _, name := range TLSSecrets(lb) {
+			all = append(all, Variable{Name: name})
+		}
+		return all
+	},
 	Refs: func(lb *berthv1.LoadBalancer) []Ref {
 		return slices.Concat(refsTo("network", lb.GetNetwork()), refsTo("external_network", lb.GetExternalNetwork()), refsTo("address_pool", lb.GetAddressPool()),
 			refsTo("acme_issuer", IssuerOf(lb)))
@@ -61,6 +76,20 @@ func LoadBalancerStatus(r *berthv1.Resource) *berthv1.LoadBalancerStatus {
 		_ = decode(details, status, true) // a controller encoded it
 	}
 	return status
+}
+
+// loadBalancerHealth lists the first URLs, the addresses that they do not show, and the notes.
+func loadBalancerHealth(r *berthv1.Resource) Health {
+	const shown = 3
+	s := LoadBalancerStatus(r)
+	text := strings.Join(s.GetUrls()[:min(len(s.GetUrls()), shown)], " ")
+	if more := len(s.GetUrls()) - shown; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	if addresses := s.GetAddresses(); len(addresses) > 1 || len(addresses) == 1 && !strings.Contains(text, addresses[0]) {
+		text += " (" + strings.Join(addresses, ", ") + ")"
+	}
+	return Health{Summary: strings.Join(append([]string{text}, s.GetNotes()...), "; ")}
 }
 
 // RouteBackends returns a route's backends, including the one that the shorthand service stands for.

@@ -11,15 +11,17 @@ type Manifest struct {
 	Name       string
 	Spec       proto.Message
 	Namespaced bool
+	// Persistent is as in Info.
+	Persistent bool
 }
 
 // Manifests lists those kinds, except jobs, in the order in which they are written.
 var Manifests = []Manifest{
-	{"namespace", &berthv1.NamespaceManifest{}, false},
-	{"policy", &berthv1.PolicyManifest{}, false},
-	{"scheduler", &berthv1.SchedulerManifest{}, false},
-	{"machine", &berthv1.MachineManifest{}, false},
-	{"reservation", &berthv1.ReservationManifest{}, false},
-	{"var", &berthv1.VariableManifest{}, true}, // a block named "variable" declares an input of the file
-	{"volume", &berthv1.VolumeManifest{}, true},
+	{Name: "namespace", Spec: &berthv1.NamespaceManifest{}},
+	{Name: "policy", Spec: &berthv1.PolicyManifest{}},
+	{Name: "scheduler", Spec: &berthv1.SchedulerManifest{}, Persistent: true},
+	{Name: "machine", Spec: &berthv1.MachineManifest{}, Persistent: true},
+	{Name: "reservation", Spec: &berthv1.ReservationManifest{}},
+	{Name: "var", Spec: &berthv1.VariableManifest{}, Namespaced: true, Persistent: true}, // a block named "variable" declares an input of the file
+	{Name: "volume", Spec: &berthv1.VolumeManifest{}, Namespaced: true, Persistent: true},
 }

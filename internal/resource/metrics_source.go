@@ -14,8 +14,9 @@ var MetricsSource = &Kind[*berthv1.MetricsSource]{
 		Name: "metrics_source", Description: "A Prometheus server that scaling targets can query.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SharedWith: "namespaces", UsedBy: queriedSources,
 	},
-	Example:  &berthv1.MetricsSource{Url: "https://prometheus.example.com:9090"},
-	Validate: validateMetricsSource,
+	Example:   &berthv1.MetricsSource{Url: "https://prometheus.example.com:9090"},
+	Validate:  validateMetricsSource,
+	Variables: credentials[*berthv1.MetricsSource],
 	Columns: []Column[*berthv1.MetricsSource]{
 		{"url", (*berthv1.MetricsSource).GetUrl},
 		{"namespaces", func(s *berthv1.MetricsSource) string { return cmp.Or(join(s.GetNamespaces()), "all") }},

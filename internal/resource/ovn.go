@@ -16,8 +16,9 @@ var OVN = &Kind[*berthv1.OVN]{
 		Scope: Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"ovn"},
 		Feature: "tenant networks", EnabledBy: "berth network enable",
 	},
-	Example:  &berthv1.OVN{UnderlayMtu: 1500},
-	Validate: validateOVN,
+	Example:   &berthv1.OVN{UnderlayMtu: 1500},
+	Validate:  validateOVN,
+	Variables: func(o *berthv1.OVN) []Variable { return credentials(o.GetExternal()) },
 	Columns: []Column[*berthv1.OVN]{
 		{"databases", func(o *berthv1.OVN) string { return cmp.Or(join(o.GetExternal().GetNorthbound()), "managed") }},
 		{"datapath", (*berthv1.OVN).GetDatapath},

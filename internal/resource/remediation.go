@@ -35,6 +35,14 @@ var Remediation = &Kind[*berthv1.Remediation]{
 	}}},
 	Validate: validateRemediation,
 	Needs:    remediationNeeds,
+	Variables: func(s *berthv1.Remediation) (all []Variable) {
+		for _, rule := range s.GetRules() {
+			for _, step := range rule.GetSteps() {
+				all = append(all, variableAt(step.GetCredentials()))
+			}
+		}
+		return all
+	},
 	Columns: []Column[*berthv1.Remediation]{
 		{"pool", func(s *berthv1.Remediation) string { return cmp.Or(s.GetPool(), "all") }},
 		{"conditions", func(s *berthv1.Remediation) string {

@@ -36,6 +36,7 @@ var Sidecar = &Kind[*berthv1.Sidecar]{
 	Info: Info{
 		Name: "sidecar", Description: "Tasks, such as a log shipper, that are injected into matching groups.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", SpansNamespaces: true, Controllers: []string{"sidecar"},
+		Health: func(r *berthv1.Resource) Health { return Health{Failed: SidecarStatus(r).GetFailure() != ""} },
 	},
 	Example: &berthv1.Sidecar{
 		MatchMeta: map[string]string{"logs": "ship"},

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -21,21 +20,6 @@ func Details[T proto.Message](r *berthv1.Resource, m T) T {
 		_ = decode(details, m, true) // a controller encoded it
 	}
 	return m
-}
-
-// SiteVariables returns the variables that hold the keys of a vpn or bgp resource.
-func SiteVariables(r *berthv1.Resource) (all []*berthv1.VariableName) {
-	switch r.GetKind() {
-	case VPN.Name:
-		all = append(all, &berthv1.VariableName{Namespace: r.GetNamespace(), Variable: VPN.Spec(r).GetKey()})
-	case BGP.Name:
-		for _, n := range BGP.Spec(r).GetNeighbors() {
-			if namespace, name, ok := strings.Cut(n.GetPassword(), "/"); ok {
-				all = append(all, &berthv1.VariableName{Namespace: namespace, Variable: name})
-			}
-		}
-	}
-	return all
 }
 
 // SitePrefixes returns the prefixes that a router sends to a vpn or nat64 resource.

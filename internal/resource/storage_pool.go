@@ -19,8 +19,9 @@ var StoragePool = &Kind[*berthv1.StoragePool]{
 		Name: "storage_pool", Description: "Storage in which volumes are created.",
 		Scope: Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"storage_pool"},
 	},
-	Example:  &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.11"}}, Credentials: "default/ceph"},
-	Validate: validatePool,
+	Example:   &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.11"}}, Credentials: "default/ceph"},
+	Validate:  validatePool,
+	Variables: credentials[*berthv1.StoragePool],
 	Columns: []Column[*berthv1.StoragePool]{
 		{"type", PoolType},
 		{"storage", func(p *berthv1.StoragePool) string {

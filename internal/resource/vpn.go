@@ -20,7 +20,8 @@ var VPN = &Kind[*berthv1.VPN]{
 	Example: &berthv1.VPN{
 		Router: "main", ExternalNetwork: "public", RemoteAddress: "198.51.100.7", RemoteSubnets: []string{"192.168.0.0/16"}, Key: "vpn/office",
 	},
-	Validate: validateVPN,
+	Validate:  validateVPN,
+	Variables: func(v *berthv1.VPN) []Variable { return []Variable{{Name: v.GetKey(), OnNodes: true}} },
 	Refs: func(v *berthv1.VPN) []Ref {
 		return slices.Concat(refsTo("router", v.GetRouter()), refsTo("external_network", v.GetExternalNetwork()), refsTo("network", v.GetNetworks()...))
 	},

@@ -118,6 +118,11 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 			return nil, err
 		}
 	}
+	if !q.GetForce() {
+		if err := s.checkKeysKept(ctx, view, v); err != nil {
+			return nil, err
+		}
+	}
 	if q.GetDryRun() {
 		return v, nil
 	}
@@ -194,8 +199,8 @@ func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVa
 			return nil, err
 		}
 	}
-	if q.GetIfUnused() {
-		if err := checkVariableUnused(s.a.store.View(), stored); err != nil {
+	if !q.GetForce() {
+		if err := checkVariableUnused(ctx, s.a.store.View(), stored, q.GetIfUnused()); err != nil {
 			return nil, err
 		}
 	}

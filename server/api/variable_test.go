@@ -88,3 +88,32 @@ func TestVariablePaths(t *testing.T) {
 		t.Errorf("variables below app/: %v", list)
 	}
 }
+
+func TestVariablesInUse(t *testing.T) {
+	c := newNetworkCluster(t)
+	set := func(name, items, more string) response {
+		return c.rest(c.tokens["shop"], "POST", "/v1/variables", `{"variable": {"namespace": "shop", "name": "`+name+`", "items": {`+items+`}}`+more+`}`)
+	}
+	for kind, spec := range map[string]string{
+		"backup_target":     `"location": "/mnt/backups", "credentials": "shop/backup_target"`,
+		"storage_pool":      `"rbd": {"monitors": ["192.0.2.11"]}, "credentials": "shop/storage_pool"`,
+		"metrics_source":    `"url": "https://metrics.example", "namespaces": ["rival"], "credentials": "shop/metrics_source"`,
+		"admission_webhook": `"url": "https://rules.example", "credentials": "shop/admission_webhook"`,
+		"ovn":               `"external": {"northbound": ["ssl:192.0.2.1:6641"], "credentials": "shop/ovn"}`,
+		"remediation":       `"rules": [{"conditions": ["x"], "steps": [{"action": "webhook", "url": "https://tickets.example", "credentials": "shop/remediation"}]}]`,
+	} {
+		set(kind, `"password": "one"`, "").want(t, 200)
+		c.put("operator", kind+"/default", spec, 200, "")
+		path := "variables/" + kind + "?namespace=shop"
+		c.call("operator", "DELETE", path, 409, "is used by "+kind)
+		c.call("shop", "DELETE", path, 409, "is used by an operator's "+kind)
+		set(kind, `"password": "one", "access_key": "new"`, "").want(t, 200)
+		if kind == "backup_target" {
+			set(kind, `"password": "two"`, "").contains(t, 409, "encrypts the data")
+			set(kind, `"access_key": "newer"`, `, "dry_run": true`).contains(t, 409, "encrypts the data")
+			set(kind, `"password": "two"`, `, "force": true`).want(t, 200)
+		}
+		set(kind, `"password": "two"`, "").want(t, 200)
+		c.call("shop", "DELETE", path+"&force=true", 200, "")
+	}
+}

@@ -1,6 +1,9 @@
 package api
 
 import (
+	"context"
+	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/berthd/berth/internal/resource"
@@ -10,32 +13,73 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// checkVariableUnused returns an error if a resource, or a job that may still start tasks, names a variable.
-func checkVariableUnused(view *state.View, v *berthv1.Variable) error {
-	for job := range view.Jobs(v.GetNamespace(), "") {
-		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
-			continue
-		}
-		for _, g := range job.GetGroups() {
-			if slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return slices.Contains(varuse.Of(t), v.GetName()) }) {
-				return problem.New(problem.Conflict, "name", "variable %q is used by job %s", v.GetName(), job.GetName()).
-					WithRemedy("stop or change the job first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
+// resourcesReading iterates over the resources that name a variable. It yields a description of each
+// that the caller may see.
+func resourcesReading(ctx context.Context, view *state.View, v *berthv1.Variable) iter.Seq2[string, resource.Variable] {
+	return func(yield func(string, resource.Variable) bool) {
+		for _, kind := range resource.Kinds() {
+			for r := range view.Resources(kind.About().Name, kind.About().Ref(v.GetNamespace(), v.GetNamespace()).GetNamespace()) {
+				for _, use := range kind.Reads(r) {
+					if use.Namespace != v.GetNamespace() || use.Name != v.GetName() || r.GetDeleteTime() != nil {
+						continue
+					}
+					user := fmt.Sprintf("%s %q", r.GetKind(), r.GetName())
+					if !mayRead(permissionsOf(ctx), r.Ref()) {
+						user = "an operator's " + r.GetKind()
+					}
+					if !yield(user, use) {
+						return
+					}
+				}
 			}
 		}
 	}
-	for r := range view.Resources(resource.LoadBalancer.Name, v.GetNamespace()) {
-		if r.GetDeleteTime() == nil && slices.Contains(resource.TLSSecrets(resource.LoadBalancer.Spec(r)), v.GetName()) {
-			return problem.New(problem.Conflict, "name", "variable %q is used by load balancer %s", v.GetName(), r.GetName()).
-				WithRemedy("change the load balancer first, or delete the variable anyway with %s %s", problem.Command("berth var delete"), v.GetName())
+}
+
+// checkVariableUnused returns an error if a resource names a variable. With jobs, a job that may still
+// start tasks counts too.
+func checkVariableUnused(ctx context.Context, view *state.View, v *berthv1.Variable, jobs bool) error {
+	refuse := func(user, cause string) error {
+		return problem.New(problem.Conflict, "name", "variable %q is used by %s%s", v.GetName(), user, cause).
+			WithRemedy("change or delete that first, or delete the variable anyway with %s -force %s", problem.Command("berth var delete"), v.GetName())
+	}
+	for user, use := range resourcesReading(ctx, view, v) {
+		if use.Key != "" {
+			return refuse(user, ", whose data cannot be read without it")
+		}
+		return refuse(user, "")
+	}
+	if !jobs {
+		return nil
+	}
+	reads := func(t *berthv1.Task) bool { return slices.Contains(varuse.Of(t), v.GetName()) }
+	for job := range view.Jobs(v.GetNamespace(), "") {
+		for _, g := range job.GetGroups() {
+			if !job.GetStopped() && job.GetStatus() != berthv1.Job_dead && slices.ContainsFunc(g.GetTasks(), reads) {
+				return refuse("job "+job.GetName(), "")
+			}
 		}
 	}
-	for _, r := range slices.Concat(slices.Collect(view.Resources(resource.VPN.Name, v.GetNamespace())), slices.Collect(view.Resources(resource.BGP.Name, ""))) {
-		named := func(n *berthv1.VariableName) bool {
-			return n.GetNamespace() == v.GetNamespace() && n.GetVariable() == v.GetName()
+	return nil
+}
+
+// checkKeysKept refuses to change or remove an item that a resource's data is encrypted with.
+func (s variableService) checkKeysKept(ctx context.Context, view *state.View, next *berthv1.Variable) error {
+	stored := view.Variable(next.GetNamespace(), next.GetName())
+	if stored == nil {
+		return nil
+	}
+	for user, use := range resourcesReading(ctx, view, stored) {
+		if use.Key == "" {
+			continue
 		}
-		if r.GetDeleteTime() == nil && slices.ContainsFunc(resource.SiteVariables(r), named) {
-			return problem.New(problem.Conflict, "name", "variable %q is used by %s %s", v.GetName(), r.GetKind(), r.GetName()).
-				WithRemedy("change the %s first, or delete the variable anyway with %s %s", r.GetKind(), problem.Command("berth var delete"), v.GetName())
+		old, err := s.a.keyring.Decrypt(view, stored)
+		if err != nil {
+			return err
+		}
+		if key := old.GetItems()[use.Key]; key != "" && key != next.GetItems()[use.Key] {
+			return problem.New(problem.Conflict, "variable.items", "the item %q of variable %q encrypts the data of %s, which cannot be read with another value", use.Key, next.GetName(), user).
+				WithRemedy("keep the item's value, or replace it anyway with %s -force %s", problem.Command("berth var put"), next.GetName())
 		}
 	}
 	return nil

@@ -15,12 +15,12 @@ func isGenerated(t *berthv1.Topic) bool {
 	return berthv1.IsGeneratedVariable(t.GetVariable().GetVariable())
 }
 
-// permittedTopics removes the variables that no task, VPN or BGP speaker on the node reads. The agent
+// permittedTopics removes the variables that no task or resource on the node reads. The agent
 // gets no response for them, because it would cache "does not exist" and use that result for the next allocation.
 // Generated variables are restricted in unsecured clusters too.
 func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*berthv1.Topic {
 	if slices.ContainsFunc(topics, isGenerated) {
-		served := certificatesOn(view, s.nodeID)
+		served := generatedFor(view, s.nodeID)
 		topics = slices.DeleteFunc(slices.Clone(topics), func(t *berthv1.Topic) bool {
 			return isGenerated(t) && !served[variableKey{t.GetVariable().GetNamespace(), t.GetVariable().GetVariable()}]
 		})
@@ -35,8 +35,10 @@ func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*
 		}
 	}
 	for r := range view.ResourcesForNode(s.nodeID) {
-		for _, v := range resource.SiteVariables(r) {
-			needed[variableKey{v.GetNamespace(), v.GetVariable()}] = true
+		for _, v := range resource.VariablesOf(r) {
+			if v.OnNodes {
+				needed[variableKey{v.Namespace, v.Name}] = true
+			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(topics), func(t *berthv1.Topic) bool {
@@ -47,13 +49,13 @@ func (s *session) permittedTopics(view *state.View, topics []*berthv1.Topic) []*
 
 type variableKey struct{ namespace, name string }
 
-// certificatesOn returns the certificates of the load balancers that have a replica on a node.
-func certificatesOn(view *state.View, nodeID string) map[variableKey]bool {
+// generatedFor returns the generated variables of the resources on a node.
+func generatedFor(view *state.View, nodeID string) map[variableKey]bool {
 	served := map[variableKey]bool{}
 	for r := range view.ResourcesForNode(nodeID) {
-		if r.GetKind() == resource.LoadBalancer.Name {
-			for _, c := range resource.LoadBalancerStatus(r).GetCertificates() {
-				served[variableKey{r.GetNamespace(), c.GetVariable()}] = true
+		if kind := resource.Lookup(r.GetKind()); kind != nil && kind.About().Generated != nil {
+			for _, name := range kind.About().Generated(r) {
+				served[variableKey{r.GetNamespace(), name}] = true
 			}
 		}
 	}

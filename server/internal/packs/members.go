@@ -116,8 +116,11 @@ func (s *session) members(ctx context.Context, except []string) (objects []*appl
 			return nil, err
 		}
 	}
-	rank := func(o *apply.Object) int { // jobs use everything else, except the load balancers in front of them
-		return slices.Index([]string{"job", resource.LoadBalancer.Name}, o.Kind)
+	rank := func(o *apply.Object) int { // jobs use everything else, except the kinds that follow them
+		position := func(kind string) int {
+			return slices.IndexFunc(s.cluster.Kinds, func(k *apply.Kind) bool { return k.Name == kind })
+		}
+		return max(position(o.Kind), position("job")-1)
 	}
 	slices.SortStableFunc(objects, func(a, b *apply.Object) int { return rank(b) - rank(a) })
 	return apply.UsersFirst(objects), nil
