@@ -124,6 +124,9 @@ func (x *decider) reclaimMemory(d *decision, l *load, p policy, limit, total int
 	critical := excess() > (total-limit)/2
 	if lasted(&x.memoryShort, excess() > 0 && len(l.work) > 0, now, p.evictAfter) || critical {
 		reason := fmt.Sprintf("other work uses %d MiB of the %d MiB that the node allows", l.others.memory, limit)
+		if critical {
+			reason += fmt.Sprintf("; all work uses %d of %d MiB, which is too much to wait for evict_after", limit+excess(), total)
+		}
 		for len(l.work) > 0 && excess() > 0 {
 			d.evictions = append(d.evictions, eviction{id: l.pop(), reason: reason, cause: causeMemory, kill: critical})
 		}

@@ -121,6 +121,28 @@ func TestMemoryIsThrottledAndThenReclaimed(t *testing.T) {
 	n.want(1, 0, "", "b memory true")
 }
 
+func TestEvictAfterAppliesUntilMemoryIsCritical(t *testing.T) {
+	n := newNode(t)
+	n.lend("a", 50)
+	p := withDefaults(nil)
+	p.evictAfter = time.Hour
+	n.use("service", 1000, 7500) // with a, halfway between the limit and all memory
+	for range 60 {
+		n.now = n.now.Add(time.Minute)
+		if d := n.decide(p, &n.reading, n.now); len(d.evictions) > 0 || d.offer.GetThrottled() != throttledMemory {
+			t.Fatalf("evicted %v and reported %q, want only throttling", d.evictions, d.offer.GetThrottled())
+		}
+	}
+	n.use("service", 1000, 7501)
+	want := []eviction{{
+		id: "a", cause: causeMemory, kill: true,
+		reason: "other work uses 7501 MiB of the 8000 MiB that the node allows; all work uses 9001 of 10000 MiB, which is too much to wait for evict_after",
+	}}
+	if d := n.decide(p, &n.reading, n.now); !slices.Equal(d.evictions, want) {
+		t.Errorf("evicted %v, want %v", d.evictions, want)
+	}
+}
+
 func TestExclusiveNodeEvictsEverything(t *testing.T) {
 	n := newNode(t)
 	n.lend("a", 50)
