@@ -45,7 +45,7 @@ func runLabScript(t *testing.T, script string, args ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "cloudlab/cloudlab", append([]string{"run", "bash", script}, args...)...)
-	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"))
+	cmd.Env = append(os.Environ(), "BERTH_BINARY="+filepath.Join(bin, "berth"), "BERTH_TEST_QUICK="+suite.Size("1", ""))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.Stdout = t.Output()
 	cmd.Stderr = cmd.Stdout
@@ -84,9 +84,9 @@ func TestCloudFaults(t *testing.T) {
 	}
 }
 
-// TestBalancerFailover moves the addresses of load balancers between the hosts of a lab.
+// TestBalancerFailover moves the addresses of load balancers between the hosts of a lab. Outside the
+// full suite, the holder only loses power once.
 func TestBalancerFailover(t *testing.T) {
-	suite.Full(t)
 	needCloud(t, append(labPrograms, "haproxy", "wrk", "iptables")...)
 	runLabScript(t, "testdata/cloud/balancer_failover.sh")
 }

@@ -15,7 +15,6 @@ import (
 // buildStorageLab builds e2e/storagelab and returns its path. It skips the test unless the lab can run Ceph.
 func buildStorageLab(t *testing.T) string {
 	t.Helper()
-	suite.Full(t)
 	needCloud(t, append(labPrograms, "qemu-img", "qemu-storage-daemon", "mkfs.xfs")...)
 	if err := cephtest.Available(); err != nil {
 		t.Skip(err)
@@ -29,6 +28,7 @@ func buildStorageLab(t *testing.T) string {
 
 // TestStorageDemo runs the last part of `make demo-cloud`, which checks its own results.
 func TestStorageDemo(t *testing.T) {
+	suite.Full(t)
 	if version, _ := os.ReadFile("/etc/debian_version"); !strings.HasPrefix(string(version), "12.") {
 		t.Skip("the PostgreSQL image is built from the packages of Debian 12")
 	}
@@ -41,7 +41,9 @@ func TestStorageDemo(t *testing.T) {
 }
 
 // TestStorageFaults kills, pauses and partitions the host of an RBD volume's writer. BERTH_TEST_SEED
-// selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number.
+// selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number. Outside the full suite,
+// there is one fault, in which only the fence stops the writer.
 func TestStorageFaults(t *testing.T) {
-	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), "6"))
+	seed, rounds := cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), suite.Size("1", "6"))
+	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), seed, rounds)
 }

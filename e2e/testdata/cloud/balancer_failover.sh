@@ -46,6 +46,14 @@ echoes() {
 	local reply
 	echo "$2" >&"$1" && read -r -t 10 reply <&"$1" && [ "$reply" = "$2" ]
 }
+# fail_over HOST DESCRIPTION powers the holder of the IPv4 address off, and waits until another host answers.
+fail_over() {
+	local start
+	start=$(date +%s%3N)
+	cloudlab poweroff "$1"
+	until_true answers $v4
+	note "failover from $2: $(($(date +%s%3N) - start)) ms"
+}
 # without_loss COMMAND... runs a command under load on keep-alive connections.
 without_loss() {
 	local pids=() log
@@ -75,6 +83,13 @@ say 'A removed address is restored'
 host=$(holder $v4)
 cloudlab on "$host" ip address delete $v4/32 dev eth0
 until_true has "$host" $v4
+
+if quick; then
+	say 'The holder loses power'
+	fail_over "$host" "$host"
+	until_true answers "[$v6]"
+	exit 0
+fi
 
 say 'An update replaces all replicas'
 update() { both 96MiB | berth apply -f -; }
@@ -139,10 +154,7 @@ for role in follower leader; do
 	[ $role = leader ] || leader=h$((${host#h} % 3 + 1))
 	until_true lead "$leader"
 	sleep 8 # a new leader extends the heartbeat timeout
-	start=$(date +%s%3N)
-	cloudlab poweroff "$host"
-	until_true answers $v4
-	note "failover from a $role: $(($(date +%s%3N) - start)) ms"
+	fail_over "$host" "a $role"
 	cloudlab poweron "$host"
 	cloudlab on "$host" ip address add "2001:db8::${host#h}/64" dev eth0 nodad
 	until_true prints '^ready' berth node status -t '{{.status}}' "$host"

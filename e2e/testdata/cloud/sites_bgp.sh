@@ -95,6 +95,7 @@ until_true prints 'from .*198\.18\.0\.80\W' from_job web 172.20.0.1
 not from_job web 172.21.0.1 || fail 'an ignored route carries traffic'
 until_true prints 'from .2001:db8:20::1' from_outside 2001:db8:20::1 '[2001:db8:18::80]'
 until_true big from_outside 172.20.0.1 198.18.0.80
+! quick || exit 0
 
 say 'The border router spreads connections over both gateways'
 first=$(forwarded h1) second=$(forwarded h2)

@@ -51,6 +51,7 @@ until_true big from_job web 192.168.7.1
 until_true big from_outside 192.168.7.1 10.20.0.10
 until_true prints 'carried by the tunnel' berth network trace 'web.g[0]' 192.168.7.1 8080/tcp
 ! grep -rq 'replace this key' "$LAB"/h*/agent "$LAB"/h*/*.log || fail "the key is on a node's disk"
+! quick || exit 0
 
 say 'Mismatches are named, and the tunnel returns when they are corrected'
 office 's/aes256-sha256-modp2048/aes128-sha1-modp1536/'
