@@ -54,7 +54,7 @@ func (a *app) allocBackupCreate(o *cli.Output) *cobra.Command {
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
-	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete the rest (default: keep all)")
+	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete this VM's others (default: keep all)")
 	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
@@ -77,7 +77,7 @@ func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 }
 
 func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default: the newest)")
+	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default: the VM's own newest)")
 }
 
 // prepareBackupRef sets ref's allocation from args and returns the API client.
@@ -92,7 +92,8 @@ func (a *app) prepareBackupRef(ref *berthv1.BackupRef, args []string) (*client.C
 
 func (a *app) allocBackupList(o *cli.Output) *cobra.Command {
 	ref := &berthv1.BackupRef{}
-	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination", "",
+	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination",
+		"VMs that have had the same name differ in their VM ID.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.prepareBackupRef(ref, args)
 			if err != nil {
@@ -115,7 +116,8 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 		a.Printf("No backups found. Create one with: berth alloc backup create ALLOC\n")
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1})
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},
+		ui.Column{Title: "VM ID", Drop: 2}, ui.Column{Title: "NOTE", Drop: 3})
 	for _, b := range backups {
 		kind := "full"
 		switch {
@@ -124,9 +126,20 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 		case b.GetParent() != "":
 			kind = "incremental"
 		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, b.GetMachine())
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, b.GetMachine(), ui.ShortID(b.GetVmId()), backupNote(b))
 	}
 	return a.Table(t)
+}
+
+// backupNote marks a backup that only shares the name of the VM in question.
+func backupNote(b *berthv1.Backup) string {
+	switch {
+	case b.GetForeign():
+		return "other cluster or namespace"
+	case b.GetOtherVm():
+		return "other VM"
+	}
+	return ""
 }
 
 func (a *app) allocBackupVerify(o *cli.Output) *cobra.Command {

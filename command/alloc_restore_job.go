@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/drivers"
@@ -18,6 +20,8 @@ func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (
 	if ref.GetAllocId() == "" && ref.GetMachine() == "" {
 		return nil, problem.New(problem.Invalid, "-machine", "no VM is selected").WithRemedy("choose one from berth alloc backup list -node %s", ref.GetNode())
 	}
+	ref = proto.CloneOf(ref)
+	ref.Selected = true // older servers and agents return all backups
 	r, err := c.Backups.ListBackups(ctx, ref)
 	if err != nil {
 		return nil, err

@@ -32,6 +32,14 @@ type DiskUnpacker interface {
 	UnpackDisks(ctx context.Context, files []DiskLayers, dir string) error
 }
 
+// DiskIdentifier is an optional extension of Copier, which tells apart the backups of tasks that have
+// had the same name. The plugin protocol does not carry it.
+type DiskIdentifier interface {
+	// DiskLineage returns a value that stays the same while a running task's disks are restarted,
+	// updated, moved or restored, and that a task with new disks never shares.
+	DiskLineage(ctx context.Context, id string) (string, error)
+}
+
 // FileKind classifies the files of a copy.
 type FileKind string
 

@@ -3,6 +3,7 @@ package access
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -28,7 +29,10 @@ type Copies struct {
 
 // serveCopy handles disk copy requests. It returns false for any other request.
 func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
-	backups := s.disks.Backups.At(order.GetBackupAccess())
+	backups, err := s.backupsFor(ctx, order)
+	if err != nil {
+		return true, err
+	}
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Export:
 		return true, s.export(ctx, o.Export, order, out)
@@ -38,9 +42,9 @@ func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out 
 		}
 		return true, s.export(ctx, o.Capture.GetAlloc(), order, out)
 	case *berthv1.StreamOrder_Backup:
-		return true, s.backup(ctx, o.Backup, order, out)
+		return true, s.backup(ctx, backups, o.Backup, order, out)
 	case *berthv1.StreamOrder_ListBackups:
-		all, err := backups.List(ctx, o.ListBackups.GetPlace(), o.ListBackups.GetMachine())
+		all, err := listBackups(ctx, backups, o.ListBackups)
 		if err != nil {
 			return true, err
 		}
@@ -50,11 +54,37 @@ func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out 
 		b, err := backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
 		return true, out.sendResult(b, err)
 	case *berthv1.StreamOrder_Restore:
-		return true, s.restore(ctx, o.Restore, order, out)
+		return true, s.restore(ctx, backups, o.Restore, order, out)
 	case *berthv1.StreamOrder_StageBackup:
 		return true, s.stageBackup(ctx, backups, o.StageBackup, out)
 	}
 	return false, nil
+}
+
+// backupsFor returns the Keeper for an order's place and caller, or nil if it reads no backups and
+// creates none.
+func (s *Server) backupsFor(ctx context.Context, order *berthv1.StreamOrder) (k *backup.Keeper, err error) {
+	ref, restore := cmp.Or(order.GetListBackups(), order.GetVerifyBackup(), order.GetStageBackup(), order.GetCapture().GetBackup()), order.GetRestore()
+	if ref == nil && restore == nil && order.GetBackup() == nil {
+		return nil, nil //nolint:nilnil // most orders are about something else
+	}
+	server := order.GetBackupScope()
+	scope := backup.Scope{Server: server, AllocID: cmp.Or(ref.GetAllocId(), restore.GetAllocId()), Machine: server.GetMachine(), JobRevision: server.GetJobRevision()}
+	if scope.AllocID != "" {
+		// The VM may be stopped or on another node. Its ID is then unknown.
+		if d, task, notRunning := s.allocs.Running(scope.AllocID, cmp.Or(ref.GetTask(), restore.GetTask())); notRunning == nil {
+			scope.VM, err = backup.VMID(ctx, d, task)
+		}
+	}
+	return s.disks.Backups.At(order.GetBackupAccess()).For(scope), err
+}
+
+func listBackups(ctx context.Context, backups *backup.Keeper, ref *berthv1.BackupRef) ([]*berthv1.Backup, error) {
+	if !ref.GetSelected() {
+		return backups.List(ctx, ref.GetPlace(), ref.GetMachine())
+	}
+	b, err := backups.Select(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId())
+	return []*berthv1.Backup{b}, err
 }
 
 func copyFrame(f *berthv1.CopyFrame) *berthv1.StreamFrame {
@@ -162,7 +192,7 @@ func (s *Server) sendBackup(ctx context.Context, backups *backup.Keeper, ref *be
 	return nil
 }
 
-func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *berthv1.StreamOrder, out *sender) error {
+func (s *Server) backup(ctx context.Context, backups *backup.Keeper, o *berthv1.BackupOrder, order *berthv1.StreamOrder, out *sender) error {
 	_, task, err := capableDriver[drivers.Copier](s, o.GetRequest().GetAllocId(), o.GetRequest().GetTask(), order)
 	if err != nil {
 		return err
@@ -172,15 +202,15 @@ func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *bert
 		return err
 	}
 	s.log.Info("backing up a VM", "alloc", task.AllocID, "task", task.Name)
-	return out.sendResult(s.disks.Backups.At(order.GetBackupAccess()).Make(ctx, o, d, task, out.progressFunc()))
+	return out.sendResult(backups.Make(ctx, o, d, task, out.progressFunc()))
 }
 
-func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, order *berthv1.StreamOrder, out *sender) error {
+func (s *Server) restore(ctx context.Context, backups *backup.Keeper, req *berthv1.RestoreAllocRequest, order *berthv1.StreamOrder, out *sender) error {
 	c, task, err := capableDriver[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return err
 	}
-	b, disks, done, err := s.disks.Backups.At(order.GetBackupAccess()).AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
+	b, disks, done, err := backups.AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err

@@ -9,13 +9,15 @@
 // holds the changes since its parent, whose files are its backing files
 // ("../<parent>/<disk>.qcow2"), so qemu-img alone can read it. Drivers create the files
 // (drivers.Copier) and track changed blocks. If the change tracking or the parent cannot be
-// trusted, the next backup is a full backup.
+// trusted, the next backup is a full backup. A VM builds on, expires and restores by default only
+// its own backups, not those of a namesake (identity.go).
 //
 // Package access calls this package to serve user requests.
 package backup
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,6 +34,9 @@ import (
 // maxChain limits the length of an incremental chain when all backups are kept.
 const maxChain = 30
 
+// idLayout is the layout of the time in a backup's ID, which has a hyphen in place of the dot.
+const idLayout = "20060102-150405.000"
+
 // Keeper creates, reads and deletes backups.
 type Keeper struct {
 	// Places are absolute directories, and URLs that end in a slash. The first is the default.
@@ -42,6 +47,7 @@ type Keeper struct {
 	Egress *egress.Policy
 
 	target *berthv1.BackupAccess // see At
+	scope  Scope                 // see For
 }
 
 // Tell receives the progress of a step in bytes. done and total are both 0 if it is unknown.
@@ -62,13 +68,13 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		return nil, err
 	}
 	defer release()
-	all, err := list(ctx, s)
+	k, all, err := k.prepare(ctx, s, o, d, t, progress)
 	if err != nil {
 		return nil, err
 	}
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
-		Group: t.Group, Task: t.Name, FormatVersion: manifestVersion,
+		Group: t.Group, Task: t.Name, FormatVersion: manifestVersion, VmId: k.scope.VM, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
 	}
 	b.Parent, b.Reason = parentOf(all, o.GetRequest())
 	mark := b.GetId()
@@ -97,9 +103,24 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	if err := s.commit(ctx, b, dir, progress); err != nil {
 		return nil, err
 	}
-	b.Removed, err = prune(ctx, s, append(all, b), int(o.GetRequest().GetKeep()))
+	all = append(all, b)
+	b.Removed, err = prune(ctx, s, all, k.scope.mayExpire, int(o.GetRequest().GetKeep()))
 	b.Job = nil // the caller has the job
 	return b, err
+}
+
+// prepare returns a Keeper whose scope is the VM of an order, and the backups under the VM's name.
+func (k *Keeper) prepare(ctx context.Context, s location, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, progress Tell) (*Keeper, []*berthv1.Backup, error) {
+	id, err := VMID(ctx, d, t)
+	if err != nil {
+		return nil, nil, err
+	}
+	k = k.For(Scope{Server: k.scope.Server, VM: id, Machine: o.GetMachine(), JobRevision: o.GetJob().GetCreateRevision()})
+	all, err := k.loadFrom(ctx, s, o.GetMachine())
+	if dir, ok := s.(*directory); ok && err == nil {
+		err = dir.recheckModified(ctx, where(all, isOwn), progress)
+	}
+	return k, all, err
 }
 
 // addFiles lists the files in dir in a manifest. Files other than attached disks are extras, which
@@ -121,28 +142,40 @@ func addFiles(ctx context.Context, b *berthv1.Backup, dir string, files []driver
 
 // newID returns a time-based ID that sorts after all existing ones, even if the clock went back.
 func newID(now time.Time, all []*berthv1.Backup) string {
-	id := strings.Replace(now.UTC().Format("20060102-150405.000"), ".", "-", 1)
+	id := strings.Replace(now.UTC().Format(idLayout), ".", "-", 1)
 	if len(all) > 0 && id <= all[len(all)-1].GetId() {
 		id = all[len(all)-1].GetId() + "x"
 	}
 	return id
 }
 
+// timeOf returns the time in a backup's ID to the second, or nil.
+func timeOf(id string) *timestamppb.Timestamp {
+	layout, _, _ := strings.Cut(idLayout, ".")
+	t, err := time.Parse(layout, id[:min(len(id), len(layout))])
+	if err != nil {
+		return nil
+	}
+	return timestamppb.New(t)
+}
+
 // parentOf returns the parent for an incremental backup, or the reason for a full one.
 func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reason string) {
-	if len(all) == 0 {
+	own := where(all, isOwn)
+	if len(own) == 0 {
 		return "", "it is the first backup"
 	}
 	limit := maxChain
 	if keep := int(req.GetKeep()); keep > 0 {
 		limit = keep // otherwise the first backup could never be deleted
 	}
-	last := all[len(all)-1]
-	switch chain, err := chainOf(all, last.GetId()); {
+	last := own[len(own)-1]
+	chain, _ := chainOf(all, last.GetId()) // faultOf reports the error
+	switch fault := faultOf(all, last); {
 	case req.GetFull():
 		return "", "a full backup was requested"
-	case err != nil:
-		return "", "the previous backup is broken: " + problem.From(err).Reason
+	case fault != "":
+		return "", "the previous backup is broken: " + fault
 	case len(chain) >= limit:
 		return "", "the incremental chain has reached its maximum length"
 	}
@@ -161,16 +194,12 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 	}
 	var found []*berthv1.Backup
 	for _, m := range machines {
-		s, err := k.location(place, m)
+		_, all, err := k.load(ctx, place, m)
 		if err != nil {
 			return nil, err
 		}
-		all, err := list(ctx, s)
-		if err != nil {
-			return nil, err
-		}
-		for _, b := range all {
-			b.Job = nil // only a restore needs the job
+		for _, b := range k.scope.visible(all, m) {
+			b.Job, b.Broken = nil, faultOf(all, b) // only a restore needs the job
 			found = append(found, b)
 		}
 	}
@@ -178,7 +207,7 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 }
 
 // Verify checks a backup and its ancestors against their checksums. An empty id selects the
-// latest.
+// VM's latest.
 func (k *Keeper) Verify(ctx context.Context, place, machine, id string, progress Tell) (*berthv1.Backup, error) {
 	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
@@ -186,37 +215,12 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, progress
 	}
 	for _, b := range chain {
 		for _, d := range b.Files() {
-			name := b.GetId() + "/" + d.GetFile()
-			r, err := s.open(ctx, b.GetId(), d.GetFile())
-			if err != nil {
+			if err := verifyFile(ctx, s, b, d.GetFile(), progress); errors.Is(err, errMismatch) {
+				return nil, problem.From(err).WithRemedy("take a new backup, which will be a full one, and check the disk that stores this one")
+			} else if err != nil {
 				return nil, err
-			}
-			size, sum, err := checksumReader(ctx, r, d.GetSize(), func(done, total uint64) { progress("reading "+name, done, total) })
-			_ = r.Close()
-			if err != nil {
-				return nil, err
-			}
-			if size != d.GetSize() || sum != d.GetSha256() {
-				return nil, problem.New(problem.Conflict, "id", "%s is damaged: checksum mismatch", name).
-					WithRemedy("take a new backup with -full, and check the disk that stores this one")
 			}
 		}
 	}
 	return chain[len(chain)-1], nil
-}
-
-func (k *Keeper) chain(ctx context.Context, place, machine, id string) (location, []*berthv1.Backup, error) {
-	s, err := k.location(place, machine)
-	if err != nil {
-		return nil, nil, err
-	}
-	all, err := list(ctx, s)
-	if err != nil {
-		return nil, nil, err
-	}
-	if id == "" && len(all) > 0 {
-		id = all[len(all)-1].GetId()
-	}
-	chain, err := chainOf(all, id)
-	return s, chain, err
 }

@@ -37,7 +37,7 @@ func list(ctx context.Context, s location) ([]*berthv1.Backup, error) {
 			return nil, ctx.Err()
 		}
 		if err != nil {
-			b = &berthv1.Backup{Id: id, FormatVersion: b.GetFormatVersion(), Broken: problem.From(err).Reason}
+			b = &berthv1.Backup{Id: id, Time: timeOf(id), FormatVersion: b.GetFormatVersion(), Broken: problem.From(err).Reason}
 		}
 		all = append(all, b)
 	}
@@ -108,22 +108,19 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 	return nil, problem.New(problem.Invalid, "id", "backup %s is its own ancestor", id)
 }
 
-// prune deletes all backups except the latest keep backups and their ancestors. If keep is 0, it
-// deletes nothing. It also deletes nothing if any backup has a newer format, because the parents
-// of that backup are unknown.
-func prune(ctx context.Context, s location, all []*berthv1.Backup, keep int) (removed []string, err error) {
-	if keep == 0 || len(all) <= keep || slices.ContainsFunc(all, hasNewerFormat) {
+// prune deletes the backups that mayExpire accepts, except the latest keep intact ones, those after
+// them and the ancestors of all that remain. If keep is 0, it deletes nothing. It also deletes
+// nothing if any backup has a newer format, because the parents of that backup are unknown.
+func prune(ctx context.Context, s location, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, keep int) (removed []string, err error) {
+	if keep == 0 || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil
 	}
 	needed := map[string]bool{}
-	for _, b := range all[len(all)-keep:] {
-		chain, _ := chainOf(all, b.GetId())
-		for _, part := range append(chain, b) {
-			needed[part.GetId()] = true
-		}
-	}
-	for _, b := range slices.Backward(all) { // delete parents last
-		if needed[b.GetId()] {
+	for _, b := range slices.Backward(all) { // children precede their parents, which are deleted last
+		if needed[b.GetId()] || keep > 0 || !mayExpire(b) {
+			if needed[b.GetParent()] = true; mayExpire(b) && faultOf(all, b) == "" {
+				keep--
+			}
 			continue
 		}
 		if err := s.remove(ctx, b); errors.Is(err, errBusy) {

@@ -131,6 +131,14 @@ func (d *directory) commit(_ context.Context, b *berthv1.Backup, dir string, _ T
 	return nil
 }
 
+func (d *directory) amend(_ context.Context, b *berthv1.Backup) error {
+	text, err := encodeManifest(b)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(d.path(b.GetId(), manifestFile), text, 0o600, atomicfile.SyncDir)
+}
+
 func (d *directory) remove(_ context.Context, b *berthv1.Backup) error {
 	// Rename first, so that an interruption leaves no partial backup.
 	part := filepath.Join(d.root, partPrefix+b.GetId())

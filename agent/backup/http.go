@@ -250,6 +250,14 @@ func (t *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+func (w *httpLocation) amend(ctx context.Context, b *berthv1.Backup) error {
+	text, err := encodeManifest(b)
+	if err != nil {
+		return err
+	}
+	return w.putText(ctx, b.GetId()+"/"+manifestFile, text)
+}
+
 func (w *httpLocation) remove(ctx context.Context, b *berthv1.Backup) error {
 	ids, err := w.ids(ctx)
 	if err != nil {

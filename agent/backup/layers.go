@@ -43,7 +43,7 @@ func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected
 		layers := drivers.DiskLayers{Disk: d.GetName(), Kind: drivers.FileKind(d.GetKind())}
 		for _, part := range partsOf(chain, d) {
 			path, err := s.local(ctx, part, d.GetFile(), temp, progress)
-			if err != nil {
+			if err := noteCheck(ctx, s, part, d.GetFile(), err); err != nil {
 				return nil, nil, done, err
 			}
 			layers.Files = append(layers.Files, path)
@@ -85,7 +85,7 @@ func checkFile(b *berthv1.Backup, file string, read func(size uint64) (uint64, s
 	}
 	size, sum, err := read(want.GetSize())
 	if err == nil && (size != want.GetSize() || sum != want.GetSha256()) {
-		return problem.New(problem.Conflict, "id", "%s/%s is damaged: checksum mismatch", b.GetId(), file).WithRemedy("restore an earlier backup with -id")
+		return problem.New(problem.Conflict, "id", "%s/%s is damaged: %w", b.GetId(), file, errMismatch).WithRemedy("restore an earlier backup with -id")
 	}
 	return err
 }

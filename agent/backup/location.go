@@ -29,6 +29,8 @@ type location interface {
 	// begin returns an empty directory, whose content becomes the backup when commit returns.
 	begin(ctx context.Context, id string) (dir string, err error)
 	commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
+	// amend replaces the manifest of a complete backup.
+	amend(ctx context.Context, b *berthv1.Backup) error
 	// remove deletes a backup, starting with its manifest.
 	remove(ctx context.Context, b *berthv1.Backup) error
 }

@@ -27,7 +27,7 @@ func (k *Keeper) At(target *berthv1.BackupAccess) *Keeper {
 	if target == nil {
 		return k
 	}
-	return &Keeper{Temp: k.Temp, target: target}
+	return &Keeper{Temp: k.Temp, target: target, scope: k.scope}
 }
 
 // targetLocation stores the backups of a VM in its namespace's restic repository.
@@ -137,6 +137,9 @@ func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir stri
 	_, _, err = t.repository.SaveDir(ctx, restic.Labels{labelVM: t.vm, labelManifest: label}, dir, "")
 	return err
 }
+
+// amend does nothing: restic's snapshots are immutable, and damage concerns the whole repository.
+func (*targetLocation) amend(context.Context, *berthv1.Backup) error { return nil }
 
 func (t *targetLocation) remove(ctx context.Context, b *berthv1.Backup) error {
 	done, err := t.repository.Forget(ctx, t.snapshots[b.GetId()].snapshot)

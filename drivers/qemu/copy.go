@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -167,6 +168,19 @@ func copySnapshot(ctx context.Context, disks []copyDisk, e *snapshot.Entry, form
 		result.Files = append(result.Files, f)
 	}
 	return result, nil
+}
+
+// DiskLineage implements drivers.DiskIdentifier.
+func (d *Driver) DiskLineage(_ context.Context, id string) (string, error) {
+	t, err := d.task(id)
+	if err != nil {
+		return "", err
+	}
+	origin, err := identityOf(t.spec)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(origin.Lineage, origin.ID), nil
 }
 
 // JoinDisk implements drivers.Copier.

@@ -111,8 +111,8 @@ func hasSnapshot(ctx context.Context, d copyDisk, e *snapshot.Entry) (bool, erro
 	if d.format != "qcow2" || d.path == "" || !e.MayInclude(d.name) {
 		return false, nil
 	}
-	tags, err := image.Snapshots(ctx, d.path)
-	return slices.Contains(tags, e.Tag()), err
+	tags, err := image.SnapshotTimes(ctx, d.path)
+	return slices.ContainsFunc(tags, func(s image.SnapshotTime) bool { return s.Name == e.Tag() && e.Owns(d.name, s.Created) }), err
 }
 
 // snapshotDiskName returns the DiskFile.Disk of a disk's state in a snapshot.

@@ -20,6 +20,8 @@ import (
 type identity struct {
 	// ID is the task ID of the VM's first start.
 	ID string `json:"id"`
+	// Lineage replaces ID in backups if VMs with other disks have had the same ID.
+	Lineage string `json:"lineage,omitempty"`
 	// Disks holds the sizes in bytes of the migrated disks, which no longer need their images.
 	Disks map[string]int64 `json:"disks,omitempty"`
 }
@@ -37,10 +39,10 @@ func identityOf(t *drivers.Task) (*identity, error) {
 		if _, err := stateDir(homeDir(t)).read(identityFile, shared); err != nil {
 			return nil, err
 		}
-		id.ID = shared.ID
+		id.ID, id.Lineage = shared.ID, shared.Lineage
 	}
 	if id.ID == "" && bootsFromVolume(t) { // the volume outlives this file, and the guest must not notice
-		id.ID = t.Dirs.Place
+		id.ID, id.Lineage = t.Dirs.Place, t.ID
 	}
 	if id.ID == "" {
 		id.ID = t.ID

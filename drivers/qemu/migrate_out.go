@@ -41,7 +41,7 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	desc.Origin.ID = origin.ID
+	desc.Origin.ID, desc.Origin.Lineage = origin.ID, origin.Lineage
 	if err := t.describeFiles(ctx, mon, r, &desc); err != nil {
 		return nil, asProblem(ctx, err)
 	}

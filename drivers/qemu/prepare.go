@@ -170,7 +170,7 @@ func (p *preparer) prepareIdentity(context.Context) (err error) {
 	if p.vmIdentity, err = identityOf(p.t); err != nil || p.migrating || exists(filepath.Join(p.home, identityFile)) {
 		return err
 	}
-	return stateDir(p.home).write(identityFile, &identity{ID: p.vmIdentity.ID})
+	return stateDir(p.home).write(identityFile, &identity{ID: p.vmIdentity.ID, Lineage: p.vmIdentity.Lineage})
 }
 
 // configHash identifies a config.

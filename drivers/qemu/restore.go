@@ -156,7 +156,7 @@ func installRestored(spec *drivers.Task) error {
 	}
 	if state.ID != "" && state.Owner == ownerOf(spec) {
 		for _, dir := range diskDirs(spec) {
-			err = errors.Join(err, stateDir(dir).write(identityFile, &identity{ID: state.ID}))
+			err = errors.Join(err, stateDir(dir).write(identityFile, &identity{ID: state.ID, Lineage: state.Lineage}))
 		}
 	}
 	if err := cmp.Or(err, state.Files.install(home)); err != nil {

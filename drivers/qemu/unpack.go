@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
@@ -49,6 +50,9 @@ func openBackup(layers []drivers.DiskLayers) (b *backupFiles, err error) {
 		default:
 			b.disks = append(b.disks, l)
 		}
+	}
+	for _, e := range b.state.Snapshots {
+		e.Restored = time.Now()
 	}
 	return b, nil
 }
@@ -124,7 +128,7 @@ func (d *Driver) UnpackDisks(ctx context.Context, layers []drivers.DiskLayers, d
 		return err
 	}
 	if b.state.ID != "" {
-		if err := stateDir(dir).write(identityFile, &identity{ID: b.state.ID}); err != nil {
+		if err := stateDir(dir).write(identityFile, &identity{ID: b.state.ID, Lineage: b.state.Lineage}); err != nil {
 			return err
 		}
 	}

@@ -37,6 +37,8 @@ type vmState struct {
 	// VMs never share a UUID and MAC addresses.
 	Owner string `json:"owner"`
 	ID    string `json:"id"`
+	// Lineage is that of the identity.
+	Lineage string `json:"lineage,omitempty"`
 	// Files holds the UEFI variables and TPM state, by path in the VM's home directory.
 	Files stateFiles `json:"files,omitempty"`
 	// Formats holds the format of each disk.
@@ -124,7 +126,7 @@ func currentVMState(t *drivers.Task) (*vmState, error) {
 		return nil, err
 	}
 	files, err := readStateFiles(homeDir(t), machine.FirmwareVars, uefiFile, tpmDir)
-	return &vmState{Owner: ownerOf(t), ID: id.ID, Files: files, Formats: map[string]string{}}, err
+	return &vmState{Owner: ownerOf(t), ID: id.ID, Lineage: id.Lineage, Files: files, Formats: map[string]string{}}, err
 }
 
 func (s *vmState) write(path string) error {

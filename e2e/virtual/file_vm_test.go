@@ -88,6 +88,11 @@ func (d fileVM) Copy(_ context.Context, id string, req *drivers.CopyRequest, _ f
 	return result, err
 }
 
+func (d fileVM) DiskLineage(_ context.Context, id string) (string, error) {
+	identity, err := os.ReadFile(filepath.Join(d.diskDir(id), persist.IdentityFile))
+	return string(identity), err
+}
+
 func (d fileVM) RestoreDisks(ctx context.Context, id string, files []drivers.DiskLayers) error {
 	return d.UnpackDisks(ctx, files, d.diskDir(id))
 }

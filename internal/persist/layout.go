@@ -15,7 +15,7 @@ import (
 
 // IdentityFile is the name of a JSON file next to a task's disks. Its key "id" holds the ID of the
 // task that created the disks. A VM's UUID, MAC addresses and cloud-init instance ID are derived
-// from that ID.
+// from that ID. The key "lineage", or else the ID, identifies the VM's backups.
 const IdentityFile = "origin.json"
 
 // replacedDir is the subdirectory of a task's disk directory that holds replaced disks until the

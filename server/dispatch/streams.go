@@ -82,7 +82,7 @@ func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.S
 		default:
 		}
 	}()
-	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: &berthv1.StreamOrder{StreamId: id, Order: order.GetOrder(), BackupAccess: order.GetBackupAccess()}}})
+	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: &berthv1.StreamOrder{StreamId: id, Order: order.GetOrder(), BackupAccess: order.GetBackupAccess(), BackupScope: order.GetBackupScope()}}})
 	timeout := time.NewTimer(openTimeout)
 	defer timeout.Stop()
 	select {

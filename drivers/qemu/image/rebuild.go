@@ -29,7 +29,22 @@ func Flatten(ctx context.Context, path, pathFormat, format, to string) error {
 
 // Snapshots returns the tags of a qcow2 disk's internal snapshots. QEMU may have the disk open.
 func Snapshots(ctx context.Context, path string) (tags []string, err error) {
-	var info struct{ Snapshots []struct{ Name string } }
+	all, err := SnapshotTimes(ctx, path)
+	for _, s := range all {
+		tags = append(tags, s.Name)
+	}
+	return tags, err
+}
+
+// SnapshotTime is an internal snapshot's tag, and its creation time in Unix seconds.
+type SnapshotTime struct {
+	Name    string `json:"name"`
+	Created int64  `json:"date-sec"`
+}
+
+// SnapshotTimes is like Snapshots, but also returns the creation times.
+func SnapshotTimes(ctx context.Context, path string) ([]SnapshotTime, error) {
+	var info struct{ Snapshots []SnapshotTime }
 	out, err := runChild(exec.CommandContext(ctx, "qemu-img", "info", "-U", "-f", "qcow2", "--output=json", path))
 	if err == nil {
 		err = json.Unmarshal([]byte(out), &info)
@@ -37,10 +52,7 @@ func Snapshots(ctx context.Context, path string) (tags []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("listing the snapshots of %s: %w: %s", filepath.Base(path), err, firstLine(out))
 	}
-	for _, s := range info.Snapshots {
-		tags = append(tags, s.Name)
-	}
-	return tags, nil
+	return info.Snapshots, nil
 }
 
 // AddSnapshot saves the content of a qcow2 disk that no QEMU has open as an internal snapshot.

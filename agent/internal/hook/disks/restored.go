@@ -2,10 +2,12 @@ package disks
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -124,6 +126,9 @@ func (m *Manager) checkLost(r *record, t *hook.Task) error {
 			return fmt.Errorf("disk %q existed, but its file is missing from %s; put it back, or run berth alloc start-empty %s", d.Name, dir, t.ID)
 		}
 		t.Event(eventKind, fmt.Sprintf("starting with empty disks: the file of disk %q was lost", d.Name))
+		if err := renewLineage(dir); err != nil {
+			return err
+		}
 		if err := os.Remove(persist.CreatedMarker(dir, d.Name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -133,6 +138,21 @@ func (m *Manager) checkLost(r *record, t *hook.Task) error {
 	}
 	r.Recreate = false
 	return m.save(r)
+}
+
+// renewLineage makes the VM whose disks are in dir a new one for its backups, so that backups of an
+// empty disk do not expire those of the lost one.
+func renewLineage(dir string) error {
+	var identity struct {
+		ID      string           `json:"id"`
+		Lineage string           `json:"lineage"`
+		Disks   map[string]int64 `json:"disks,omitempty"`
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, persist.IdentityFile)); err == nil && json.Unmarshal(text, &identity) == nil {
+		identity.Lineage = uuid.NewString()
+		return writeJSON(dir, persist.IdentityFile, identity)
+	}
+	return nil // without a readable file, the VM has no identity to keep
 }
 
 // unlistedDisks returns the disks in data that neither its manifest nor the allocation's spec lists:

@@ -19,6 +19,8 @@ type BlockNode struct {
 		Snapshots []struct {
 			Name string `json:"name"`
 			Size uint64 `json:"vm-state-size"`
+			// Created is in Unix seconds.
+			Created int64 `json:"date-sec"`
 		} `json:"snapshots"`
 	} `json:"image"`
 }

@@ -96,13 +96,19 @@ func stateSizes(ctx context.Context, mon *qmp.Monitor, tag string) (map[string]u
 // CheckComplete refuses a snapshot that predates one of the writable disks, or that includes a disk
 // that is now read-only. Reverting to it would leave the disks at different instants.
 func CheckComplete(ctx context.Context, mon *qmp.Monitor, writable, readOnly []Disk, e *Entry) error {
-	sizes, err := stateSizes(ctx, mon, e.Tag())
+	nodes, err := query.BlockNodes(ctx, mon)
 	if err != nil {
 		return err
 	}
 	included := func(d Disk) bool {
-		_, tagged := sizes[d.FormatNode]
-		return tagged && e.MayInclude(d.Name)
+		for _, n := range nodes {
+			for _, s := range n.Image.Snapshots {
+				if n.Name == d.FormatNode && s.Name == e.Tag() {
+					return e.Owns(d.Name, s.Created)
+				}
+			}
+		}
+		return false
 	}
 	const remedy = "revert the job to the version that the snapshot was taken with"
 	for _, d := range writable {

@@ -6,6 +6,7 @@ package snapshot
 import (
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/berthd/berth/drivers"
 )
@@ -37,6 +38,8 @@ type Entry struct {
 	// Earlier releases recorded neither.
 	Disks  []string          `json:"disks,omitempty"`
 	Layout map[string]string `json:"layout,omitempty"`
+	// Restored is when a restore from a backup began to create the snapshot again.
+	Restored time.Time `json:"restored,omitzero"`
 	// Committed is false while the snapshot is being created or deleted. Uncommitted snapshots are
 	// removed during recovery.
 	Committed bool `json:"whole,omitempty"`
@@ -49,6 +52,16 @@ func (e *Entry) Tag() string { return "berth-" + e.Name }
 // MayInclude reports whether the entry allows that a disk is in the snapshot. If it does not, a tag
 // in that disk belongs to a deleted snapshot of the same name.
 func (e *Entry) MayInclude(disk string) bool { return e.Disks == nil || slices.Contains(e.Disks, disk) }
+
+// Owns reports whether a disk's tag, which was created at a time in Unix seconds, belongs to the
+// snapshot. A disk that returns from the recycle bin may have the tag of an earlier namesake.
+func (e *Entry) Owns(disk string, created int64) bool {
+	began := e.At
+	if !e.Restored.IsZero() {
+		began = e.Restored
+	}
+	return e.MayInclude(disk) && created >= began.Unix()
+}
 
 // Find returns the named snapshot, committed or not, or nil.
 func (i *Index) Find(name string) *Entry {

@@ -59,7 +59,8 @@ type vmBackups struct {
 }
 
 type vmBackup struct {
-	place              string
+	// place and alloc are those of the last listing. A new allocation may run another VM.
+	place, alloc       string
 	newest, due, retry time.Time
 }
 
@@ -137,13 +138,15 @@ func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berth
 	defer cancel()
 	canRun := alloc.GetStatus() == berthv1.Alloc_running && !time.Now().Before(b.retry)
 	var err error
-	if b.place != place && canRun {
+	if (b.place != place || b.alloc != alloc.GetId()) && canRun {
 		var listed *berthv1.ListBackupsResponse
 		if listed, err = s.ListBackups(ctx, &berthv1.BackupRef{AllocId: alloc.GetId(), Task: task, Place: place}); err == nil {
-			b = vmBackup{place: place}
+			b = vmBackup{place: place, alloc: alloc.GetId()}
 		}
 		for _, backup := range listed.GetBackups() {
-			b.newest = backup.GetTime().AsTime()
+			if !backup.GetOtherVm() && !backup.GetForeign() && backup.GetBroken() == "" {
+				b.newest = backup.GetTime().AsTime()
+			}
 		}
 	}
 	if b.due = schedule.Next(cmp.Or(b.newest, alloc.GetCreateTime().AsTime())); err != nil || !canRun || b.due.IsZero() || time.Now().Before(b.due) {

@@ -86,6 +86,9 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if err := s.withTarget(order); err != nil {
 		return err
 	}
+	if err := s.withScope(ctx, order, nil); err != nil {
+		return err
+	}
 	access := order.GetBackupAccess()
 	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access.GetTarget(), access.GetCredentials()); err != nil {
 		return err
@@ -118,7 +121,7 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*b
 		return nil, nil, err
 	}
 	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
-	if q.GetNode() != "" {
+	if q.AllocId = alloc.GetId(); q.GetNode() != "" {
 		node, err = rpc.FindNode(s.a.Store.View(), q.GetNode())
 	}
 	if err == nil && node == nil {
@@ -129,6 +132,9 @@ func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (*b
 
 func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
 	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	if err := s.withScope(ctx, order, node); err != nil {
 		return err
 	}
 	return s.a.Order(ctx, node.GetId(), order, onFrame)
@@ -170,6 +176,9 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	q.Machine, q.Place = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), s.groupOf(alloc))
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
 	if err := s.withTarget(order); err != nil {
+		return err
+	}
+	if err := s.withScope(stream.Context(), order, nil); err != nil {
 		return err
 	}
 	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
