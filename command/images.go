@@ -144,13 +144,13 @@ func (a *app) imageList() *cobra.Command {
 		}
 		return cli.ShowList(a.App, &o, list, func() error {
 			t := ui.NewTable(ui.Column{Title: "IMAGE", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "FORMAT", Drop: 3}, ui.Column{Title: "DISK", Drop: 2},
-				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1})
+				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1}, ui.Column{Title: "FILE", Drop: 1})
 			for _, i := range list {
 				name := i.GetName()
 				if !i.GetNewest() {
 					name += " (older)"
 				}
-				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()))
+				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), missingCell(i.GetMissing()))
 			}
 			return a.appendContainerImages(ctx, c, t, len(list) > 0, prefix)
 		})
@@ -161,6 +161,20 @@ func (a *app) imageList() *cobra.Command {
 	o.Register(cmd)
 	a.withImageUses(cmd, &o, &prefix)
 	return cmd
+}
+
+// missingCell marks an image whose files no server has.
+func missingCell(missing bool) ui.Cell {
+	if !missing {
+		return ui.Cell{}
+	}
+	return ui.Cell{Text: "missing", Style: ui.StatusStyle("lost")}
+}
+
+func (a *app) printIfMissing(missing bool) {
+	if missing {
+		a.Printf("missing: no reachable server has its files. Import it again, or run berth operator snapshot restore -images-only.\n")
+	}
 }
 
 // shortDigest abbreviates a digest to 12 hex digits.
@@ -186,6 +200,7 @@ func (a *app) imageInspect() *cobra.Command {
 			return a.Show(&o, i, func() error {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
 				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
+				a.printIfMissing(i.GetMissing())
 				if i.GetDescription() != "" {
 					a.Printf("%s\n", ui.OneLine(i.GetDescription()))
 				}

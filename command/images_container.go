@@ -83,11 +83,11 @@ func (a *app) containerImageTable(ctx context.Context, c *client.Client, list []
 		return err
 	}
 	t := ui.NewTable(ui.Column{Title: "CONTAINER IMAGE", Shrink: 16}, ui.Column{Title: "TAGS", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "SIZE", Drop: 2},
-		ui.Column{Title: "PLATFORMS", Drop: 3}, ui.Column{Title: "PUSHED", Drop: 1}, ui.Column{Title: "JOBS", Shrink: 12})
+		ui.Column{Title: "PLATFORMS", Drop: 3}, ui.Column{Title: "PUSHED", Drop: 1}, ui.Column{Title: "JOBS", Shrink: 12}, ui.Column{Title: "FILES", Drop: 1})
 	for _, i := range list {
 		name, _, _ := strings.Cut(storeName(i, ""), "@")
 		t.Add(name, cmp.Or(strings.Join(i.GetTags(), ","), "-"), shortDigest(i.GetDigest()), ui.Bytes(i.GetSize()), strings.Join(i.GetPlatforms(), ","),
-			ui.Ago(i.GetPushTime(), time.Now()), strings.Join(slices.Sorted(maps.Keys(jobs[storeName(i, "")])), ","))
+			ui.Ago(i.GetPushTime(), time.Now()), strings.Join(slices.Sorted(maps.Keys(jobs[storeName(i, "")])), ","), missingCell(i.GetMissing()))
 	}
 	if err := a.Table(t); err != nil || used == 0 {
 		return err
@@ -122,6 +122,7 @@ func (a *app) inspectContainerImage(ctx context.Context, c *client.Client, o *cl
 	}
 	return a.Show(o, i, func() error {
 		a.Printf("%s\n%s\npushed %s\n", a.Paint(ui.Bold, storeName(i, "")), describeContainerImage(i), ui.Ago(i.GetPushTime(), time.Now()))
+		a.printIfMissing(i.GetMissing())
 		if len(i.GetTags()) > 0 {
 			a.Printf("tags %s\n", strings.Join(i.GetTags(), ", "))
 		}

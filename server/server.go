@@ -128,7 +128,7 @@ func (s *Server) newDispatcher() *dispatch.Dispatcher {
 		Endpoints: endpointsFunc(s.httpEndpoints),
 	}
 	if s.images != nil {
-		c.Images, c.LocalImages, c.ImageCopier = s.images, s.images.Files(), s.images
+		c.Images, c.LocalImages, c.ImageCopier, c.HasImage = s.images, s.images.Files(), s.images, s.images.Files().Has
 	}
 	return dispatch.New(c)
 }

@@ -286,6 +286,7 @@ var permissions = map[string]rule{
 	"InternalService/MarkRestarting":     peerOnly(identity.Server),
 	"InternalService/LocateNode":         peerOnly(identity.Server),
 	"InternalService/Relay":              peerOnly(identity.Server),
+	"InternalService/FindImageFiles":     peerOnly(identity.Server),
 	"InternalService/CopyImage":          peerOnly(identity.Server),
 	"InternalService/SendImage":          peerOnly(identity.Server),
 

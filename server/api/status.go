@@ -52,6 +52,9 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 		LastContact:   durationpb.New(contact),
 		Applied:       s.a.store.Revision(),
 	}
+	if k := s.a.features.Image.Keeper; k != nil && k.Missing() > 0 {
+		h.Warnings = append(h.Warnings, "image files are missing; see berth operator upgrade check")
+	}
 	switch {
 	case h.GetLeader():
 	case address == "":

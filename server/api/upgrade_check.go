@@ -39,6 +39,7 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
 		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
+		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view),
 	}
 	for n := range view.Nodes("") {
 		if !n.IsMachine() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -64,6 +65,15 @@ func (d *Dispatcher) CopyImage(ctx context.Context, req *berthv1.FetchImageReque
 		return nil, problem.Wire(errNoImageStore())
 	}
 	return &berthv1.CopyImageResponse{}, problem.Wire(d.cfg.ImageCopier.Copy(ctx, req.GetDigest()))
+}
+
+// FindImageFiles implements berthv1.InternalServiceServer.
+func (d *Dispatcher) FindImageFiles(_ context.Context, req *berthv1.ImageFiles) (*berthv1.ImageFiles, error) {
+	found := &berthv1.ImageFiles{}
+	if d.cfg.HasImage != nil {
+		found.Digests = slices.DeleteFunc(req.GetDigests(), func(digest string) bool { return !d.cfg.HasImage(digest) })
+	}
+	return found, nil
 }
 
 // containsDigest reports whether a task's image from the cluster's store has a manifest or blob.

@@ -43,6 +43,8 @@ type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
 	missing atomic.Int64
+	// wake makes Run look for missing files.
+	wake chan struct{}
 
 	// Downloads use ctx and hold a read lock on copying, so that no download writes after Run has
 	// returned.
@@ -54,7 +56,7 @@ type Keeper struct {
 // NewKeeper returns a Keeper. Run starts it.
 func NewKeeper(cfg Config) *Keeper {
 	ctx, stop := context.WithCancel(context.Background())
-	return &Keeper{cfg: cfg, ctx: ctx, stop: stop}
+	return &Keeper{cfg: cfg, ctx: ctx, stop: stop, wake: make(chan struct{}, 1)}
 }
 
 // Files returns the local store.
@@ -84,6 +86,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-watch.C:
+		case <-k.wake:
 		case digest := <-k.cfg.Files.corrupt:
 			k.cfg.Log.Error("discarded a corrupt image file; copying it from another server", "digest", digest)
 		case <-time.After(wait):
@@ -103,17 +106,9 @@ func (k *Keeper) referenced(digest string) bool {
 
 // copyMissing fetches missing images and reports whether any are still missing.
 func (k *Keeper) copyMissing(ctx context.Context) bool {
-	view := k.cfg.State.View()
-	var digests []string
-	for i := range view.Images("") {
-		digests = append(digests, i.GetDigest())
-	}
-	for digest := range view.ContainerContents("") {
-		digests = append(digests, digest)
-	}
 	var missing int
 	var lastErr error
-	for _, digest := range digests {
+	for _, digest := range Referenced(k.cfg.State.View()) {
 		if ctx.Err() != nil || k.cfg.Files.Has(digest) {
 			continue
 		}

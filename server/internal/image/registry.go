@@ -56,6 +56,7 @@ func (s registryService) ListContainerImages(ctx context.Context, q *berthv1.Lis
 				(q.GetSubject() == "" && (q.GetAll() || isMain(i)) || q.GetSubject() != "" && i.GetSubject() == q.GetSubject()) &&
 				containerImageKey(i) >= p.From
 		}), containerImageKey)
+		s.a.Keeper.MarkContainers(ctx, view, resp.GetImages())
 		return resp, err
 	})
 }
@@ -72,7 +73,9 @@ func (s registryService) GetContainerImage(ctx context.Context, q *berthv1.GetCo
 		}
 		image = proto.CloneOf(image)
 		image.NeededBy = view.ImageUsers(image.GetNamespace(), image.GetRepository())[image.GetDigest()]
-		return image, nil
+		one := []*berthv1.ContainerImage{image}
+		s.a.Keeper.MarkContainers(ctx, view, one)
+		return one[0], nil
 	})
 }
 

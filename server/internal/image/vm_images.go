@@ -184,6 +184,7 @@ func (s imageService) ListImages(ctx context.Context, q *berthv1.ListImagesReque
 	}
 	return rpc.Read(ctx, s.a.Backend, q, []state.Topic{{Table: state.TableImages}}, func(view *state.View) (*berthv1.ListImagesResponse, error) {
 		page, next, err := p.Page(ctx, pageOfImages(view, p), imageKey)
+		s.a.Keeper.Mark(ctx, page...)
 		return &berthv1.ListImagesResponse{Images: page, NextPageToken: next}, err
 	})
 }
@@ -218,6 +219,7 @@ func (s imageService) GetImage(ctx context.Context, q *berthv1.GetImageRequest) 
 			return nil, err
 		}
 		i.Jobs = jobsOf(view, i)
+		s.a.Keeper.Mark(ctx, i)
 		return i, nil
 	})
 }

@@ -44,7 +44,11 @@ export function ContainerImages() {
               id={(i) => nameOf(i) + i.digest}
               empty="No images match. Push one with docker push, or use berth image import."
               columns={{
-                Name: nameOf,
+                Name: (i) => (
+                  <>
+                    {nameOf(i)} {i.missing && <Badge status="missing" />}
+                  </>
+                ),
                 Tags: (i) => i.tags.join(", ") || <Badge status="untagged" />,
                 Digest: (i) => <Digest digest={i.digest} />,
                 Platforms: (i) => i.platforms.join(", ") || i.artifact_type,

@@ -39,7 +39,7 @@ function VMImages() {
               columns={{
                 Name: (i) => (
                   <>
-                    {i.name} {!i.newest && <Badge status="older" />}
+                    {i.name} {!i.newest && <Badge status="older" />} {i.missing && <Badge status="missing" />}
                   </>
                 ),
                 Digest: (i) => <code title={i.digest}>{i.digest.slice(7, 19)}</code>,

@@ -15,6 +15,7 @@ export function Overview() {
   const fleet = useQuery("get", "/v1/fleet", {}, healthOptions);
   return (
     <Page title="Overview">
+      <Warnings />
       <Load query={fleet}>
         {(data) => (
           <>
@@ -31,6 +32,15 @@ export function Overview() {
       <Servers />
     </Page>
   );
+}
+
+function Warnings() {
+  const health = useQuery("get", "/v1/health", {}, polled(10_000));
+  return health.data?.warnings.map((warning) => (
+    <p key={warning} className="notice warn">
+      Warning: {warning}
+    </p>
+  ));
 }
 
 function Capacity({ fleet }: { fleet: Fleet }) {

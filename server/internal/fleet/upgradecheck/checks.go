@@ -192,6 +192,13 @@ func (c *checker) backups() string {
 	return fmt.Sprintf("the last snapshot was saved %s ago, and no scheduled backup is overdue", period(age))
 }
 
+func (c *checker) images() string {
+	if len(c.LostImages) > 0 {
+		c.add(warning, "import or push them again, or run berth operator snapshot restore -images-only", "the files of images are missing: %s", names(c.LostImages))
+	}
+	return "the servers have the files of all images"
+}
+
 func (c *checker) workloads() string {
 	nodes := map[Immovable][]string{}
 	for _, m := range c.Immovable {

@@ -45,6 +45,8 @@ type Input struct {
 	// Backups are the scheduled backups of volumes and VMs, with the time at which each is due.
 	Backups   []Deadline
 	Immovable []Immovable
+	// LostImages names the images that have a file which no reachable server stores.
+	LostImages []string
 }
 
 // Server is a server with its diagnostics, or the reason why there are none.
@@ -78,7 +80,7 @@ func Check(in Input) *berthv1.UpgradeReport {
 		run  func(*checker) (otherwise string)
 	}{
 		{"versions", (*checker).versions}, {"quorum", (*checker).quorum}, {"nodes", (*checker).nodes}, {"disk", (*checker).disk},
-		{"certificates", (*checker).certificates}, {"backups", (*checker).backups}, {"workloads", (*checker).workloads},
+		{"certificates", (*checker).certificates}, {"backups", (*checker).backups}, {"images", (*checker).images}, {"workloads", (*checker).workloads},
 	} {
 		c := &checker{Input: in, check: check.name}
 		if otherwise := check.run(c); len(c.findings) == 0 {

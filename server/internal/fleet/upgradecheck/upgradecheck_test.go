@@ -43,6 +43,7 @@ func TestCheck(t *testing.T) {
 		change  func(*Input)
 	}{
 		{"", 3, func(*Input) {}},
+		{"warning images the files of images are missing: debian, shop/web", 3, func(in *Input) { in.LostImages = []string{"shop/web", "debian", "debian"} }},
 		{"warning versions the servers run different versions: v3 (s1, s3); v4 (s2)", 3, func(in *Input) { in.Servers[1].Version = "v4" }},
 		{"warning versions agents run other versions than the servers: v2 (n1)", 3, func(in *Input) { in.Nodes[0].Version = "v2" }},
 		{"warning versions agents are below", 3, func(in *Input) { in.Nodes[0].FeatureLevel = 0 }},
