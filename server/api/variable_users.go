@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
 	"github.com/berthd/berth/server/internal/workload/varuse"
 	"github.com/berthd/berth/server/state"
 )
@@ -24,7 +25,7 @@ func resourcesReading(ctx context.Context, view *state.View, v *berthv1.Variable
 						continue
 					}
 					user := fmt.Sprintf("%s %q", r.GetKind(), r.GetName())
-					if !mayRead(permissionsOf(ctx), r.Ref()) {
+					if !mayRead(rpc.PermissionsOf(ctx), r.Ref()) {
 						user = "an operator's " + r.GetKind()
 					}
 					if !yield(user, use) {
