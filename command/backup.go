@@ -13,7 +13,6 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -27,24 +26,26 @@ func (a *app) backupCommands() *cobra.Command {
 	var restore *cobra.Command
 	var size string
 	create := a.backupCommand(a.allocBackupCreate, "create SOURCE", "Back up a volume or a running VM",
-		"A VM's backup has its own disks, but not its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume)
-	list := a.backupCommand(a.allocBackupList, "list [SOURCE]", "List the backups of a volume or a VM", "The volume or VM does not have to exist.", a.listVolumeBackups)
-	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup completely and check it", "", a.verifyVolumeBackup)
+		"A VM's backup has its own disks, but not its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", a.backUpVolume, nil)
+	list := a.backupCommand(a.allocBackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
+		"The volume or VM does not have to exist. Without SOURCE, the list covers the selected namespace, or else all that you may read.", a.listVolumeBackups, a.listStoredBackups)
+	verify := a.backupCommand(a.allocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
+		"Without SOURCE, all data at the target is checked.", a.verifyVolumeBackup, a.verifyBackupTarget)
 	restore = a.backupCommand(a.allocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume. A VM is restored as with `berth alloc backup restore`.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. A VM is restored as with `berth alloc backup restore`.",
 		func(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
 			if q.Spec.SizeMib, err = parseMiB("-size", size); err != nil {
 				return err
 			}
 			q.Name, q.Node = cmp.Or(q.GetName(), ref.GetName()), restore.Flag("node").Value.String()
 			return a.restoreVolume(ctx, c, ref, q, restore.Flags().Changed("encrypted"), o)
-		})
+		}, nil)
 	restore.Flags().StringVar(&q.Name, "to", "", "`name` of the new volume (default: the original name)")
-	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: local)")
-	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original, if it still exists)")
+	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: the original pool, or else local)")
+	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original)")
 	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
 	return a.Group("backup", "Manage backups of volumes and VMs",
-		"SOURCE is volume/NAME, or the allocation of a VM. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore)
+		"SOURCE is volume/NAME, or the allocation of a VM. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, a.backupAdopt())
 }
 
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
@@ -53,8 +54,8 @@ var (
 	sharedBackupFlags = []string{"target", "id", "node"}
 )
 
-// backupCommand extends a command for VMs to volumes.
-func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, long string, forVolume volumeAction) *cobra.Command {
+// backupCommand extends a command for VMs to volumes and, unless forTarget is nil, to whole targets.
+func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, long string, forVolume volumeAction, forTarget targetAction) *cobra.Command {
 	var o cli.Output
 	cmd := forVM(&o)
 	vm := cmd.RunE
@@ -69,12 +70,14 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 				misplaced = f.Name
 			}
 		})
+		changed := cmd.Flags().Changed
+		isTarget := forTarget != nil && len(args) == 0 && !slices.ContainsFunc([]string{"machine", "place", "task", "id"}, changed) && (changed("target") || !changed("node"))
 		switch {
 		case misplaced != "" && isVolume:
 			return cli.UsageError(cmd, "-%s applies only to VMs", misplaced)
 		case misplaced != "":
 			return cli.UsageError(cmd, "-%s applies only to volumes", misplaced)
-		case !isVolume:
+		case !isVolume && !isTarget:
 			return vm(cmd, args)
 		}
 		c, err := a.API()
@@ -82,6 +85,9 @@ func (a *app) backupCommand(forVM func(*cli.Output) *cobra.Command, use, short, 
 			return err
 		}
 		flag := func(name string) string { value, _ := cmd.Flags().GetString(name); return value }
+		if isTarget {
+			return forTarget(cmd.Context(), c, flag("target"), &o)
+		}
 		ref := &berthv1.VolumeRef{Name: strings.TrimPrefix(args[0], volumePrefix), Item: flag("id"), Target: flag("target")}
 		return forVolume(cmd.Context(), c, ref, &o)
 	}
@@ -109,36 +115,22 @@ func (a *app) listVolumeBackups(ctx context.Context, c *client.Client, ref *bert
 			a.Printf("No backups found. Create one with: berth backup create volume/%s\n", ref.GetName())
 			return nil
 		}
-		t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT"})
+		t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT"},
+			ui.Column{Title: "VOLUME ID"}, ui.Column{Title: "NOTES"})
 		for _, b := range r.GetBackups() {
-			t.Add(b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.Bytes(b.GetSizeMib()<<20), b.GetContent())
+			notes := backupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
+			if b.GetVolume() != ref.GetName() {
+				notes = append(notes, "named "+b.GetVolume())
+			}
+			t.Add(b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-"))
 		}
 		return a.Table(t)
 	})
 }
 
-// findVolumeBackup returns the backup that ref selects, or the newest.
-func findVolumeBackup(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef) (*berthv1.VolumeBackup, error) {
-	r, err := c.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Name: ref.GetName(), Target: ref.GetTarget()})
-	if err != nil {
-		return nil, err
-	}
-	for _, b := range slices.Backward(r.GetBackups()) {
-		if ref.GetItem() == "" || ref.GetItem() == b.GetId() {
-			return b, nil
-		}
-	}
-	return nil, problem.New(problem.NotFound, "id", "%s", strings.TrimSpace("volume "+ref.GetName()+" has no backup "+ref.GetItem())).
-		WithRemedy("list the backups with %s volume/%s", problem.Command("berth backup list"), ref.GetName())
-}
-
 func (a *app) verifyVolumeBackup(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
-	b, err := findVolumeBackup(ctx, c, ref)
+	b, err := c.Volumes.VerifyVolumeBackup(ctx, ref)
 	if err != nil {
-		return err
-	}
-	ref.Item = b.GetId()
-	if b, err = c.Volumes.VerifyVolumeBackup(ctx, ref); err != nil {
 		return err
 	}
 	return a.Show(o, b, func() error {
@@ -148,25 +140,37 @@ func (a *app) verifyVolumeBackup(ctx context.Context, c *client.Client, ref *ber
 }
 
 func (a *app) restoreVolume(ctx context.Context, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool, o *cli.Output) error {
-	b, err := findVolumeBackup(ctx, c, ref)
+	listed, err := c.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Name: ref.GetName(), Target: ref.GetTarget()})
 	if err != nil {
 		return err
 	}
-	q.Spec.Restore, q.Spec.SizeMib, q.Spec.Content = ref.GetName()+"@"+b.GetId(), cmp.Or(q.GetSpec().GetSizeMib(), b.GetSizeMib()), b.GetContent()
+	recorded := true
+	for _, b := range listed.GetBackups() {
+		if strings.HasPrefix(b.GetId(), ref.GetItem()) {
+			recorded = b.GetSettings() != nil
+		}
+	}
+	q.Spec.Restore, q.RestoreSettings, q.Decrypt = strings.TrimSuffix(ref.GetName()+"@"+ref.GetItem(), "@"), true, encryptionGiven && !q.GetSpec().GetEncrypted()
 	original, _ := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()}) // the volume may be gone
-	ref.Target = cmp.Or(ref.GetTarget(), original.GetSpec().GetBackup().GetTarget())
-	if !encryptionGiven {
+	if !recorded && !encryptionGiven {
 		q.Spec.Encrypted = original.GetSpec().GetEncrypted()
 	}
-	if ref.GetTarget() != "" {
-		q.Spec.Backup = &berthv1.BackupPolicy{Target: ref.GetTarget()}
+	if target := cmp.Or(ref.GetTarget(), original.GetSpec().GetBackup().GetTarget()); target != "" {
+		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
 	}
 	v, err := c.Volumes.CreateVolume(ctx, q)
 	if err != nil {
 		return err
 	}
+	_, id, _ := strings.Cut(v.GetSpec().GetRestore(), "@")
+	encryption := "encrypted"
+	if !v.GetSpec().GetEncrypted() {
+		if encryption = "not encrypted"; !recorded && !encryptionGiven && original == nil {
+			a.Warn([]string{"the backup does not record whether the original was encrypted; to encrypt the volume, purge it and restore again with -encrypted"})
+		}
+	}
 	return a.Show(o, v, func() error {
-		a.Printf("Restored backup %s as volume %s.\n", b.GetId(), v.GetName())
+		a.Printf("Restored backup %s as volume %s (%s, %s, in %s).\n", id, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), encryption, volumePlace(v))
 		return nil
 	})
 }

@@ -44,7 +44,7 @@ type targetBackup struct {
 }
 
 func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
-	r, err := restic.Open(k.target.GetTarget(), k.target.GetCredentials(), namespace, "")
+	r, err := restic.OpenAccess(k.target, namespace, "")
 	return &targetLocation{repository: r, vm: vm, temp: k.Temp}, err
 }
 

@@ -29,7 +29,7 @@ var rules = []rule{
 		why: "every package imports problem, so it may import only proto"},
 	{from: []string{"internal/atomicfile", "internal/linklocal"}, forbid: []string{"module", "lib:"},
 		why: "external driver plugins link them, so they must have no dependencies"},
-	{from: []string{"internal/resource"}, forbid: []string{"module"}, except: []string{"internal/tenantnet", "proto", "problem"},
+	{from: []string{"internal/resource"}, forbid: []string{"module"}, except: []string{"internal/tenantnet", "jobspec/cron", "proto", "problem"},
 		why: "servers, agents and the CLI share the declarations of kinds"},
 	{from: []string{"topology"}, forbid: []string{"module", "lib:"},
 		why: "topology is plain values that the scheduler, the FSM and the agent share"},

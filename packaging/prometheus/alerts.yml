@@ -118,6 +118,13 @@ groups:
         annotations:
           summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
 
+      - alert: BerthBackupTargetNotReady
+        expr: berth_resources{kind="backup_target", ready="false"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A backup target is damaged or cannot be reached; see berth get backup_target.
+
       - alert: BerthLoadBalancerDown
         expr: berth_job_instances_ready{workload=~"berth-lb-.+"} == 0
         for: 1m

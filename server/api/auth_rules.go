@@ -87,6 +87,13 @@ func creatingVolume() rule {
 	})
 }
 
+// onAllData is the rule of a method that hands over data whose namespace or cluster is gone.
+func onAllData() rule {
+	return checked(acl.ClusterWrite|acl.Storage, func(_ context.Context, c *call, _ proto.Message) error {
+		return c.require(acl.Storage, rpc.AnyNamespace, "")
+	})
+}
+
 // listing is like inNamespace, for lists and events. Namespace "*" selects all objects that the
 // caller may see.
 func listing(needs acl.Capability) rule {

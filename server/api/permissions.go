@@ -114,6 +114,10 @@ var permissions = map[string]rule{
 	"BackupService/RestoreAlloc":  onBackup(acl.Storage),
 	"BackupService/CaptureImages": onBackup(acl.Storage | acl.ImageWrite),
 
+	"BackupService/ListStoredBackups":  listing(acl.Read).or(acl.Backup),
+	"BackupService/AdoptBackups":       onAllData(),
+	"BackupService/VerifyBackupTarget": everywhere(acl.ClusterWrite).or(acl.Backup),
+
 	"ImageService/ListImages":  inCluster(acl.ClusterRead),
 	"ImageService/GetImage":    inCluster(acl.ClusterRead),
 	"ImageService/ImportImage": inCluster(acl.ImageWrite),

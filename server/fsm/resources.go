@@ -30,6 +30,9 @@ func (a *applier) changeResource(cmd *berthv1.ResourceChanged) error {
 		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
 		if len(next.GetFinalizers()) == 0 {
 			next.Status = &berthv1.ResourceStatus{Ready: true, ObservedGeneration: next.GetGeneration()}
+			if a.FeatureLevel() >= 4 { // a backup target has details, but nothing to clean up
+				next.Status.Details = stored.GetStatus().GetDetails()
+			}
 		}
 	case *berthv1.ResourceChanged_Status:
 		next.Status = change.Status

@@ -39,6 +39,7 @@ import { NewResource } from "./pages/resource/ResourceEditor";
 import { Kinds, Resources } from "./pages/resource/Resources";
 import { Service, Services } from "./pages/service/Services";
 import { Variables } from "./pages/Variables";
+import { Backups } from "./pages/volume/Backups";
 import { Volume } from "./pages/volume/Volume";
 import { Volumes } from "./pages/volume/Volumes";
 
@@ -67,6 +68,7 @@ const menu: Record<string, [path: string, name: string, capability?: string][]> 
   Data: [
     ["/images", "Images", "cluster-read"],
     ["/volumes", "Volumes"],
+    ["/backups", "Backups"],
     ["/recycle", "Recycle bin"],
     ["/variables", "Variables"],
   ],
@@ -232,6 +234,7 @@ function Content() {
         <Route path="/queue" component={Queue} />
         <Route path="/quotas" component={Quotas} />
         <Route path="/images/:tab?">{({ tab }) => <Images tab={tab} />}</Route>
+        <Route path="/backups" component={Backups} />
         <Route path="/volumes" component={Volumes} />
         <Route path="/volumes/:namespace/:name">
           {({ namespace, name }) => <Volume namespace={namespace} name={name} />}

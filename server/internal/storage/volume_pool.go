@@ -54,6 +54,14 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 	if q.GetAdopt() != "" {
 		return s.describe(s.a.Volumes.Adopt(ctx, q.GetNamespace(), q.GetName(), q.GetAdopt(), spec, node, q.GetDryRun()))
 	}
+	if spec.GetRestore() != "" {
+		spec, err = s.a.Volumes.RestoreSpec(ctx, q.GetNamespace(), spec, volumes.RestoreOptions{
+			AllSettings: q.GetRestoreSettings(), Decrypt: q.GetDecrypt(), OnNode: node != nil, Admin: rpc.PermissionsOf(ctx).ManagesAllData(),
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
 	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 

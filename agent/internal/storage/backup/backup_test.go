@@ -180,15 +180,9 @@ func TestStaleLockAndDamage(t *testing.T) {
 	found, err := r.Find(ctx, "data", "")
 	must(t, err)
 	must(t, found.Verify(ctx))
-	packs, _ := filepath.Glob(location + "/default/data/*/*")
-	for _, pack := range packs {
-		if data, _ := os.ReadFile(pack); len(data) > 1<<19 {
-			data[1000] ^= 1
-			must(t, errors.Join(os.Chmod(pack, 0o600), os.WriteFile(pack, data, 0o600)))
-		}
-	}
-	if err := found.Verify(ctx); err == nil {
-		t.Error("a damaged backup was verified")
+	damagePacks(t, location+"/default")
+	if err := found.Verify(ctx); err == nil || repositoriesAt(t, location) != "default! default.2" {
+		t.Errorf("verifying a damaged backup: %v, and the repositories are %s", err, repositoriesAt(t, location))
 	}
 }
 

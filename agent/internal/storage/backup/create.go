@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
-	"path/filepath"
-	"slices"
 	"sync"
 	"syscall"
 
@@ -31,37 +29,35 @@ func (r *Repository) Create(ctx context.Context) error {
 func (r *Repository) Prepare(ctx context.Context, labels Labels) ([]Snapshot, error) {
 	all, err := r.snapshots(ctx, labels)
 	if !problem.Is(err, problem.NotFound) {
-		return all, err
+		return r.owned(all), err
 	}
-	initErr := r.initialize(ctx) // fails if another node was faster
+	initErr := r.initialize(ctx, r.namespace) // fails if another node was faster
 	if initErr == nil {
 		return nil, nil
 	}
 	if all, err = r.snapshots(ctx, labels); err != nil {
 		return nil, initErr
 	}
-	return all, nil
+	return r.owned(all), nil
 }
 
-func (r *Repository) initialize(ctx context.Context) error {
+func (r *Repository) initialize(ctx context.Context, name string) error {
 	if r.dir == "" {
 		s3CreateMu.Lock()
 		defer s3CreateMu.Unlock()
-		return r.run(ctx, command{args: []string{"init"}})
+		return r.run(ctx, command{repository: name, args: []string{"init"}})
 	}
-	draft := *r
-	draft.location = filepath.Join(r.dir, ".new-"+rand.Text())
-	draft.env = append(slices.Clone(r.env), "RESTIC_REPOSITORY="+draft.location) // the last value applies
+	draft := ".new-" + rand.Text()
 	defer func() {
-		_ = persist.Delete(slog.New(slog.DiscardHandler), draft.location, persist.Requested("the creation of a backup repository")) // it has no backups
+		_ = persist.Delete(slog.New(slog.DiscardHandler), r.location(draft), persist.Requested("the creation of a backup repository")) // it has no backups
 	}()
-	if err := draft.run(ctx, command{args: []string{"init"}, uncached: true}); err != nil {
+	if err := r.run(ctx, command{repository: draft, args: []string{"init"}, uncached: true}); err != nil {
 		return err
 	}
-	_ = syscall.Rmdir(r.location) // an operator may have created an empty directory
-	if err := atomicfile.Rename(draft.location, r.location); err != nil {
+	_ = syscall.Rmdir(r.location(name)) // an operator may have created an empty directory
+	if err := atomicfile.Rename(r.location(draft), r.location(name)); err != nil {
 		return problem.New(problem.Unavailable, "target", "cannot create the backup repository: %w", err).
-			WithRemedy("make sure that %s is absent or empty, and is not a mount point", r.location)
+			WithRemedy("make sure that %s is absent or empty, and is not a mount point", r.location(name))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 // Package backup stores incremental, encrypted backups in restic repositories, one for each
 // namespace at each backup target. A repository holds everything that a restore needs, so another
-// cluster, or restic alone, can read it with the password.
+// cluster, or restic alone, can read it with the password. Each backup records the identity of its
+// namespace, and a namesake sees it only after adopting it.
 //
 // The volume orders of package storage and the VM backups of package agent/backup call it.
 package backup
@@ -15,7 +16,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -34,47 +37,69 @@ const (
 // errLocked means that another restic holds a conflicting lock.
 var errLocked = errors.New("the backup repository is locked by another operation")
 
-// Repository is a namespace's restic repository.
+// Repository is a namespace's backups at a target. They are in one restic repository, or after damage in
+// several.
 type Repository struct {
-	location string
-	// dir is the directory that contains the repository, or "" for S3.
-	dir string
-	env []string
+	// root is the target's location.
+	root, namespace string
+	// dir is root, or "" for S3.
+	dir   string
+	list  lister
+	scope *berthv1.BackupScope
+	env   []string
 	// cache holds the options for restic's metadata cache.
 	cache    []string
 	cacheDir string
 	// sumKey is the key of the cached checksums of disks.
 	sumKey []byte
+	// listed is the result of the last listing.
+	listed atomic.Pointer[listing]
 }
 
-// Open returns the namespace's repository at a target, without accessing it. cacheDir may be empty.
+// Open is like OpenAccess without a scope.
 func Open(target *berthv1.BackupTarget, credentials map[string]string, namespace, cacheDir string) (*Repository, error) {
+	return OpenAccess(&berthv1.BackupAccess{Target: target, Credentials: credentials}, namespace, cacheDir)
+}
+
+// OpenAccess returns a namespace's backups at a target, without accessing it. It shows only those that
+// belong to the scope's owner. cacheDir may be empty.
+func OpenAccess(access *berthv1.BackupAccess, namespace, cacheDir string) (*Repository, error) {
 	if namespace == "" || !filepath.IsLocal(namespace) || strings.ContainsAny(namespace, "/.") {
 		return nil, problem.New(problem.Invalid, "namespace", "invalid namespace %q", namespace)
 	}
-	r := &Repository{location: strings.TrimSuffix(target.GetLocation(), "/") + "/" + namespace, cache: []string{"--no-cache"}}
-	if cacheDir != "" {
-		r.cache, r.cacheDir = []string{"--cache-dir", cacheDir, "--cleanup-cache"}, cacheDir
-		r.sumKey = []byte(credentials["password"])
+	r, err := openTarget(access)
+	if err != nil {
+		return nil, err
 	}
+	if r.namespace = namespace; cacheDir != "" {
+		r.cache, r.cacheDir = []string{"--cache-dir", cacheDir, "--cleanup-cache"}, cacheDir
+		r.sumKey = []byte(access.GetCredentials()["password"])
+	}
+	return r, nil
+}
+
+func openTarget(access *berthv1.BackupAccess) (*Repository, error) {
+	location, credentials := access.GetTarget().GetLocation(), access.GetCredentials()
+	r := &Repository{root: strings.TrimSuffix(location, "/"), scope: access.GetScope(), cache: []string{"--no-cache"}}
 	items := [][2]string{{"password", "RESTIC_PASSWORD"}}
-	switch location := target.GetLocation(); {
+	switch {
 	case strings.HasPrefix(location, "s3:"):
 		// Without keys, restic would use the node's own cloud identity.
 		items = append(items, [2]string{"access_key", "AWS_ACCESS_KEY_ID"}, [2]string{"secret_key", "AWS_SECRET_ACCESS_KEY"})
+		r.list = listS3(r.root, credentials["access_key"], credentials["secret_key"])
 	case filepath.IsAbs(location):
-		r.dir = location
+		r.dir, r.list = location, listDirectory(location)
 	default:
 		return nil, problem.New(problem.Invalid, "location", "invalid backup location %q", location).
 			WithRemedy("use an absolute directory or s3:https://HOST/BUCKET")
 	}
 	for _, item := range items {
 		if credentials[item[0]] == "" {
-			return nil, problem.New(problem.Invalid, "credentials", "variable %s has no item %q", target.GetCredentials(), item[0]).WithRemedy("add it with berth var put")
+			return nil, problem.New(problem.Invalid, "credentials", "variable %s has no item %q", access.GetTarget().GetCredentials(), item[0]).WithRemedy("add it with berth var put")
 		}
 		r.env = append(r.env, item[1]+"="+credentials[item[0]])
 	}
-	r.env = append(r.env, "RESTIC_REPOSITORY="+r.location, "LC_ALL=C", "RESTIC_PROGRESS_FPS=0.01")
+	r.env = append(r.env, "LC_ALL=C", "RESTIC_PROGRESS_FPS=0.01")
 	for _, name := range []string{"PATH", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR", "HTTPS_PROXY", "NO_PROXY"} {
 		if value := os.Getenv(name); value != "" {
 			r.env = append(r.env, name+"="+value)
@@ -83,10 +108,15 @@ func Open(target *berthv1.BackupTarget, credentials map[string]string, namespace
 	return r, nil
 }
 
+// location returns the location of one of the restic repositories.
+func (r *Repository) location(name string) string { return r.root + "/" + name }
+
 // command is one run of restic.
 type command struct {
-	args []string
-	dir  string
+	// repository is the name of the restic repository.
+	repository string
+	args       []string
+	dir        string
 	// feed, if not nil, writes the standard input. After an error, restic is killed before it sees
 	// the end of its input, so that it cannot commit a truncated backup.
 	feed   func(ctx context.Context, w io.Writer) error
@@ -96,18 +126,13 @@ type command struct {
 }
 
 func (r *Repository) run(ctx context.Context, c command) error {
-	if r.dir != "" { // restic would create a missing mount point
-		if info, err := os.Stat(r.dir); err != nil || !info.IsDir() {
-			return problem.New(problem.Unavailable, "location", "the backup directory %s does not exist on this node", r.dir).WithRemedy("create or mount it")
-		}
-	}
 	options := r.cache
 	if c.uncached {
 		options = []string{"--no-cache"}
 	}
 	var stderr tail
 	cmd := exec.CommandContext(ctx, "restic", append(options[:len(options):len(options)], c.args...)...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, r.env, c.stdout, &stderr
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, append(slices.Clone(r.env), "RESTIC_REPOSITORY="+r.location(c.repository)), c.stdout, &stderr
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, exitWait
 	// The kernel sends the death signal when the creating thread exits.
 	runtime.LockOSThread()
@@ -122,7 +147,7 @@ func (r *Repository) run(ctx context.Context, c command) error {
 	case errors.Is(err, exec.ErrNotFound):
 		return problem.New(problem.Unsupported, "", "restic is not installed on this node").WithRemedy("install restic 0.14 or later")
 	case err != nil:
-		return r.explain(c.args[0], stderr.String(), err)
+		return explain(r.location(c.repository), c.args[0], stderr.String(), err)
 	}
 	return nil
 }
@@ -175,7 +200,7 @@ func (t *tail) Write(p []byte) (int, error) {
 func (t *tail) String() string { return string(bytes.ToValidUTF8(t.text, nil)) }
 
 // explain classifies a failure. Before 0.17, restic has no exit codes for these cases.
-func (r *Repository) explain(operation, stderr string, err error) error {
+func explain(location, operation, stderr string, err error) error {
 	code := -1
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
 		code = exit.ExitCode()
@@ -188,13 +213,22 @@ func (r *Repository) explain(operation, stderr string, err error) error {
 		return problem.New(problem.Exhausted, "size", "the backup's files do not fit into the new volume").
 			WithRemedy("restore with a larger size; sparse files need their full length")
 	case code == 12 || strings.Contains(text, "wrong password"):
-		return problem.New(problem.Denied, "credentials", "the password does not open the backup repository %s", r.location).
+		return problem.New(problem.Denied, "credentials", "the password does not open the backup repository %s", location).
 			WithRemedy("set the item \"password\" to the one that the repository was created with")
 	case code == 10 || strings.Contains(text, "unable to open config file") && (strings.Contains(text, "no such file") || strings.Contains(text, "does not exist")):
-		return problem.New(problem.NotFound, "target", "there are no backups at %s", r.location)
+		return problem.New(problem.NotFound, "target", "there are no backups at %s", location)
 	}
-	return problem.New(problem.Unavailable, "target", "restic %s: %s", operation, cmp.Or(text[max(0, len(text)-500):], err.Error()))
+	return problem.New(problem.Unavailable, "target", "restic %s: %w", operation, failure{cmp.Or(text[max(0, len(text)-500):], err.Error()), code})
 }
+
+// failure is an error of restic that has no known cause.
+type failure struct {
+	text string
+	// code is the exit code, or -1 after a signal.
+	code int
+}
+
+func (f failure) Error() string { return f.text }
 
 // runLocked runs a command that takes a lock. It removes stale locks, and waits for the others.
 func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c command) error {
@@ -204,7 +238,7 @@ func (r *Repository) runLocked(ctx context.Context, wait time.Duration, c comman
 		if !errors.Is(err, errLocked) || time.Now().After(deadline) {
 			return err
 		}
-		if err := r.run(ctx, command{args: []string{"unlock"}}); err != nil {
+		if err := r.run(ctx, command{repository: c.repository, args: []string{"unlock"}}); err != nil {
 			return err
 		}
 		select {

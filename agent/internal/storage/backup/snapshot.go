@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -36,21 +37,66 @@ type Snapshot struct {
 	ID     string
 	Time   time.Time
 	Labels Labels
+	// Damaged reports whether the snapshot is in a damaged repository. It may still be readable.
+	Damaged bool
 }
 
-// Snapshots returns the snapshots that have the labels, oldest first. A repository that does not
+// listing is what a Repository remembers of its last listing, so that a later command uses the same
+// restic repositories.
+type listing struct {
+	latest string
+	// repositories has the repository of each snapshot.
+	repositories map[string]string
+}
+
+// repositoryOf returns the restic repository of a listed snapshot. For any other ID, it returns the one
+// that receives new backups.
+func (r *Repository) repositoryOf(ctx context.Context, id string) (string, error) {
+	if l := r.listed.Load(); l != nil {
+		return cmp.Or(l.repositories[id], l.latest), nil
+	}
+	return r.latest(ctx)
+}
+
+// Snapshots returns the owner's snapshots that have the labels, oldest first. A repository that does not
 // exist has none.
 func (r *Repository) Snapshots(ctx context.Context, labels Labels) ([]Snapshot, error) {
 	all, err := r.snapshots(ctx, labels)
 	if problem.Is(err, problem.NotFound) {
 		return nil, nil
 	}
-	return all, err
+	return r.owned(all), err
 }
 
-func (r *Repository) snapshots(ctx context.Context, labels Labels) ([]Snapshot, error) {
+// snapshots returns the adoptions and every owner's snapshots that have the labels, oldest first.
+func (r *Repository) snapshots(ctx context.Context, labels Labels) (all []Snapshot, err error) {
+	names, err := r.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	l := &listing{latest: names[len(names)-1], repositories: map[string]string{}}
+	for _, name := range names {
+		found, err := r.snapshotsIn(ctx, name, labels)
+		if err != nil && (name == l.latest || ctx.Err() != nil) { // a damaged repository must not prevent new backups
+			return nil, err
+		}
+		for _, s := range found {
+			s.Damaged, l.repositories[s.ID] = name != l.latest, name
+			all = append(all, s)
+		}
+	}
+	r.listed.Store(l)
+	slices.SortStableFunc(all, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
+	return all, nil
+}
+
+func (r *Repository) snapshotsIn(ctx context.Context, repository string, labels Labels) ([]Snapshot, error) {
 	var out bytes.Buffer
-	if err := r.run(ctx, command{args: []string{"snapshots", "--json", "--no-lock", "--tag", labels.tags()}, stdout: &out}); err != nil {
+	args := []string{"snapshots", "--json", "--no-lock"}
+	if len(labels) > 0 {
+		args = append(args, "--tag", labels.tags(), "--tag", Labels{labelKind: kindAdoption}.tags())
+	}
+	if err := r.run(ctx, command{repository: repository, args: args, stdout: &out}); err != nil {
 		return nil, err
 	}
 	var listed []struct {
@@ -70,13 +116,19 @@ func (r *Repository) snapshots(ctx context.Context, labels Labels) ([]Snapshot, 
 		}
 		all = append(all, s)
 	}
-	slices.SortStableFunc(all, func(a, b Snapshot) int { return a.Time.Compare(b.Time) })
 	return all, nil
 }
 
 // save runs restic backup. It returns the snapshot's ID, which may be abbreviated, and the bytes
 // that were new to the repository, before compression.
 func (r *Repository) save(ctx context.Context, labels Labels, c command) (id string, added uint64, err error) {
+	if c.repository, err = r.repositoryOf(ctx, ""); err != nil {
+		return "", 0, err
+	}
+	if owner := r.scope.GetOwner(); owner != "" {
+		labels = maps.Clone(labels)
+		labels[labelOwner] = owner
+	}
 	var out tail
 	c.args, c.stdout = append([]string{"backup", "--json", "--quiet", "--tag", labels.tags()}, c.args...), &out
 	if err := r.runLocked(ctx, lockWait, c); err != nil {
@@ -90,7 +142,19 @@ func (r *Repository) save(ctx context.Context, labels Labels, c command) (id str
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &summary); err != nil || summary.ID == "" {
 		return "", 0, fmt.Errorf("restic reported no snapshot: %q", lines[len(lines)-1])
 	}
+	if latest, err := r.latest(ctx); err == nil && latest != c.repository {
+		return "", 0, problem.New(problem.Unavailable, "target", "the repository %s was found to be damaged during the backup", r.location(c.repository)).
+			WithRemedy("create another backup")
+	}
 	return summary.ID, summary.Added, nil
+}
+
+// saveNote stores a snapshot that has only a text, because restic refuses an empty one.
+func (r *Repository) saveNote(ctx context.Context, labels Labels, text string) (id string, added uint64, err error) {
+	return r.save(ctx, labels, command{args: []string{"--force", "--stdin"}, feed: func(_ context.Context, w io.Writer) error {
+		_, err := io.WriteString(w, text+"\n")
+		return err
+	}})
 }
 
 // SaveDir backs up the content of a directory that is not empty. Files that have not changed since
@@ -107,22 +171,36 @@ func (r *Repository) SaveDir(ctx context.Context, labels Labels, dir, parent str
 // checks every block against its hash.
 func (r *Repository) Dump(ctx context.Context, id, file string, w io.Writer) error {
 	out := &trackedWriter{Writer: w}
-	err := r.runLocked(ctx, lockWait, command{args: []string{"dump", id, file}, stdout: out, uncached: true})
+	repository, err := r.repositoryOf(ctx, id)
+	if err != nil {
+		return err
+	}
+	err = r.runLocked(ctx, lockWait, command{repository: repository, args: []string{"dump", id, file}, stdout: out, uncached: true})
 	if out.err != nil {
 		return out.err
 	}
-	return err
+	return r.diagnoseRead(ctx, repository, id, err)
 }
 
 // Forget deletes snapshots and the data that only they use. It reports false if the repository is
 // busy, so that nothing was deleted.
 func (r *Repository) Forget(ctx context.Context, ids ...string) (bool, error) {
-	if len(ids) == 0 {
-		return true, nil
+	byRepository := map[string][]string{}
+	for _, id := range ids {
+		repository, err := r.repositoryOf(ctx, id)
+		if err != nil {
+			return false, err
+		}
+		byRepository[repository] = append(byRepository[repository], id)
 	}
-	err := r.runLocked(ctx, pruneWait, command{args: append([]string{"forget", "--quiet", "--prune"}, ids...)})
-	if errors.Is(err, errLocked) {
-		return false, nil
+	for repository, ids := range byRepository {
+		err := r.runLocked(ctx, pruneWait, command{repository: repository, args: append([]string{"forget", "--quiet", "--prune"}, ids...)})
+		switch latest, _ := r.repositoryOf(ctx, ""); {
+		case errors.Is(err, errLocked):
+			return false, nil
+		case err != nil && (repository == latest || !mayBeDamage(err)): // pruning fails on some kinds of damage
+			return false, err
+		}
 	}
-	return err == nil, err
+	return true, nil
 }

@@ -35,7 +35,7 @@ func (r *Repository) sumsPath(volumeID string) string {
 	if r.cacheDir == "" {
 		return ""
 	}
-	return filepath.Join(r.cacheDir, sumsDir, fmt.Sprintf("%s.%.8x", volumeID, sha256.Sum256([]byte(r.location))))
+	return filepath.Join(r.cacheDir, sumsDir, fmt.Sprintf("%s.%.8x", volumeID, sha256.Sum256([]byte(r.location(r.namespace)))))
 }
 
 // EvictCache removes a volume's checksums from a cache directory.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/problem"
@@ -27,6 +30,8 @@ const (
 	labelRoot = "root"
 	// labelEmpty marks an empty filesystem. Restic refuses an empty snapshot, so it has a note instead.
 	labelEmpty = "empty"
+	// labelSettings is the volume's spec in JSON, without its initial content.
+	labelSettings = "settings"
 )
 
 const (
@@ -46,28 +51,48 @@ type Content struct {
 
 func (s Snapshot) backup() *berthv1.VolumeBackup {
 	size, _ := strconv.ParseUint(s.Labels[labelSize], 10, 64)
-	return &berthv1.VolumeBackup{
-		Id: s.ID[:min(len(s.ID), idLength)], Volume: s.Labels[labelVolume], CreateTime: timestamppb.New(s.Time), SizeMib: size, Content: s.Labels[labelContent],
+	b := &berthv1.VolumeBackup{
+		Id: s.ID[:min(len(s.ID), idLength)], Volume: s.Labels[labelVolume], VolumeId: s.Labels[labelID], CreateTime: timestamppb.New(s.Time),
+		SizeMib: size, Content: s.Labels[labelContent], Damaged: s.Damaged,
 	}
+	if settings := (&berthv1.VolumeSpec{}); lenientJSON.Unmarshal([]byte(s.Labels[labelSettings]), settings) == nil {
+		b.Settings = settings
+	}
+	return b
+}
+
+var lenientJSON = protojson.UnmarshalOptions{DiscardUnknown: true}
+
+// settingsOf returns the part of a spec that a backup records.
+func settingsOf(spec *berthv1.VolumeSpec) *berthv1.VolumeSpec {
+	spec = proto.CloneOf(cmp.Or(spec, &berthv1.VolumeSpec{}))
+	spec.Clone, spec.Image, spec.Restore = "", "", ""
+	return spec
 }
 
 // SaveVolume backs up a volume, and then deletes the backups that its policy no longer keeps. It
 // spares the backups of an earlier volume with the same name.
 func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Content) (*berthv1.VolumeBackup, error) {
-	labels := Labels{labelVolume: v.GetName(), labelID: v.GetState().GetId()}
+	labels := Labels{labelID: v.GetState().GetId()}
 	earlier, err := r.Prepare(ctx, labels)
 	if err != nil {
 		return nil, err
 	}
-	labels[labelSize] = strconv.FormatUint(c.SizeMiB, 10)
-	keep := int(v.GetSpec().GetBackup().GetKeep())
-	b := &berthv1.VolumeBackup{Volume: v.GetName(), CreateTime: timestamppb.Now(), SizeMib: c.SizeMiB, Content: "filesystem"}
+	b := &berthv1.VolumeBackup{
+		Volume: v.GetName(), VolumeId: labels[labelID], CreateTime: timestamppb.Now(), SizeMib: c.SizeMiB, Content: "filesystem", Settings: settingsOf(v.GetSpec()),
+	}
+	settings, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(b.GetSettings())
+	if err != nil {
+		return nil, fmt.Errorf("encoding the volume's settings: %w", err)
+	}
+	labels[labelVolume], labels[labelSize], labels[labelSettings] = v.GetName(), strconv.FormatUint(c.SizeMiB, 10), string(settings)
+	keep, intact := int(v.GetSpec().GetBackup().GetKeep()), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
 	if c.Disk != nil {
 		b.Content, labels[labelContent] = contentDisk, contentDisk
-		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, earlier, keep)
+		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, intact, keep)
 	} else {
 		labels[labelContent] = b.GetContent()
-		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, earlier)
+		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, intact)
 	}
 	if err != nil {
 		return nil, err
@@ -111,10 +136,7 @@ func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir stri
 	labels[labelRoot] = fmt.Sprintf("%d:%d:%o", stat.Uid, stat.Gid, stat.Mode&0o7777)
 	if _, err := root.Readdirnames(1); errors.Is(err, io.EOF) {
 		labels[labelEmpty] = "true"
-		return r.save(ctx, labels, command{args: []string{"--force", "--stdin"}, feed: func(_ context.Context, w io.Writer) error {
-			_, err := io.WriteString(w, "The filesystem was empty.\n")
-			return err
-		}})
+		return r.saveNote(ctx, labels, "The filesystem was empty.")
 	}
 	parent := ""
 	if len(earlier) > 0 {
@@ -123,13 +145,25 @@ func (r *Repository) saveFilesystem(ctx context.Context, labels Labels, dir stri
 	return r.SaveDir(ctx, labels, dir, parent)
 }
 
-// VolumeBackups lists the backups of the volumes that have had a name, oldest first.
-func (r *Repository) VolumeBackups(ctx context.Context, volume string) (all []*berthv1.VolumeBackup, err error) {
-	snapshots, err := r.Snapshots(ctx, Labels{labelVolume: volume})
+// VolumeBackups lists the backups of the volumes that have had a name or have one of the IDs, oldest first.
+func (r *Repository) VolumeBackups(ctx context.Context, name string, ids ...string) (all []*berthv1.VolumeBackup, err error) {
+	snapshots, err := r.volumeSnapshots(ctx, name, ids)
 	for _, s := range snapshots {
 		all = append(all, s.backup())
 	}
 	return all, err
+}
+
+// volumeSnapshots includes the snapshots from before and after a volume was renamed.
+func (r *Repository) volumeSnapshots(ctx context.Context, name string, ids []string) ([]Snapshot, error) {
+	all, err := r.Snapshots(ctx, nil)
+	wanted := map[string]bool{}
+	for _, s := range all {
+		if id := s.Labels[labelID]; id != "" && (s.Labels[labelVolume] == name || slices.Contains(ids, id)) {
+			wanted[id] = true
+		}
+	}
+	return slices.DeleteFunc(all, func(s Snapshot) bool { return !wanted[s.Labels[labelID]] }), err
 }
 
 // Found is a backup of a volume.
@@ -143,7 +177,7 @@ type Found struct {
 
 // Find returns a volume's backup, or its newest if id is empty.
 func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error) {
-	snapshots, err := r.Snapshots(ctx, Labels{labelVolume: volume})
+	snapshots, err := r.volumeSnapshots(ctx, volume, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +187,7 @@ func (r *Repository) Find(ctx context.Context, volume, id string) (*Found, error
 		}
 	}
 	name := strings.TrimSuffix(volume+"@"+id, "@")
-	return nil, problem.New(problem.NotFound, "backup", "there is no backup of %s at %s", name, r.location).
+	return nil, problem.New(problem.NotFound, "backup", "there is no backup of %s at %s", name, r.location(r.namespace)).
 		WithRemedy("list the backups with berth backup list volume/%s", volume)
 }
 
@@ -176,8 +210,12 @@ func (f *Found) Verify(ctx context.Context) error {
 // RestoreDir writes the files of a filesystem to an empty directory, and sets its owner and mode.
 func (f *Found) RestoreDir(ctx context.Context, dir string) error {
 	if f.snapshot.Labels[labelEmpty] == "" {
-		if err := f.r.runLocked(ctx, lockWait, command{args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}}); err != nil {
-			return err
+		repository, err := f.r.repositoryOf(ctx, f.snapshot.ID)
+		if err == nil {
+			err = f.r.runLocked(ctx, lockWait, command{repository: repository, args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}})
+		}
+		if err != nil {
+			return f.r.diagnoseRead(ctx, repository, f.snapshot.ID, err)
 		}
 	}
 	var uid, gid int

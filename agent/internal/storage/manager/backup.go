@@ -14,38 +14,48 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+func backupAccess(order *berthv1.VolumeOrder) *berthv1.BackupAccess {
+	return &berthv1.BackupAccess{Target: order.GetBackupTarget(), Credentials: order.GetBackupCredentials(), Scope: order.GetBackupScope()}
+}
+
 func (m *Manager) repository(order *berthv1.VolumeOrder) (*backup.Repository, error) {
-	namespace := order.GetAccess().GetVolume().GetNamespace()
-	return backup.Open(order.GetBackupTarget(), order.GetBackupCredentials(), namespace, m.backupCache())
+	return backup.OpenAccess(backupAccess(order), order.GetAccess().GetVolume().GetNamespace(), m.backupCache())
 }
 
 func (m *Manager) backupCache() string { return filepath.Join(m.cfg.DataDir, "backup-cache") }
 
-// createRepository serves a backup order that names only a namespace.
-func (m *Manager) createRepository(ctx context.Context, order *berthv1.VolumeOrder) error {
-	r, err := m.repository(order)
-	if err != nil {
-		return err
+// serveTarget serves the orders that need a backup target but no pool.
+func (m *Manager) serveTarget(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+	if order.GetAction() == berthv1.VolumeOrder_list_repositories {
+		all, err := backup.Repositories(ctx, backupAccess(order))
+		return &berthv1.VolumeResult{Repositories: all}, err
 	}
-	return r.Create(ctx)
-}
-
-// readBackups serves the orders that need a repository but no volume.
-func (m *Manager) readBackups(ctx context.Context, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	r, err := m.repository(order)
 	if err != nil {
 		return nil, err
 	}
-	name := order.GetAccess().GetVolume().GetName()
-	if order.GetAction() == berthv1.VolumeOrder_list_backups {
-		all, err := r.VolumeBackups(ctx, name)
+	switch v := order.GetAccess().GetVolume(); order.GetAction() {
+	case berthv1.VolumeOrder_backup:
+		return nil, r.Create(ctx)
+	case berthv1.VolumeOrder_verify_repository:
+		return nil, r.Check(ctx)
+	case berthv1.VolumeOrder_adopt_backups:
+		return nil, r.Adopt(ctx, order.GetName())
+	case berthv1.VolumeOrder_list_stored:
+		all, err := r.Stored(ctx)
+		return &berthv1.VolumeResult{Stored: all}, err
+	case berthv1.VolumeOrder_list_backups:
+		all, err := r.VolumeBackups(ctx, v.GetName(), v.GetState().GetId())
 		return &berthv1.VolumeResult{Backups: all}, err
+	case berthv1.VolumeOrder_verify_backup:
+		found, err := r.Find(ctx, v.GetName(), order.GetName())
+		if err != nil {
+			return nil, err
+		}
+		return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{found.VolumeBackup}}, found.Verify(ctx)
+	default:
+		return nil, errUnsupported(order)
 	}
-	found, err := r.Find(ctx, name, order.GetName())
-	if err != nil {
-		return nil, err
-	}
-	return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{found.VolumeBackup}}, found.Verify(ctx)
 }
 
 // backUp backs up a temporary snapshot.

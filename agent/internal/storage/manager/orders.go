@@ -39,11 +39,8 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if order.GetAction() == berthv1.VolumeOrder_probe {
 		return m.probeOrder(query, order.GetAccess().GetPool())
 	}
-	if action := order.GetAction(); action == berthv1.VolumeOrder_list_backups || action == berthv1.VolumeOrder_verify_backup {
-		return m.readBackups(ctx, order)
-	}
-	if order.GetAction() == berthv1.VolumeOrder_backup && order.GetAccess().GetPool() == nil {
-		return nil, m.createRepository(ctx, order)
+	if order.GetBackupTarget() != nil && (order.GetAccess().GetPool() == nil || order.GetAction() == berthv1.VolumeOrder_verify_backup) {
+		return m.serveTarget(ctx, order)
 	}
 	v, err := m.resolve(order.GetAccess())
 	if err != nil {
@@ -75,7 +72,11 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	case berthv1.VolumeOrder_receive:
 		return m.receive(ctx, v, stream)
 	}
-	return nil, problem.New(problem.Unsupported, "action", "the agent does not support the volume operation %s", order.GetAction()).WithRemedy("upgrade the agent")
+	return nil, errUnsupported(order)
+}
+
+func errUnsupported(order *berthv1.VolumeOrder) error {
+	return problem.New(problem.Unsupported, "action", "the agent does not support the volume operation %s", order.GetAction()).WithRemedy("upgrade the agent")
 }
 
 func (m *Manager) destroy(ctx context.Context, v *volume) error {

@@ -85,6 +85,11 @@ func (p Permissions) In(namespace string) (c Capability) {
 // Allows reports whether all of c is held in the namespace.
 func (p Permissions) Allows(c Capability, namespace string) bool { return p.In(namespace)&c == c }
 
+// ManagesAllData reports whether p may see and hand over data whose namespace or cluster is gone.
+func (p Permissions) ManagesAllData() bool {
+	return p.cluster&ClusterWrite != 0 && p.Allows(Storage, "*")
+}
+
 // Missing returns the part of c that is held neither in the cluster nor in any namespace.
 func (p Permissions) Missing(c Capability) Capability {
 	for _, granted := range p.namespaces {

@@ -47,8 +47,8 @@ func (s backupService) withTarget(order *berthv1.StreamOrder) error {
 	if !ok {
 		return problem.New(problem.Invalid, "machine", "a backup target needs the name of a VM").WithRemedy("specify namespace/job.group[0]/task")
 	}
-	target, credentials, err := s.a.volumes.Target(s.a.Store.View(), namespace, name)
-	order.BackupAccess = &berthv1.BackupAccess{Target: target, Credentials: credentials}
+	var err error
+	order.BackupAccess, err = s.a.volumes.BackupAccess(s.a.Store.View(), namespace, name)
 	return err
 }
 

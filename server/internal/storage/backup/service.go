@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -90,10 +91,10 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 		return err
 	}
 	access := order.GetBackupAccess()
-	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access.GetTarget(), access.GetCredentials()); err != nil {
+	if err := s.a.volumes.CreateRepository(ctx, alloc.GetNodeId(), alloc.GetNamespace(), access); err != nil {
 		return err
 	}
-	return s.a.FollowAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, order, onFrame)
+	return s.noteOutcome(ctx, access, alloc.GetNamespace(), s.a.FollowAlloc(ctx, &q.AllocId, &q.Task, rpc.OneTask, order, onFrame))
 }
 
 // groupOf returns an allocation's group in the current version of its job, or nil.
@@ -161,7 +162,10 @@ func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) err
 	if err != nil {
 		return err
 	}
-	return s.request(stream.Context(), node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_VerifyBackup{VerifyBackup: q}}, forwardFrames(stream))
+	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_VerifyBackup{VerifyBackup: q}}
+	err = s.request(stream.Context(), node, order, forwardFrames(stream))
+	namespace, _, _ := strings.Cut(q.GetMachine(), "/")
+	return s.noteOutcome(stream.Context(), order.GetBackupAccess(), namespace, err)
 }
 
 func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyFrames) error {

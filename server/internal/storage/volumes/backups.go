@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -41,21 +40,23 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup}, timestamppb.Now()
 	target = cmp.Or(target, targetOf(v.GetSpec()))
-	if order.BackupTarget, order.BackupCredentials, err = m.Target(view, v.GetNamespace(), target); err != nil {
+	access, err := m.BackupAccess(view, v.GetNamespace(), target)
+	if err != nil {
 		return nil, err
 	}
+	defer func() { err = m.noteOutcome(ctx, target, err) }()
 	subject := copyOf(v, nil)
 	if target != targetOf(v.GetSpec()) {
 		subject.Spec.Backup = nil // the policy's retention applies only to its own target
 	}
 	node, err := nodeFor(view, subject)
 	if err == nil {
-		err = m.CreateRepository(ctx, node, v.GetNamespace(), order.GetBackupTarget(), order.GetBackupCredentials())
+		err = m.CreateRepository(ctx, node, v.GetNamespace(), access)
 	}
 	if err != nil {
 		return nil, err
 	}
-	result, err := m.order(ctx, view, subject, node, order)
+	result, err := m.order(ctx, view, subject, node, withAccess(order, access))
 	if err != nil {
 		return nil, err
 	}
@@ -87,6 +88,9 @@ func (m *Manager) reconcileBackups(ctx context.Context, key controller.Key) (tim
 	if due.IsZero() || v.GetStatus() != berthv1.Volume_ready {
 		return 0, nil
 	}
+	if v.GetState().GetBackupError() != "" { // its newest backup may be damaged
+		due = time.Now()
+	}
 	if wait := max(time.Until(due), m.backoff(v, stepBackup)); wait > 0 {
 		return wait, nil
 	}
@@ -101,36 +105,33 @@ func (m *Manager) reconcileBackups(ctx context.Context, key controller.Key) (tim
 	return 0, nil
 }
 
-// Backups lists the backups of a volume, which need not exist, oldest first.
+// Backups lists a namespace's backups of the volumes that have or have had a name, oldest first.
 func (m *Manager) Backups(ctx context.Context, namespace, name, target string) ([]*berthv1.VolumeBackup, error) {
-	result, err := m.readRepository(ctx, namespace, name, target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_list_backups})
-	return result.GetBackups(), err
+	order := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_list_backups}
+	result, err := m.readRepository(ctx, namespace, name, target, order)
+	// An older agent lists the backups of every owner, and does not report their volumes' IDs.
+	since := cmp.Or(order.GetBackupScope().GetUnrecordedSince(), volumerules.Find(m.cfg.Store.View(), namespace, name).GetCreateTime())
+	return slices.DeleteFunc(result.GetBackups(), func(b *berthv1.VolumeBackup) bool {
+		return b.GetVolumeId() == "" && (since == nil || b.GetCreateTime().AsTime().Before(since.AsTime()))
+	}), err
 }
 
-// Verify reads a backup completely. An empty id selects the newest.
+// Verify reads a backup completely. An empty id selects the newest, of the current volume if that has any.
 func (m *Manager) Verify(ctx context.Context, namespace, name, target, id string) (*berthv1.VolumeBackup, error) {
-	backup, err := m.findBackup(ctx, namespace, &berthv1.VolumeSpec{Restore: name + "@" + id, Backup: &berthv1.BackupPolicy{Target: target}})
-	if err == nil {
-		_, err = m.readRepository(ctx, namespace, name, target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_verify_backup, Name: backup.GetId()})
-	}
-	return backup, err
-}
-
-// findBackup returns the backup that a spec restores.
-func (m *Manager) findBackup(ctx context.Context, namespace string, spec *berthv1.VolumeSpec) (*berthv1.VolumeBackup, error) {
-	name, id, _ := strings.Cut(spec.GetRestore(), "@")
-	all, err := m.Backups(ctx, namespace, name, targetOf(spec))
+	all, err := m.Backups(ctx, namespace, name, target)
 	if err != nil {
 		return nil, err
 	}
-	switch all = slices.DeleteFunc(all, func(b *berthv1.VolumeBackup) bool { return !strings.HasPrefix(b.GetId(), id) }); {
-	case len(all) == 0:
-		return nil, problem.New(problem.NotFound, "restore", "backup target %s has no backup %s", targetOf(spec), strings.TrimSuffix(spec.GetRestore(), "@")).
-			WithRemedy("see %s", problem.Command("berth backup list"))
-	case len(all) > 1 && id != "":
-		return nil, problem.New(problem.Invalid, "restore", "%q matches %d backups", id, len(all)).WithRemedy("use a longer prefix")
+	current := volumerules.Find(m.cfg.Store.View(), namespace, name)
+	isOther := func(b *berthv1.VolumeBackup) bool { return b.GetVolumeId() != current.GetState().GetId() }
+	if own := slices.DeleteFunc(slices.Clone(all), isOther); id == "" && len(own) > 0 {
+		all = own
 	}
-	return all[len(all)-1], nil
+	backup, err := selectBackup(all, name, id, current)
+	if err == nil {
+		_, err = m.readRepository(ctx, namespace, backup.GetVolume(), target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_verify_backup, Name: backup.GetId()})
+	}
+	return backup, m.noteOutcome(ctx, target, err)
 }
 
 // TargetFor returns target, or if that is empty, the backup target of a volume that need not exist.
@@ -139,20 +140,19 @@ func (m *Manager) TargetFor(namespace, name, target string) string {
 }
 
 // readRepository sends an order that needs only a backup target, if possible to the volume's node.
-func (m *Manager) readRepository(ctx context.Context, namespace, name, target string, order *berthv1.VolumeOrder) (_ *berthv1.VolumeResult, err error) {
+func (m *Manager) readRepository(ctx context.Context, namespace, name, target string, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
 	if !berthv1.ValidVolumeName(name) {
 		return nil, problem.New(problem.Invalid, "name", "invalid volume name %.80q", name)
 	}
 	view := m.cfg.Store.View()
-	if order.BackupTarget, order.BackupCredentials, err = m.Target(view, namespace, target); err != nil {
+	access, err := m.BackupAccess(view, namespace, target)
+	if err != nil {
 		return nil, err
 	}
-	node, err := nodeFor(view, volumerules.Find(view, namespace, name))
-	if err != nil {
-		if node, err = nodeIn(view, volumerules.Place{Pool: volumerules.LocalPool}, name, func(*berthv1.Node) bool { return true }); err != nil {
-			return nil, err
-		}
+	v, node := volumerules.Find(view, namespace, name), ""
+	if v != nil {
+		node, _ = nodeFor(view, v) // any other node will do
 	}
-	order.Access = &berthv1.VolumeAccess{Volume: &berthv1.Volume{Namespace: namespace, Name: name}}
-	return m.send(ctx, node, order)
+	order.Access = &berthv1.VolumeAccess{Volume: &berthv1.Volume{Namespace: namespace, Name: name, State: &berthv1.VolumeState{Id: v.GetState().GetId()}}}
+	return m.sendToTarget(ctx, node, withAccess(order, access))
 }

@@ -47,13 +47,14 @@ func canonical(spec *berthv1.VolumeSpec) (*berthv1.VolumeSpec, error) {
 }
 
 // Create creates a volume. node is the node for a local pool, or nil for the one with the most space.
-// If the creation fails, nothing remains of the volume.
+// A spec that restores a backup must come from RestoreSpec. If the creation fails, nothing remains of
+// the volume.
 func (m *Manager) Create(ctx context.Context, namespace, name string, spec *berthv1.VolumeSpec, node *berthv1.Node, dryRun bool) (*berthv1.Volume, error) {
 	spec, err := canonical(spec)
 	if err != nil {
 		return nil, err
 	}
-	if node, err = m.complete(ctx, namespace, spec, node); err != nil {
+	if node, err = m.complete(namespace, spec, node); err != nil {
 		return nil, err
 	}
 	if !dryRun {
@@ -90,7 +91,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 }
 
 // complete fills in the settings that follow from the initial content. It returns the volume's node.
-func (m *Manager) complete(ctx context.Context, namespace string, spec *berthv1.VolumeSpec, node *berthv1.Node) (*berthv1.Node, error) {
+func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *berthv1.Node) (*berthv1.Node, error) {
 	view, least := m.cfg.Store.View(), uint64(0)
 	switch {
 	case spec.GetClone() != "":
@@ -108,17 +109,6 @@ func (m *Manager) complete(ctx context.Context, namespace string, spec *berthv1.
 			return nil, err
 		}
 		least = (cmp.Or(image.GetVirtualSize(), image.GetSize()) + 1<<20 - 1) >> 20
-	case spec.GetRestore() != "":
-		backup, err := m.findBackup(ctx, namespace, spec)
-		if err != nil {
-			return nil, err
-		}
-		if spec.Content = cmp.Or(spec.GetContent(), backup.GetContent()); spec.GetContent() != backup.GetContent() {
-			return nil, problem.New(problem.Invalid, "content", "the backup is of a %s", backup.GetContent()).WithRemedy("omit the content")
-		}
-		if spec.SizeMib = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()); spec.GetContent() == volumerules.Disk {
-			least = backup.GetSizeMib()
-		}
 	}
 	switch spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), volumerules.LocalPool), cmp.Or(spec.GetSizeMib(), least); {
 	case spec.GetSizeMib() == 0:

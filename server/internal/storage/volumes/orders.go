@@ -176,10 +176,10 @@ func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.Volume
 
 // Target returns a backup target that a namespace may use, and its credentials.
 func (m *Manager) Target(view *state.View, namespace, name string) (*berthv1.BackupTarget, map[string]string, error) {
-	target := resource.BackupTarget.Spec(view.Resource(resource.BackupTarget.Ref("", name)))
+	target := resource.BackupTarget.Spec(targetResource(view, name))
 	switch allowed := target.GetNamespaces(); {
 	case target == nil:
-		return nil, nil, problem.New(problem.NotFound, "target", "backup target %.80q does not exist", name).WithRemedy("declare a backup_target resource with berth apply")
+		return nil, nil, errNoTarget(name)
 	case len(allowed) > 0 && !slices.Contains(allowed, namespace):
 		return nil, nil, problem.New(problem.Denied, "target", "namespace %q may not use backup target %q", namespace, name).
 			WithRemedy("use another target, or ask an operator to add the namespace to this one")

@@ -143,13 +143,14 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 		}
 	}
 	if spec.GetRestore() != "" {
-		if order.BackupTarget, order.BackupCredentials, err = m.Target(view, v.GetNamespace(), targetOf(spec)); err != nil {
+		access, err := m.BackupAccess(view, v.GetNamespace(), targetOf(spec))
+		if withAccess(order, access); err != nil {
 			return refused(err)
 		}
 	}
 	result, err := m.order(ctx, view, wanted, node, order)
 	if err != nil {
-		return err
+		return m.noteOutcome(ctx, order.GetBackupScope().GetTarget(), err)
 	}
 	return m.set(ctx, v, func(next *berthv1.Volume) {
 		next.StatusReason, next.State.Handle, next.State.SizeMib = "", result.GetHandle(), spec.GetSizeMib()

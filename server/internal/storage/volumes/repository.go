@@ -16,44 +16,48 @@ const (
 	repositoryTrust = 5 * time.Minute
 )
 
-// repository is what a server knows about a namespace's restic repository on S3.
-type repository struct {
-	lock      chan struct{} // a mutex whose wait can be cancelled
-	confirmed time.Time
-}
-
 // createsRepository reports whether an order is one of CreateRepository, which any server may send.
 func createsRepository(order *berthv1.VolumeOrder) bool {
 	return order.GetAction() == berthv1.VolumeOrder_backup && order.GetAccess().GetPool() == nil
 }
 
-// CreateRepository has a node create a namespace's repository on S3 if it does not exist. Call it before
-// each backup: if two nodes create a repository concurrently, no backup in it can be read. Nodes create
-// a repository in a directory atomically, so for those, and for a nil target, it does nothing.
-func (m *Manager) CreateRepository(ctx context.Context, nodeID, namespace string, target *berthv1.BackupTarget, credentials map[string]string) error {
-	if !strings.HasPrefix(target.GetLocation(), "s3:") {
+func errTargetTimeout() error {
+	return problem.New(problem.Unavailable, "target", "the backup target did not respond within %v", repositoryTimeout).WithRemedy("check that the node can reach it")
+}
+
+// CreateRepository has a node create a namespace's repository if it does not exist, and records it in the
+// target's status. Call it before each backup. It does nothing if access is nil.
+func (m *Manager) CreateRepository(ctx context.Context, nodeID, namespace string, access *berthv1.BackupAccess) error {
+	if access == nil {
 		return nil
 	}
-	stored, _ := m.repositories.LoadOrStore(strings.TrimSuffix(target.GetLocation(), "/")+"/"+namespace, &repository{lock: make(chan struct{}, 1)})
-	r, _ := stored.(*repository)
-	select {
-	case r.lock <- struct{}{}:
-		defer func() { <-r.lock }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	if time.Since(r.confirmed) < repositoryTrust {
+	target := access.GetScope().GetTarget()
+	known := hasRepository(targetStatus(m.cfg.Store.View(), target), namespace)
+	if known && !strings.HasPrefix(access.GetTarget().GetLocation(), "s3:") {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTimeout,
-		problem.New(problem.Unavailable, "target", "the backup target did not respond within %v", repositoryTimeout).WithRemedy("check that the node can reach it"))
+	err := m.createRepository(ctx, nodeID, namespace, access)
+	if err == nil && !known {
+		_, _ = m.surveyTarget(ctx, target, nodeID, nil) // the controller repeats it
+	}
+	return err
+}
+
+// createRepository lets one node at a time create a repository. If two do so concurrently on S3, no backup
+// in it can be read.
+func (m *Manager) createRepository(ctx context.Context, nodeID, namespace string, access *berthv1.BackupAccess) error {
+	confirmed, unlock, err := m.lock(ctx, strings.TrimSuffix(access.GetTarget().GetLocation(), "/")+"/"+namespace)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if time.Since(*confirmed) < repositoryTrust && strings.HasPrefix(access.GetTarget().GetLocation(), "s3:") {
+		return nil
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTimeout, errTargetTimeout())
 	defer cancel()
-	_, err := m.send(ctx, nodeID, &berthv1.VolumeOrder{
-		Action: berthv1.VolumeOrder_backup, Access: &berthv1.VolumeAccess{Volume: &berthv1.Volume{Namespace: namespace}},
-		BackupTarget: target, BackupCredentials: credentials,
-	})
-	if err == nil {
-		r.confirmed = time.Now()
+	if _, err = m.send(ctx, nodeID, targetOrder(berthv1.VolumeOrder_backup, access, namespace)); err == nil {
+		*confirmed = time.Now()
 	}
 	return err
 }

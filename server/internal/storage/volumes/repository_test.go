@@ -35,14 +35,14 @@ func TestCreateRepositoryOnce(t *testing.T) {
 			return doneStream{}, nil
 		}})
 		create := func(node, location string) error {
-			return m.CreateRepository(t.Context(), node, "default", &berthv1.BackupTarget{Location: location}, nil)
+			return m.createRepository(t.Context(), node, "default", &berthv1.BackupAccess{Target: &berthv1.BackupTarget{Location: location}})
 		}
 		const s3 = "s3:https://s3.example/berth"
 		if err := create("broken", s3); !errors.Is(err, unreachable) {
 			t.Errorf("a broken node: %v", err)
 		}
 		var wg sync.WaitGroup
-		for node, location := range map[string]string{"n1": s3, "n2": s3, "n3": s3 + "/", "n4": "/srv/backups"} {
+		for node, location := range map[string]string{"n1": s3, "n2": s3, "n3": s3 + "/"} {
 			wg.Go(func() {
 				if err := create(node, location); err != nil {
 					t.Error(err)

@@ -21,7 +21,7 @@ const (
 	backupWorkers = 8
 )
 
-// Run runs the controllers for writers, backups, pools and usage until ctx is cancelled. The leader runs
+// Run runs the controllers for writers, backups, targets, pools and usage until ctx is cancelled. The leader runs
 // it in each term.
 func (m *Manager) Run(ctx context.Context) {
 	m.renewed.Clear()
@@ -40,8 +40,12 @@ func (m *Manager) Run(ctx context.Context) {
 	pools.Sources = append(pools.Sources, controllers.Feed[controller.Key]{
 		Store: m.cfg.Store, Tables: []state.Table{state.TableNodes}, All: func(*state.View, func(controller.Key)) {}, Changed: poolsOfNode,
 	}.Run)
+	targets := &controller.Controller[controller.Key]{
+		Name: "backup-targets", Log: m.cfg.Log, Workers: backupWorkers, Reconcile: m.reconcileTarget,
+		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.BackupTarget.Name)},
+	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){writers.Run, backups.Run, usage.Run, pools.Run} {
+	for _, run := range []func(context.Context){writers.Run, backups.Run, targets.Run, usage.Run, pools.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()

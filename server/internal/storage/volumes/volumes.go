@@ -47,7 +47,7 @@ type Manager struct {
 	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
 	usage     usageCache
 
-	repositories sync.Map // *repository by location and namespace
+	repositories sync.Map // *timedLock of targets and repositories
 }
 
 // New returns a Manager.

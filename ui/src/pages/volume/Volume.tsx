@@ -6,8 +6,9 @@ import { Action, Field } from "../../components/Action";
 import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
 import { byId, byName, Table } from "../../components/Table";
-import { bytes, mib, num, time } from "../../format";
+import { mib, num, time } from "../../format";
 import { allocUrl, nodeUrl } from "../../routes";
+import { notes, RestoreBackup } from "./Backups";
 
 type Props = { volume: Api<"Volume"> };
 
@@ -53,7 +54,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
               )}
             </div>
             {spec && <Snapshots volume={volume} />}
-            {spec?.backup && <Backups volume={volume} />}
+            {(spec?.backup ?? state?.last_backup) && <Backups volume={volume} />}
           </Page>
         );
       }}
@@ -156,6 +157,7 @@ function Snapshots({ volume }: Props) {
 
 function Backups({ volume }: Props) {
   const { name, namespace } = volume;
+  const target = volume.spec?.backup?.target ?? "default";
   const backups = useQuery(
     "get",
     "/v1/volumes/{name}/backups",
@@ -181,7 +183,13 @@ function Backups({ volume }: Props) {
               ID: (b) => b.id,
               Created: (b) => time(b.create_time),
               Size: (b) => mib(b.size_mib),
-              Uploaded: (b) => bytes(b.uploaded_bytes),
+              Notes: (b) =>
+                notes(
+                  b.settings?.encrypted,
+                  b.damaged,
+                  ![volume.state?.id, ""].includes(b.volume_id) && `of another volume (${b.volume_id.slice(0, 8)})`,
+                ),
+              Actions: (b) => <RestoreBackup namespace={namespace} target={target} volume={b.volume} id={b.id} />,
             }}
           />
         )}

@@ -1,0 +1,145 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// targetAction performs a backup command on a whole target. target may be empty.
+type targetAction func(ctx context.Context, c *client.Client, target string, o *cli.Output) error
+
+func (a *app) listStoredBackups(ctx context.Context, c *client.Client, target string, o *cli.Output) error {
+	namespace := cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "*")
+	r, err := c.Backups.ListStoredBackups(ctx, &berthv1.ListStoredBackupsRequest{Target: target, Namespace: namespace})
+	if err != nil {
+		return err
+	}
+	a.Warn(r.GetWarnings())
+	return cli.ShowList(a.App, o, r.GetBackups(), func() error {
+		if len(r.GetBackups()) == 0 {
+			a.Printf("No backups found. Create one with: berth backup create SOURCE\n")
+			return nil
+		}
+		if err := a.Table(storedBackupTable(r.GetBackups())); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(r.GetBackups(), (*berthv1.StoredBackup).GetForeign) {
+			a.Note("Foreign backups belong to another cluster or a deleted namespace. To restore them, first run: berth backup adopt -target TARGET -n NAMESPACE OWNER")
+		}
+		return nil
+	})
+}
+
+func storedBackupTable(all []*berthv1.StoredBackup) *ui.Table {
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "TARGET", Drop: 2}, ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "SOURCE", Shrink: 16},
+		ui.Column{Title: "SOURCE ID", Drop: 1}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true, Drop: 3}, ui.Column{Title: "NOTES"})
+	for _, b := range all {
+		source, notes := b.GetKind()+"/"+b.GetName(), backupNotes(b.GetEncrypted(), b.GetDamaged())
+		if b.GetKind() == "vm" { // the value of -machine
+			source = b.GetNamespace() + "/" + b.GetName()
+		}
+		if b.GetForeign() {
+			notes = append(notes, "foreign (owner "+shortOwner(b.GetOwner())+")")
+		}
+		t.Add(b.GetId(), b.GetTarget(), b.GetNamespace(), source, cmp.Or(ui.ShortID(b.GetSourceId()), "-"), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()),
+			cmp.Or(strings.Join(notes, ", "), "-"))
+	}
+	return t
+}
+
+func backupNotes(encrypted, damaged bool) (notes []string) {
+	if encrypted {
+		notes = append(notes, "encrypted")
+	}
+	if damaged {
+		notes = append(notes, "damaged repository")
+	}
+	return notes
+}
+
+// shortOwner abbreviates both IDs of an owner.
+func shortOwner(owner string) string {
+	if cluster, namespace, ok := strings.Cut(owner, "/"); ok {
+		return ui.ShortID(cluster) + "/" + ui.ShortID(namespace)
+	}
+	return owner
+}
+
+func (a *app) verifyBackupTarget(ctx context.Context, c *client.Client, target string, o *cli.Output) error {
+	status, err := c.Backups.VerifyBackupTarget(ctx, &berthv1.VerifyBackupTargetRequest{Target: target})
+	if err != nil {
+		return err
+	}
+	return a.Show(o, status, func() error {
+		a.Printf("Verified all data at backup target %s.\n", cmp.Or(target, "default"))
+		return nil
+	})
+}
+
+func (a *app) backupAdopt() *cobra.Command {
+	var o cli.Output
+	q := &berthv1.AdoptBackupsRequest{}
+	cmd := a.Leaf("adopt [OWNER]", "Give a namespace the backups of another cluster or of a deleted namespace",
+		"A namespace can restore only its own backups. This adds those of a namesake, for volumes and VMs. `berth backup list` shows the owners. OWNER may be omitted if there is only one. "+
+			"With -n '*' and the ID of a cluster as OWNER, every namespace adopts its namesake's backups from that cluster.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.API()
+			if err != nil {
+				return err
+			}
+			if len(args) > 0 {
+				q.Owner = args[0]
+			}
+			adopted, err := a.adoptBackups(ctx, c, q)
+			if err != nil {
+				return err
+			}
+			return cli.ShowList(a.App, &o, adopted, func() error {
+				a.Printf("Adopted %s.\n", ui.Count(len(adopted), "backup"))
+				return a.Table(storedBackupTable(adopted))
+			})
+		})
+	cmd.Flags().StringVar(&q.Target, "target", "default", "backup_target `resource`")
+	o.Register(cmd)
+	return cmd
+}
+
+// adoptBackups adopts an owner's backups in the client's namespace, or for "*" in each namespace that has some.
+func (a *app) adoptBackups(ctx context.Context, c *client.Client, q *berthv1.AdoptBackupsRequest) (adopted []*berthv1.StoredBackup, err error) {
+	if c.Namespace() != "*" {
+		r, err := c.Backups.AdoptBackups(ctx, q)
+		return r.GetBackups(), err
+	}
+	if q.GetOwner() == "" {
+		return nil, problem.New(problem.Invalid, "OWNER", "missing argument").WithRemedy("name the cluster whose backups all namespaces adopt; see berth backup list")
+	}
+	all, err := c.Backups.ListStoredBackups(ctx, &berthv1.ListStoredBackupsRequest{Target: q.GetTarget()})
+	if err != nil {
+		return nil, err
+	}
+	cluster, _, _ := strings.Cut(q.GetOwner(), "/")
+	tried, failures := map[string]bool{}, all.GetWarnings()
+	for _, b := range all.GetBackups() {
+		if namespace := b.GetNamespace(); b.GetForeign() && strings.HasPrefix(b.GetOwner(), cluster) && !tried[namespace] {
+			r, err := c.Backups.AdoptBackups(ctx, &berthv1.AdoptBackupsRequest{Target: q.GetTarget(), Owner: q.GetOwner(), Namespace: namespace})
+			if tried[namespace], adopted = true, append(adopted, r.GetBackups()...); err != nil {
+				failures = append(failures, err.Error())
+			}
+		}
+	}
+	if a.Warn(failures); len(adopted) == 0 {
+		return nil, problem.New(problem.NotFound, "OWNER", "no namespace has adopted backups of %s", q.GetOwner()).WithRemedy("see berth backup list")
+	}
+	return adopted, nil
+}

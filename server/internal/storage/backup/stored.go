@@ -1,0 +1,60 @@
+package backup
+
+import (
+	"context"
+	"log/slog"
+
+	"google.golang.org/grpc"
+
+	"github.com/berthd/berth/client"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/rpc"
+	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/storage/volumes"
+)
+
+func (s backupService) ListStoredBackups(ctx context.Context, q *berthv1.ListStoredBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {
+	p := rpc.PermissionsOf(ctx)
+	query := volumes.StoredQuery{
+		Target: q.GetTarget(), Admin: p.ManagesAllData(),
+		MayRead: func(namespace string) bool { return p.Holds(acl.Read|acl.Backup, namespace) },
+	}
+	if namespace := rpc.NamespaceOf(q); namespace != rpc.AnyNamespace {
+		if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+			return nil, err
+		}
+		query.Namespace = namespace
+	}
+	return s.a.volumes.Stored(ctx, query)
+}
+
+func (s backupService) AdoptBackups(ctx context.Context, q *berthv1.AdoptBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {
+	namespace := rpc.NamespaceOf(q)
+	if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+		return nil, err
+	}
+	adopted, err := s.a.volumes.AdoptBackups(ctx, namespace, q.GetTarget(), q.GetOwner())
+	return &berthv1.ListStoredBackupsResponse{Backups: adopted}, err
+}
+
+func (s backupService) VerifyBackupTarget(ctx context.Context, q *berthv1.VerifyBackupTargetRequest) (*berthv1.BackupTargetStatus, error) {
+	return s.a.volumes.VerifyTarget(ctx, q.GetTarget())
+}
+
+// noteOutcome keeps a target's status current after an order for a VM, and returns the order's error. Any
+// server may run such an order, but only the leader writes the status, which it does when it lists backups.
+func (s backupService) noteOutcome(ctx context.Context, access *berthv1.BackupAccess, namespace string, err error) error {
+	target := access.GetScope().GetTarget()
+	if target == "" || !volumes.StatusOutdated(s.a.Store.View(), target, namespace, err) {
+		return err
+	}
+	api, listErr := client.New(client.Config{DialOptions: []grpc.DialOption{grpc.WithContextDialer(s.a.Core.Dial)}})
+	if listErr == nil {
+		defer api.Close()
+		_, listErr = api.Backups.ListStoredBackups(s.a.Core.AsCaller(ctx), &berthv1.ListStoredBackupsRequest{Target: target, Namespace: namespace})
+	}
+	if listErr != nil { // the leader surveys the target every hour
+		s.a.Log.Debug("cannot update the status of a backup target", slog.String("target", target), slog.Any("error", listErr))
+	}
+	return err
+}
