@@ -132,6 +132,7 @@ linters:
             - github.com/berthd/berth/drivers
             - github.com/berthd/berth/internal/atomicfile
             - github.com/berthd/berth/internal/csidir
+            - github.com/berthd/berth/internal/daemon
             - github.com/berthd/berth/internal/debs
             - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/linklocal
@@ -198,6 +199,10 @@ linters:
             - {pkg: io/ioutil, desc: "use io and os"}
             - {pkg: github.com/pkg/errors, desc: "use errors and %w"}
             - {pkg: github.com/golang/protobuf, desc: "use google.golang.org/protobuf"}
+
+    errcheck:
+      # It only repeats ctx.Err().
+      exclude-functions: [github.com/berthd/berth/internal/delay.Sleep]
 
     forbidigo:
       analyze-types: true

@@ -1,6 +1,6 @@
-// Package delay configures the exponential backoff of retry, reconnect and polling loops. Callers
-// write the loops themselves, because they differ in what they retry and when they reset the
-// backoff.
+// Package delay sleeps, polls, and configures the exponential backoff of retry and reconnect loops.
+// Callers write those loops themselves, because they differ in what they retry and when they reset
+// the backoff.
 //
 // Delays that are stored or replicated, such as those of restart and reschedule policies, are
 // computed from their policies instead. Packages client, plugins and cgroup keep their own
@@ -8,6 +8,7 @@
 package delay
 
 import (
+	"context"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -28,4 +29,28 @@ func Jittered(first, limit time.Duration) *Backoff {
 	b := Doubling(first, limit)
 	b.RandomizationFactor = 0.5
 	return b
+}
+
+// Sleep waits until d has passed or ctx is cancelled, and returns ctx.Err().
+func Sleep(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		select {
+		case <-time.After(d):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// Poll calls done until it returns true, and reports whether it did before the timeout and before ctx
+// was cancelled. The interval doubles from 1 ms to 50 ms, which suits local conditions.
+func Poll(ctx context.Context, timeout time.Duration, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for pause := Doubling(time.Millisecond, 50*time.Millisecond); !done(); {
+		if Sleep(ctx, pause.NextBackOff()) != nil {
+			return false
+		}
+	}
+	return true
 }

@@ -1,7 +1,9 @@
 package delay
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -19,4 +21,25 @@ func TestDelays(t *testing.T) {
 		exact.Reset()
 		jittered.Reset()
 	}
+}
+
+func TestSleepAndPoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := Sleep(ctx, time.Second); err != nil || time.Since(start) != time.Second {
+			t.Errorf("Sleep() = %v after %v", err, time.Since(start))
+		}
+		after := func(d time.Duration) func() bool { return func() bool { return time.Since(start) >= d } }
+		if !Poll(ctx, time.Hour, after(2*time.Second)) || time.Since(start) > 2050*time.Millisecond {
+			t.Errorf("Poll saw its condition after %v", time.Since(start))
+		}
+		if Poll(ctx, time.Second, after(4*time.Second)) {
+			t.Error("Poll outlasted its timeout")
+		}
+		if err := Sleep(ctx, time.Hour); err == nil || time.Since(start) != time.Minute {
+			t.Errorf("a cancelled Sleep() = %v after %v", err, time.Since(start))
+		}
+	})
 }

@@ -21,6 +21,22 @@ var pure = []string{
 	"std:hash/maphash", "std:runtime", "lib:google.golang.org/grpc", "lib:golang.org/x/sys", "lib:github.com/google/uuid",
 }
 
+var (
+	serverFeatures = below("server/internal", "network", "traffic", "storage", "image", "fleet", "workload", "security", "metal", "packs")
+	agentFeatures  = below("agent/internal", "network", "traffic", "storage", "image", "fleet", "workload", "metal", "device")
+
+	// sharedByFeatures holds what a server's feature may import from the others, and the core packages that do.
+	sharedByFeatures = append(below("server/internal", "feature", "rpc", "security", "metal", "storage/volumerules", "fleet/telemetry", "fleet/upgradecheck", "fleet/usage", "workload/owned"),
+		"server/fsm", "server/plan", "server/schedule")
+)
+
+func below(dir string, names ...string) (paths []string) {
+	for _, name := range names {
+		paths = append(paths, dir+"/"+name)
+	}
+	return paths
+}
+
 var rules = []rule{
 	// Dependency direction.
 	{from: []string{"proto"}, forbid: []string{"module"},
@@ -40,12 +56,12 @@ var rules = []rule{
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, dry runs and simulations"},
 	{from: []string{"server"}, forbid: []string{"module"},
-		except: []string{"client", "internal/apply", "internal/pack", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/ovn", "internal/engine/haproxy", "internal/ocirepo", "internal/debimage", "drivers/egress", "internal/atomicfile", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
+		except: []string{"client", "internal/apply", "internal/pack", "internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/ovn", "internal/engine/haproxy", "internal/ocirepo", "internal/debimage", "drivers/egress", "internal/atomicfile", "internal/daemon", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
 		why:    "servers run no workloads, and share only the protos with agents and clients"},
 	{from: []string{"agent"}, forbid: []string{"module"},
-		except: []string{"internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/ovn", "internal/engine/haproxy", "internal/atomicfile", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "drivers", "plugins", "internal/envfile", "internal/placeholder", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/csidir", "packaging/systemd"},
+		except: []string{"internal/controller", "internal/diagnostics", "internal/resource", "internal/tenantnet", "internal/otlp", "internal/engine/ovn", "internal/engine/haproxy", "internal/atomicfile", "internal/daemon", "internal/delay", "internal/flowcontrol", "internal/linklocal", "internal/panics", "drivers", "plugins", "internal/envfile", "internal/placeholder", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/csidir", "internal/pki/certs", "packaging/systemd"},
 		why:    "agents make no placement decisions, and share only the protos with servers"},
-	{from: []string{"drivers"}, forbid: []string{"module"}, except: []string{"internal/atomicfile", "internal/delay", "internal/linklocal", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/csidir"},
+	{from: []string{"drivers"}, forbid: []string{"module"}, except: []string{"internal/atomicfile", "internal/daemon", "internal/delay", "internal/linklocal", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "internal/csidir"},
 		why: "a driver must be able to run out of process"},
 	{from: []string{"plugins"}, forbid: []string{"module"}, except: []string{"internal/atomicfile", "drivers", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs"},
 		why: "plugins only carries the driver contract over gRPC"},
@@ -60,6 +76,20 @@ var rules = []rule{
 		why:    "every command imports the CLI's core, so it must not depend on a command or a daemon"},
 	{but: []string{"e2e", "hack", "internal/layering"}, forbid: []string{"e2e", "hack", "internal/layering"},
 		why: "tests and tools are not part of the product"},
+
+	// Features. Transitive checks stop at the core packages among the exceptions.
+	{from: serverFeatures, but: []string{"server/internal/storage/backup"}, forbid: serverFeatures, except: sharedByFeatures,
+		why: "package features connects the features; they share only security and the listed rules and measurements"},
+	{from: []string{"server/internal/storage/backup"}, forbid: serverFeatures,
+		except: append([]string{"server/internal/storage", "server/internal/image"}, sharedByFeatures...),
+		why:    "backups use volumes and the image store, and no other feature"},
+	{from: serverFeatures, forbid: []string{"server/api", "server/dispatch", "server/internal/features"},
+		why: "a feature reaches the server only through feature.Host"},
+	{from: []string{"server/consensus", "server/dispatch", "server/fsm", "server/plan", "server/state"}, forbid: []string{"server/internal/feature", "server/internal/rpc"},
+		why: "the core uses a feature's rules, but not its services and loops"},
+	{from: agentFeatures, forbid: agentFeatures,
+		except: []string{"agent/access", "agent/runner", "agent/internal/hook", "agent/internal/device", "agent/internal/fleet/telemetry"},
+		why:    "package agent connects the features; they share only devices, hooks and measurements"},
 
 	// Forbidden even transitively.
 	{from: []string{"server"}, forbid: []string{"agent", "drivers", "plugins"}, except: []string{"drivers/egress"},

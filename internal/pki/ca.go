@@ -7,8 +7,6 @@ import (
 	"crypto"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
@@ -16,7 +14,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,6 +21,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -60,33 +58,31 @@ func newSealer(secret []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
-
 // newAuthority creates a self-signed CA. A non-nil parent cross-signs the new CA, so that clients
 // that trust only the parent accept the new certificates.
 func newAuthority(sealer cipher.AEAD, parent *tls.Certificate) (*berthv1.Authority, error) {
-	key, err := newKey()
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}
-	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "Berth CA " + rand.Text()[:8]},
-		NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().Add(caLifetime),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	template := x509.Certificate{
+		Subject: pkix.Name{CommonName: "Berth CA " + rand.Text()[:8]}, NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().Add(caLifetime),
 	}
-	root, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	root, err := certs.Root(template, key)
 	if err != nil {
 		return nil, err
 	}
-	chain := [][]byte{root}
+	chain := [][]byte{root.Raw}
 	if parent != nil {
-		if chain[0], err = x509.CreateCertificate(rand.Reader, template, parent.Leaf, key.Public(), parent.PrivateKey); err != nil {
+		signer, _ := parent.PrivateKey.(crypto.Signer) // package tls loads only signers
+		cross, err := certs.Issuer{Cert: parent.Leaf, Key: signer}.CrossSign(template, key.Public())
+		if err != nil {
 			return nil, err
 		}
-		chain = append(chain, parent.Certificate[:min(len(parent.Certificate), maxChain-1)]...)
+		chain = append([][]byte{cross.Raw}, parent.Certificate[:min(len(parent.Certificate), maxChain-1)]...)
 	}
 	der, err := x509.MarshalECPrivateKey(key)
-	return &berthv1.Authority{Version: 1, Roots: [][]byte{root}, Chain: chain, SealedKey: sealer.Seal(nil, nil, der, root)}, err
+	return &berthv1.Authority{Version: 1, Roots: [][]byte{root.Raw}, Chain: chain, SealedKey: sealer.Seal(nil, nil, der, root.Raw)}, err
 }
 
 func openCA(sealer cipher.AEAD, state *berthv1.Authority) (*CA, error) {
@@ -123,12 +119,7 @@ func (c *CA) Expires() time.Time { return c.roots[0].NotAfter }
 func (c *CA) Rotating() bool { return len(c.roots) > 1 }
 
 // PEM returns the trusted CA certificates.
-func (c *CA) PEM() (text []byte) {
-	for _, root := range c.roots {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Raw})...)
-	}
-	return text
-}
+func (c *CA) PEM() []byte { return certs.PEM(c.roots...) }
 
 // Rotate returns the next version, in which a new CA is active and the current one is still trusted.
 func (c *CA) Rotate() (*berthv1.Authority, error) { return c.rotate(c.sealer) }

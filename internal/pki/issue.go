@@ -3,7 +3,6 @@ package pki
 import (
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,7 +27,7 @@ const (
 
 // IssueServer creates a key and a certificate for a server. Hosts are DNS names or IP addresses.
 func (c *CA) IssueServer(id, name string, hosts []string) (*tls.Certificate, error) {
-	key, err := newKey()
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}
@@ -78,9 +78,12 @@ func (c *CA) IssueNode(record *berthv1.NodeCertificate, csr []byte) (*berthv1.Is
 
 func (c *CA) sign(template *x509.Certificate, kind identity.Kind, id string, key crypto.PublicKey) ([][]byte, error) {
 	template.URIs = append(template.URIs, identity.URI(trustDomain, kind, id))
-	template.NotBefore, template.KeyUsage, template.BasicConstraintsValid = time.Now().Add(-clockSkew), x509.KeyUsageDigitalSignature, true
-	leaf, err := x509.CreateCertificate(rand.Reader, template, c.roots[0], key, c.key)
-	return append([][]byte{leaf}, c.state.GetChain()...), err
+	template.NotBefore = time.Now().Add(-clockSkew)
+	leaf, err := certs.Issuer{Cert: c.roots[0], Key: c.key}.Leaf(*template, key)
+	if err != nil {
+		return nil, err
+	}
+	return append([][]byte{leaf.Raw}, c.state.GetChain()...), nil
 }
 
 // JoinTime returns when the holder of a node certificate joined. Renewal preserves it.

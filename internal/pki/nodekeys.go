@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -31,7 +32,7 @@ type NodeKeys struct {
 
 // RequestNodeKeys creates a private key and calls issue to get a certificate for it.
 func RequestNodeKeys(issue func(csr []byte) (*berthv1.IssuedCertificate, error)) (*NodeKeys, error) {
-	key, err := newKey()
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}

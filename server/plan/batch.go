@@ -129,8 +129,6 @@ type proposal struct {
 	err    error
 	// drops lists the staged gangs that the entry discards. Such an entry has no plan.
 	drops []string
-	// collects is set for a periodic garbage collection.
-	collects bool
 	// drainedNode is the node whose drain the entry completes. Such an entry has no plan.
 	drainedNode string
 }
@@ -178,9 +176,6 @@ func (l *Loop) finishProposal(p *proposal) {
 	l.occupancy.clearStopping(p.entry.plan.GetChanges())
 	if r := p.entry.request; r != nil {
 		r.finishEntry(p)
-	}
-	if p.collects {
-		l.collecting = false
 	}
 	if p.drainedNode != "" && p.err != nil {
 		l.drains.allocEnded(p.drainedNode) // retry

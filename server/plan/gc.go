@@ -3,8 +3,10 @@ package plan
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"time"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/internal/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
@@ -28,33 +30,21 @@ func (l *Loop) purge(ctx context.Context, j *job, now time.Time) {
 		}
 		g.Allocs = append(g.Allocs, a.GetId())
 	}
-	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}}, func() Garbage { return g })
+	l.inFlight++
+	go func() { l.deliver(ctx, &proposal{entry: &entry{}, err: proposeGarbage(ctx, l.cfg.Proposer, now, g)}) }()
 	l.schedule(j, now.Add(purgeRetry), berthv1.Evaluation_timer)
 }
 
-// collect starts a garbage collection. It scans the whole state, so it runs concurrently with
-// planning.
-func (l *Loop) collect(ctx context.Context, now time.Time) {
-	if l.collecting {
-		return
+// collectPeriodically deletes expired objects until ctx is cancelled. It shares nothing with the Loop,
+// which sees the deletions as changes of the state.
+func collectPeriodically(ctx context.Context, c Config, log *slog.Logger) {
+	for c.Tuning.Collect >= 0 && delay.Sleep(ctx, max(c.Tuning.Collect, time.Millisecond)) == nil {
+		_ = panics.Catch(log, panics.Scheduler, func() { // Catch logs the panic
+			if _, err := CollectGarbage(ctx, c.Store, c.Proposer, c.Tuning.Keep); err != nil && ctx.Err() == nil {
+				log.Warn("garbage collection failed; retrying later", "error", err)
+			}
+		})
 	}
-	l.collecting = true
-	view := l.view
-	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}, collects: true}, func() Garbage {
-		return FindGarbage(view, now, l.cfg.Tuning.Keep)
-	})
-}
-
-// deleteGarbage proposes deletions in the background, and then delivers p.
-func (l *Loop) deleteGarbage(ctx context.Context, now time.Time, p *proposal, find func() Garbage) {
-	l.inFlight++
-	go func() {
-		var garbage Garbage
-		if p.err = panics.Catch(l.log, panics.Scheduler, func() { garbage = find() }); p.err == nil {
-			p.err = proposeGarbage(ctx, l.cfg.Proposer, now, garbage)
-		}
-		l.deliver(ctx, p)
-	}()
 }
 
 // proposeGarbage commits the deletions, one log entry at a time.

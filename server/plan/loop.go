@@ -3,6 +3,7 @@ package plan
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -146,8 +147,6 @@ type Loop struct {
 	completed      chan *proposal
 	// drop lists the staged gangs to discard.
 	drop []string
-	// collecting is set while a garbage collection runs.
-	collecting bool
 
 	// requests delivers calls from other goroutines.
 	requests chan *request
@@ -219,13 +218,11 @@ func (l *Loop) Run(ctx context.Context) error {
 			<-l.completed
 		}
 	}()
-	collect := time.NewTimer(max(l.cfg.Tuning.Collect, time.Millisecond))
-	if l.cfg.Tuning.Collect < 0 {
-		collect.Stop()
-	}
-	defer collect.Stop()
+	var collector sync.WaitGroup
+	defer collector.Wait()
+	collector.Go(func() { collectPeriodically(ctx, l.cfg, l.log) })
 	for ctx.Err() == nil {
-		if err := panics.Catch(l.log, panics.Scheduler, func() { l.run(ctx, collect) }); err != nil {
+		if err := panics.Catch(l.log, panics.Scheduler, func() { l.run(ctx) }); err != nil {
 			l.recoverFrom(ctx, err)
 		}
 	}
@@ -233,30 +230,30 @@ func (l *Loop) Run(ctx context.Context) error {
 }
 
 // run builds the loop's state, and schedules jobs until ctx is cancelled.
-func (l *Loop) run(ctx context.Context, collect *time.Timer) {
+func (l *Loop) run(ctx context.Context) {
 	l.load(l.cfg.Store.View())
 	for g := range l.view.StagedGangs() {
 		l.drop = append(l.drop, g.GetGang()) // staged by the previous leader, or before a panic
 	}
 	for ctx.Err() == nil {
-		l.step(ctx, collect)
+		l.step(ctx)
 	}
 }
 
 // step runs one round, and then waits if there is no more work.
-func (l *Loop) step(ctx context.Context, collect *time.Timer) {
+func (l *Loop) step(ctx context.Context) {
 	watch := l.cfg.Store.Watch(state.Topic{Table: state.TableAny})
 	defer watch.Close()
 	l.catchUp(time.Now())
 	l.checkDrains(ctx, time.Now())
 	l.round(ctx, time.Now())
 	if !l.hasWork() {
-		l.idle(ctx, watch, collect)
+		l.idle(ctx, watch)
 	}
 }
 
 // idle blocks until there is work.
-func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer) {
+func (l *Loop) idle(ctx context.Context, watch *state.Watch) {
 	l.fleet.CatchUp() // update the indexes while idle
 	var due <-chan time.Time
 	at, ok := l.timers.next()
@@ -276,9 +273,6 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer
 		l.finishProposal(p)
 	case r := <-l.requests:
 		l.deferred = append(l.deferred, r)
-	case <-collect.C:
-		l.collect(ctx, time.Now())
-		collect.Reset(l.cfg.Tuning.Collect)
 	}
 }
 

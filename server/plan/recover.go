@@ -56,7 +56,7 @@ func (l *Loop) recoverFrom(ctx context.Context, cause error) {
 	l.abortRequests(s.request, cause)
 	clear(l.pending)
 	clear(l.resizing)
-	l.jobs, l.drop, l.unsent, l.collecting, l.allocsInFlight = nil, nil, nil, false, 0
+	l.jobs, l.drop, l.unsent, l.allocsInFlight = nil, nil, nil, 0
 	l.cfg.External.Reset()
 	maps.DeleteFunc(l.failures, func(key jobKey, _ *failure) bool {
 		return l.view.Job(key.namespace, key.name) == nil && (s.job == nil || key != s.job.key)

@@ -8,10 +8,12 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // Daemon is a process that outlives the agent. The value is the path, without an extension, of its
@@ -40,34 +42,25 @@ func (d Daemon) Start(ctx context.Context, dir string, timeout time.Duration, re
 	defer log.Close()
 	cmd := exec.Command("/bin/sh", append([]string{"-c", daemonScript, string(d) + ".pid"}, line...)...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = dir, log, log, []*os.File{lock}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	done, err := daemon.Spawn(cmd)
+	if err != nil {
 		return err
 	}
 	waiting, exited := context.WithCancel(ctx)
 	defer exited()
 	go func() { // exits with the process
-		_ = cmd.Wait()
+		<-done
 		exited()
 	}()
 	switch {
-	case Poll(waiting, timeout, ready):
+	case delay.Poll(waiting, timeout, ready):
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case waiting.Err() != nil:
-		return errors.New(d.LastOutput())
+		return errors.New(daemon.LastOutput(string(d) + ".log"))
 	}
 	return fmt.Errorf("%s did not start within %v", line[0], timeout)
-}
-
-// LastOutput returns the last line of the daemon's output.
-func (d Daemon) LastOutput() string {
-	out, _ := os.ReadFile(string(d) + ".log")
-	if line := lastLine(string(out)); line != "" {
-		return line
-	}
-	return "the process exited without a message"
 }
 
 // Started reports whether Start was called, even if the daemon has exited since.
@@ -92,21 +85,13 @@ func (d Daemon) Running() bool {
 
 // Stop terminates the daemon, and kills it after the grace period.
 func (d Daemon) Stop(ctx context.Context, grace time.Duration) error {
-	exitsOn := func(signal syscall.Signal) func() bool {
-		sent := false
-		return func() bool {
-			if !d.Running() {
-				return true
-			}
-			text, _ := os.ReadFile(string(d) + ".pid")
-			if pid, _ := strconv.Atoi(strings.TrimSpace(string(text))); pid > 1 && !sent {
-				sent = syscall.Kill(pid, signal) == nil
-			}
-			return false
-		}
+	err := daemon.Stop(ctx, grace, func() (int, bool) {
+		text, _ := os.ReadFile(string(d) + ".pid")
+		pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+		return pid, d.Running()
+	})
+	if err != nil {
+		return fmt.Errorf("stopping the process in %s.pid: %w", d, err)
 	}
-	if grace > 0 && Poll(ctx, grace, exitsOn(syscall.SIGTERM)) || ctx.Err() == nil && Poll(ctx, 10*time.Second, exitsOn(syscall.SIGKILL)) {
-		return nil
-	}
-	return fmt.Errorf("the process in %s.pid has not exited", d)
+	return nil
 }

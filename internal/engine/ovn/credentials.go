@@ -2,17 +2,14 @@ package ovn
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"os"
 	"time"
 
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/pki/certs"
 )
 
 // Credentials is the common prefix of the paths of a daemon's TLS files. The daemons reload a file
@@ -49,17 +46,17 @@ func (c Credentials) Current(name, authority string, now time.Time) bool {
 
 // Renew replaces the key. sign receives the public key in PKIX DER form, and returns PEM.
 func (c Credentials) Renew(sign func(publicKey []byte) (certificate, authorities []byte, err error)) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := certs.NewKey()
 	if err != nil {
 		return err
 	}
 	public, _ := x509.MarshalPKIXPublicKey(key.Public()) // P-256 keys are always encoded
-	private, _ := x509.MarshalPKCS8PrivateKey(key)
+	private, _ := certs.KeyPEM(key)
 	certificate, authorities, err := sign(public)
 	if err != nil {
 		return fmt.Errorf("requesting a certificate for OVN: %w", err)
 	}
-	return c.Write(certificate, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), authorities)
+	return c.Write(certificate, private, authorities)
 }
 
 // Write stores credentials in PEM form, unless the files already hold them.

@@ -10,16 +10,21 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/daemon"
+	"github.com/berthd/berth/internal/delay"
 )
 
-const (
-	// stopTimeout is how long a daemon has to exit after each signal.
-	stopTimeout = 5 * time.Second
-	stopPoll    = 10 * time.Millisecond
-)
+// stopTimeout is how long a daemon has to exit before it is killed.
+const stopTimeout = 5 * time.Second
+
+// Restarts is the metric of unplanned restarts.
+var Restarts = prometheus.NewCounterVec(prometheus.CounterOpts{
+	Name: "berth_ovn_daemon_restarts_total", Help: "Restarts of an OVN or Open vSwitch daemon that had exited or hung.",
+}, []string{"daemon"})
 
 // Daemon describes a daemon. Only Dir, Name and Program are needed to find or stop it.
 type Daemon struct {
@@ -82,42 +87,51 @@ func (d Daemon) identity(pid int) string {
 	return fmt.Sprintf("%d\n%d %q %q %q\n", pid, modified, d.SwitchDir, d.Revision, d.Args)
 }
 
+// Ensure has s keep the daemon running as described. Call it at short intervals.
+func (d Daemon) Ensure(ctx context.Context, s *daemon.Supervisor) error {
+	record, _ := os.ReadFile(d.file(".args"))
+	state := daemon.Absent
+	switch pid := d.PID(); {
+	case pid != 0 && string(record) == d.identity(pid):
+		state = daemon.Running
+	case pid != 0:
+		state = daemon.Outdated
+	case len(record) > 0:
+		state = daemon.Exited
+	}
+	return s.Ensure(ctx, daemon.Daemon{
+		Name: d.Name, LogFile: d.LogFile(), State: state, Start: d.Start, Stop: d.Stop, OnFailure: Restarts.WithLabelValues(d.Name).Inc,
+		Probe: func(ctx context.Context) error { _, err := d.Control(ctx, "version"); return err },
+	})
+}
+
 // Stop terminates the daemon, if it is running. The daemon leaves the datapath as it is.
 func (d Daemon) Stop() error {
-	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		if pid := d.PID(); pid != 0 {
-			_ = unix.Kill(pid, signal)
-		}
-		if d.awaitExit() {
-			_ = os.Remove(d.file(".args"))
-			return nil
-		}
+	if err := daemon.Stop(context.Background(), stopTimeout, d.find); err != nil {
+		return fmt.Errorf("stopping %s (PID %d): %w", d.Name, d.PID(), err)
 	}
-	return fmt.Errorf("%s (PID %d) does not exit", d.Name, d.PID())
+	_ = os.Remove(d.file(".args"))
+	return nil
 }
 
 // Exit is like Stop, but first asks the daemon to clean up, with the arguments of its command "exit".
 func (d Daemon) Exit(ctx context.Context, args ...string) error {
 	if _, err := d.Control(ctx, "exit", args...); err == nil {
-		d.awaitExit()
+		delay.Poll(ctx, stopTimeout, func() bool { _, alive := d.find(); return !alive })
 	}
 	return d.Stop()
 }
 
-// awaitExit reports whether the process has exited in time. A daemon removes its PID file before it
-// releases its ports and databases, so the process ID is read from the record of its start.
-func (d Daemon) awaitExit() bool {
-	var pid int
+// find returns the PID, and reports whether the process is alive. A daemon removes its PID file before it
+// releases its ports and databases, so the record of its start is read too.
+func (d Daemon) find() (pid int, alive bool) {
+	var recorded int
 	if record, err := os.ReadFile(d.file(".args")); err == nil {
-		_, _ = fmt.Sscan(string(record), &pid)
+		_, _ = fmt.Sscan(string(record), &recorded)
 	}
-	for end := time.Now().Add(stopTimeout); time.Now().Before(end); time.Sleep(stopPoll) {
-		command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		if d.PID() == 0 && !strings.Contains(string(command), d.file(".pid")) {
-			return true
-		}
-	}
-	return false
+	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", recorded))
+	pid = d.PID()
+	return pid, pid != 0 || strings.Contains(string(command), d.file(".pid"))
 }
 
 func (d Daemon) controlSocket(pid any) string {

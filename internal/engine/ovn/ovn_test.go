@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/daemon"
 )
 
 func TestSupervisor(t *testing.T) {
@@ -18,13 +20,13 @@ func TestSupervisor(t *testing.T) {
 	if err := os.Mkdir(s.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	d, supervisor := s.Database(), &Supervisor{Log: slog.New(slog.DiscardHandler)}
+	d, supervisor := s.Database(), &daemon.Supervisor{Log: slog.New(slog.DiscardHandler)}
 	defer d.Stop()
 	// ensure returns the PID of the daemon once that is not the given one.
 	ensure := func(not int) int {
 		t.Helper()
 		for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			err := supervisor.Ensure(t.Context(), d)
+			err := d.Ensure(t.Context(), supervisor)
 			if pid := d.PID(); err == nil && pid != 0 && pid != not {
 				return pid
 			} else if time.Now().After(end) {
@@ -41,23 +43,22 @@ func TestSupervisor(t *testing.T) {
 		t.Errorf("Select() = %v, %v", rows, err)
 	}
 
-	supervisor = &Supervisor{Log: supervisor.Log}
-	if err := os.Truncate(d.LogFile(), maxLogBytes+1); err != nil {
+	supervisor = &daemon.Supervisor{Log: supervisor.Log}
+	if err := os.Truncate(d.LogFile(), daemon.MaxLogBytes+1); err != nil {
 		t.Fatal(err)
 	}
 	if got := ensure(0); got != pid {
 		t.Errorf("a new supervisor replaced process %d with %d", pid, got)
 	}
-	if info, err := os.Stat(d.LogFile()); err != nil || info.Size() > maxLogBytes {
+	if info, err := os.Stat(d.LogFile()); err != nil || info.Size() > daemon.MaxLogBytes {
 		t.Errorf("the log was not rotated: %v", err)
 	}
 
 	d.Revision = "2"
 	pid = ensure(pid)
 
-	syscall.Kill(pid, syscall.SIGSTOP)
-	h := supervisor.daemons[d.Name]
-	h.probed, h.responded = time.Now().Add(-probeInterval), time.Now().Add(-hungAfter)
+	syscall.Kill(pid, syscall.SIGSTOP) // it must be killed
+	d.Revision = "3"
 	pid = ensure(pid)
 
 	syscall.Kill(pid, syscall.SIGKILL)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/daemon"
 )
 
 const (
@@ -174,14 +175,10 @@ func (s *standby) start() error {
 	}
 	s.pipe.Close()
 	s.pipe = w
-	cmd := &exec.Cmd{
-		Path: "/proc/self/exe", Args: []string{standbyName}, Env: []string{"GOMAXPROCS=1"},
-		Stdin: r, SysProcAttr: &syscall.SysProcAttr{Setsid: true},
-	}
-	if err := errors.Join(cmd.Start(), r.Close()); err != nil {
+	_, err = daemon.Spawn(&exec.Cmd{Path: "/proc/self/exe", Args: []string{standbyName}, Env: []string{"GOMAXPROCS=1"}, Stdin: r})
+	if err := errors.Join(err, r.Close()); err != nil {
 		return err
 	}
-	go func() { _ = cmd.Wait() }() // the process normally outlives the agent
 	if err := s.send(s.cfg); err != nil {
 		return err
 	}

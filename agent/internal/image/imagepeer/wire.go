@@ -12,8 +12,8 @@ import (
 	"errors"
 	"io"
 	"net"
-	"time"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -84,17 +84,11 @@ func readChunk(r io.Reader, f frame, buf []byte) ([]byte, error) {
 
 // newCertificate returns a self-signed certificate. Peers check only its key.
 func newCertificate() (tls.Certificate, error) {
-	public, private, err := ed25519.GenerateKey(rand.Reader)
+	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	template := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().AddDate(100, 0, 0)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	leaf, err := x509.ParseCertificate(der)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private, Leaf: leaf}, err
+	return certs.SelfSigned(private)
 }
 
 func fingerprint(cert *x509.Certificate) []byte {

@@ -2,12 +2,7 @@ package conductor
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/internal/atomicfile"
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/problem"
 )
 
@@ -103,16 +99,14 @@ func loadCertificate(path string) (tls.Certificate, error) {
 }
 
 func newCertificate() ([]byte, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}
-	template := &x509.Certificate{NotBefore: time.Now(), NotAfter: time.Now().AddDate(100, 0, 0), DNSNames: []string{"conductor"}}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	certificate, err := certs.SelfSigned(key, "conductor")
 	if err != nil {
 		return nil, err
 	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	data := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})
-	return append(data, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...), err
+	private, err := certs.KeyPEM(key)
+	return append(certs.PEM(certificate.Leaf), private...), err
 }

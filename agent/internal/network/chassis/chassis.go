@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/resources"
 	"github.com/berthd/berth/internal/controller"
+	"github.com/berthd/berth/internal/daemon"
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/internal/tenantnet"
@@ -59,7 +60,7 @@ type Chassis struct {
 	state atomic.Pointer[ovn.ChassisState]
 
 	// Only the controller uses these.
-	supervisor                       ovn.Supervisor
+	supervisor                       daemon.Supervisor
 	configured                       string // describes the last configuration that was applied
 	configuredAt, failing, connected time.Time
 	signedAt                         time.Time
@@ -73,7 +74,7 @@ type Chassis struct {
 
 // New returns a Chassis, and starts nothing.
 func New(cfg Config) *Chassis {
-	c := &Chassis{cfg: cfg, supervisor: ovn.Supervisor{Log: cfg.Log}}
+	c := &Chassis{cfg: cfg, supervisor: daemon.Supervisor{Log: cfg.Log}}
 	c.state.Store(ovn.ReadChassisState(cfg.Dir))
 	return c
 }

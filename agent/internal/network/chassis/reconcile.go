@@ -114,7 +114,7 @@ func (c *Chassis) setUp(ctx context.Context, d *desired, attributes map[string]s
 	if c.controller(d).Dir != c.cfg.Dir {
 		return c.own().Controller(c.cfg.Dir).Stop()
 	}
-	return c.supervisor.Ensure(ctx, c.controller(d))
+	return c.controller(d).Ensure(ctx, &c.supervisor)
 }
 
 // own returns the switch that the agent runs if the host has none.
@@ -161,12 +161,12 @@ func (c *Chassis) startSwitch(ctx context.Context, d *desired) error {
 	if _, err := os.Stat(filepath.Join(c.cfg.Dir, "conf.db")); err != nil {
 		_ = d.sw.Database().Stop() // it would keep serving a deleted file
 	}
-	if err := c.supervisor.Ensure(ctx, d.sw.Database()); err != nil {
+	if err := d.sw.Database().Ensure(ctx, &c.supervisor); err != nil {
 		return err
 	}
 	ctx, stop := whileRunning(ctx, d.sw.Database()) // ovs-vswitchd does not become ready without it
 	defer stop()
-	return c.supervisor.Ensure(ctx, forwarder)
+	return forwarder.Ensure(ctx, &c.supervisor)
 }
 
 // whileRunning returns a context that is cancelled when a daemon has exited.

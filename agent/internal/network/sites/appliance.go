@@ -18,6 +18,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/network/netns"
+	"github.com/berthd/berth/internal/daemon"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -44,7 +45,7 @@ type appliance struct {
 
 func newAppliance(cfg *Config, n name) *appliance {
 	id := fmt.Sprintf("%.6x", sha256.Sum256([]byte(cfg.NodeID+"/"+n.String())))
-	return &appliance{cfg: cfg, id: id, ns: netns.Of("site-" + id), dir: "/run/berth/sites/" + id, log: logPath(cfg.Dir, n)}
+	return &appliance{cfg: cfg, id: id, ns: netns.Of("site-" + id), dir: "/run/berth/sites/" + id, log: logPath(cfg.Dir, n), process: process{supervisor: daemon.Supervisor{Log: cfg.Log}}}
 }
 
 func (a *appliance) file(name string) string { return filepath.Join(a.dir, name) }

@@ -92,7 +92,7 @@ func (sp *speaker) configure(ctx context.Context, a *appliance, spec *berthv1.BG
 			return err
 		}
 	}
-	started, err := a.ensure(daemon{
+	started, err := a.ensure(ctx, command{
 		program: "gobgpd", revision: fmt.Sprint(spec.GetAsn(), id),
 		args: []string{"--config-type=json", "--config-file=" + path, "--api-hosts=" + gobgpAddress, "--pprof-disable", "--cpus=1"},
 	})

@@ -10,29 +10,25 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/internal/daemon"
 	"github.com/berthd/berth/internal/engine/ovn"
 )
 
 const (
-	// restartDelay is the least time between two starts of the same daemon.
-	restartDelay = 5 * time.Second
-	// stopTimeout is how long a daemon has to exit after each signal, and startTimeout how long a new one
+	// stopTimeout is how long a daemon has to exit before it is killed, and startTimeout how long a new one
 	// has to respond.
 	stopTimeout, startTimeout = 5 * time.Second, 10 * time.Second
-	pollInterval              = 20 * time.Millisecond
+	startPoll                 = 100 * time.Millisecond
 	// A daemon that has not responded for hungAfter is restarted.
 	hungAfter = time.Minute
-	// maxLogBytes is the size at which a log is emptied.
-	maxLogBytes = 4 << 20
 )
 
-// daemon describes an appliance's process.
-type daemon struct {
+// command describes an appliance's process.
+type command struct {
 	program   string
 	args, env []string
 	// revision is any text. The daemon is restarted when it changes.
@@ -42,6 +38,7 @@ type daemon struct {
 // process is what the agent remembers about an appliance's daemon. The file "process" identifies the
 // daemon to the next agent.
 type process struct {
+	supervisor       daemon.Supervisor
 	started, failing time.Time
 	// logRead is the length of the log that newLogLines has returned.
 	logRead int64
@@ -72,57 +69,56 @@ func (a *appliance) openLog() (*os.File, error) {
 }
 
 // ensure starts or restarts the daemon if necessary, and reports whether it did.
-func (a *appliance) ensure(d daemon) (started bool, err error) {
+func (a *appliance) ensure(ctx context.Context, d command) (started bool, err error) {
 	path := ovn.Path(d.program)
 	info, err := os.Stat(path)
 	if err != nil {
 		return false, fmt.Errorf("%s is not installed", d.program)
 	}
 	wanted := digest(d.args, d.env, d.revision, fmt.Sprint(info.ModTime().Unix())) // an upgrade restarts it
-	pid, described := a.running()
-	switch {
+	state := daemon.Absent
+	switch pid, described := a.running(); {
 	case pid != 0 && described == wanted:
-		return false, nil
-	case described == wanted && time.Since(a.started) < restartDelay:
-		return false, fmt.Errorf("%s keeps exiting; see its log in %s on the node", d.program, a.cfg.Dir)
+		state = daemon.Running
 	case described == wanted:
-		a.cfg.Log.Warn("restarting a daemon that has exited", "daemon", d.program, "log", a.log)
+		state = daemon.Exited
+	case described != "":
+		state = daemon.Outdated
 	}
-	if err := a.stop(); err != nil {
-		return false, err
-	}
+	err = a.supervisor.Ensure(ctx, daemon.Daemon{Name: d.program, LogFile: a.log, State: state, Stop: a.stop, Start: func(context.Context) error {
+		started = true
+		return a.start(exec.Command(path, d.args...), d.env, wanted)
+	}})
+	return started && err == nil, err
+}
+
+// start starts the daemon in the appliance's namespace, and records it with the digest of its description.
+func (a *appliance) start(cmd *exec.Cmd, env []string, described string) error {
 	log, err := a.openLog()
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer log.Close()
 	a.logRead, _ = log.Seek(0, io.SeekEnd)
-	cmd := exec.Command(path, d.args...)
-	cmd.Env = append([]string{"LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH")}, d.env...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = "/", log, log, &syscall.SysProcAttr{Setsid: true}
-	if err := a.ns.Do(cmd.Start); err != nil {
-		return false, fmt.Errorf("starting %s: %w", d.program, err)
+	cmd.Env = append([]string{"LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH")}, env...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = "/", log, log
+	if err := a.ns.Do(func() error { _, err := daemon.Spawn(cmd); return err }); err != nil {
+		return fmt.Errorf("starting %s: %w", cmd.Path, err)
 	}
 	a.started, a.failing = time.Now(), time.Time{}
-	record := fmt.Sprintln(cmd.Process.Pid, cmp.Or(startTime(cmd.Process.Pid), "exited"), wanted)
-	go cmd.Wait() //nolint:errcheck // it only reaps the process, which may outlive the agent
+	record := fmt.Sprintln(cmd.Process.Pid, cmp.Or(startTime(cmd.Process.Pid), "exited"), described)
 	if err := os.WriteFile(a.file("process"), []byte(record), 0o600); err != nil {
-		return false, errors.Join(err, cmd.Process.Kill())
+		return errors.Join(err, cmd.Process.Kill())
 	}
-	return true, nil
+	return nil
 }
 
 // stop terminates the daemon, if it is running.
 func (a *appliance) stop() error {
-	for _, signal := range []unix.Signal{unix.SIGTERM, unix.SIGKILL} {
-		a.signal(signal)
-		for end := time.Now().Add(stopTimeout); time.Now().Before(end); time.Sleep(pollInterval) {
-			if pid, _ := a.running(); pid == 0 {
-				return os.RemoveAll(a.file("process"))
-			}
-		}
+	if err := daemon.Stop(context.Background(), stopTimeout, func() (int, bool) { pid, _ := a.running(); return pid, pid != 0 }); err != nil {
+		return err
 	}
-	return errors.New("the daemon does not exit")
+	return os.RemoveAll(a.file("process"))
 }
 
 func (a *appliance) signal(s unix.Signal) {
@@ -144,7 +140,7 @@ func (a *appliance) query(ctx context.Context, program string, call func() error
 		case pid == 0:
 			return fmt.Errorf("%s keeps exiting; see its log in %s on the node", program, a.cfg.Dir)
 		case time.Since(a.started) < startTimeout && ctx.Err() == nil:
-			time.Sleep(5 * pollInterval)
+			time.Sleep(startPoll)
 			continue
 		case a.failing.IsZero():
 			a.failing = time.Now()
@@ -155,8 +151,7 @@ func (a *appliance) query(ctx context.Context, program string, call func() error
 	}
 }
 
-// newLogLines returns the complete lines that the daemon has logged since the last call, and limits the
-// size of the log.
+// newLogLines returns the complete lines that the daemon has logged since the last call.
 func (a *appliance) newLogLines() []string {
 	f, err := os.Open(a.log)
 	if err != nil {
@@ -165,11 +160,8 @@ func (a *appliance) newLogLines() []string {
 	defer f.Close()
 	if size, _ := f.Seek(0, io.SeekEnd); size < a.logRead {
 		a.logRead = 0
-	} else if size > maxLogBytes && os.Truncate(a.log, 0) == nil {
-		a.logRead = 0
-		return nil
 	}
-	data, _ := io.ReadAll(io.NewSectionReader(f, a.logRead, maxLogBytes))
+	data, _ := io.ReadAll(io.NewSectionReader(f, a.logRead, daemon.MaxLogBytes))
 	data = data[:bytes.LastIndexByte(data, '\n')+1]
 	a.logRead += int64(len(data))
 	return strings.Split(string(data), "\n")

@@ -36,7 +36,7 @@ func taygaConfig(spec *berthv1.NAT64, prefix, pool netip.Prefix) string {
 	return b.String()
 }
 
-func (translator) check(_ context.Context, a *appliance, r *berthv1.Resource, s *state) error {
+func (translator) check(ctx context.Context, a *appliance, r *berthv1.Resource, s *state) error {
 	spec := resource.NAT64.Spec(r)
 	prefix, errPrefix := netip.ParsePrefix(spec.GetPrefix())
 	pool, errPool := netip.ParsePrefix(spec.GetPool())
@@ -54,8 +54,7 @@ func (translator) check(_ context.Context, a *appliance, r *berthv1.Resource, s 
 	); err != nil {
 		return err
 	}
-	a.newLogLines()
-	started, err := a.ensure(daemon{program: "tayga", args: []string{"--nodetach", "-d", "--user", "nobody", "--config", a.file("tayga.conf")}, revision: config})
+	started, err := a.ensure(ctx, command{program: "tayga", args: []string{"--nodetach", "-d", "--user", "nobody", "--config", a.file("tayga.conf")}, revision: config})
 	if err == nil && (started || !attached) {
 		err = errors.New("tayga is starting")
 	}

@@ -54,7 +54,7 @@ func (t *tunnel) check(ctx context.Context, a *appliance, r *berthv1.Resource, s
 	if pid, _ := a.running(); err != nil && (pid == 0 || !errors.Is(err, errNoServer)) {
 		return errors.Join(fmt.Errorf("cannot use the key: %w", err), a.stop())
 	} else if err == nil {
-		if err := t.start(a, fmt.Sprint(conn, key)); err != nil {
+		if err := t.start(ctx, a, fmt.Sprint(conn, key)); err != nil {
 			return err
 		}
 	}
@@ -91,7 +91,7 @@ func (t *tunnel) route(a *appliance, spec *berthv1.VPN) error {
 
 // start runs the daemon. Any change of the connection or the key restarts it, so no association outlives
 // the settings that permitted it.
-func (t *tunnel) start(a *appliance, settings string) error {
+func (t *tunnel) start(ctx context.Context, a *appliance, settings string) error {
 	d, config := charonDaemon(a, t.datapath == "kernel")
 	if err := os.WriteFile(a.file("strongswan.conf"), []byte(config), 0o600); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (t *tunnel) start(a *appliance, settings string) error {
 		}
 	}
 	d.revision = config + settings
-	started, err := a.ensure(d)
+	started, err := a.ensure(ctx, d)
 	if started {
 		t.failure, t.initiated = nil, time.Time{}
 	}

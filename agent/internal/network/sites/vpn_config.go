@@ -65,9 +65,9 @@ func hasKernelESP() bool {
 }
 
 // charonDaemon returns the daemon and its strongswan.conf, which contains no text of a user.
-func charonDaemon(a *appliance, kernel bool) (d daemon, config string) {
+func charonDaemon(a *appliance, kernel bool) (d command, config string) {
 	load := slices.DeleteFunc(slices.Clone(plugins), func(name string) bool { return kernel && name == userspacePlugin })
-	d = daemon{program: charon, env: []string{"STRONGSWAN_CONF=" + a.file("strongswan.conf")}}
+	d = command{program: charon, env: []string{"STRONGSWAN_CONF=" + a.file("strongswan.conf")}}
 	if dir := strongSwanLibraries(); dir != "/usr/lib/ipsec" { // an unpacked tree: the daemon finds the plugins that are already loaded
 		var files []string
 		for _, name := range load {

@@ -1,15 +1,16 @@
 package daemon
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strings"
 	"syscall"
 	"time"
+
+	supervise "github.com/berthd/berth/internal/daemon"
 )
 
 const logFile = "containerd.log"
@@ -32,7 +33,7 @@ disabled_plugins = [
 type process struct {
 	cmd         *exec.Cmd
 	dir, socket string
-	done        chan struct{}
+	done        <-chan struct{}
 }
 
 // privateSocket returns a socket path in dir, or one in /run if the path would exceed containerd's
@@ -64,22 +65,12 @@ func startProcess(dir, socket string) (*process, error) {
 		"--root", filepath.Join(dir, "root"), "--state", filepath.Join(dir, "state"))
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // notably without systemd's NOTIFY_SOCKET
-	// A separate session protects containerd from Ctrl-C, so that the agent can still stop the
-	// containers.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
-	p := &process{cmd: cmd, dir: dir, socket: socket, done: make(chan struct{})}
-	started := make(chan error)
-	go func() {
-		defer close(p.done)
-		runtime.LockOSThread() // Pdeathsig fires when the parent thread exits
-		defer runtime.UnlockOSThread()
-		started <- cmd.Start()
-		_ = cmd.Wait()
-	}()
-	if err := <-started; err != nil {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	done, err := supervise.Spawn(cmd)
+	if err != nil {
 		return nil, err
 	}
-	return p, nil
+	return &process{cmd: cmd, dir: dir, socket: socket, done: done}, nil
 }
 
 func (p *process) exited() bool {
@@ -91,17 +82,10 @@ func (p *process) exited() bool {
 	}
 }
 
-func (p *process) lastLogLine() string {
-	data, _ := os.ReadFile(filepath.Join(p.dir, logFile))
-	text := strings.TrimSpace(string(data))
-	return text[strings.LastIndexByte(text, '\n')+1:]
-}
+func (p *process) lastLogLine() string { return supervise.LastOutput(filepath.Join(p.dir, logFile)) }
 
 func (p *process) stop() {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	kill := time.AfterFunc(5*time.Second, func() { _ = p.cmd.Process.Kill() })
-	defer kill.Stop()
-	<-p.done
+	_ = supervise.Stop(context.Background(), 5*time.Second, func() (int, bool) { return p.cmd.Process.Pid, !p.exited() })
 	os.Remove(p.socket)
 	os.Remove(p.socket + ".ttrpc")
 }

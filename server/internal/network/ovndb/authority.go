@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"crypto/ecdsa"
 	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"math/big"
 	"path/filepath"
 	"time"
 
 	"github.com/berthd/berth/internal/engine/ovn"
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -51,16 +50,12 @@ func (s *Service) authority(name string) (*authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "Berth OVN " + name, SerialNumber: id},
 		NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		MaxPathLenZero: true,
 	}
-	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // deterministic without a source of randomness
-	if err != nil {
-		return nil, err
-	}
-	cert, err := x509.ParseCertificate(der)
+	cert, err := certs.Root(template, key) // the same on every server
 	return &authority{id, key, cert, cmp.Or(s.cfg.CertificateTTL, defaultTTL)}, err
 }
 
@@ -73,16 +68,18 @@ func (a *authority) sign(name string, publicKey []byte, accepts bool) (certifica
 		return nil, nil, problem.New(problem.Invalid, "public_key", "not an ECDSA P-256 key in PKIX form")
 	}
 	now := time.Now()
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-min(maxBackdate, a.ttl/10)), NotAfter: now.Add(a.ttl),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if accepts {
 		template.DNSNames, template.ExtKeyUsage = []string{serverName}, append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, key, a.key)
-	encode := func(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
-	return encode(der), encode(a.cert.Raw), err
+	leaf, err := certs.Issuer{Cert: a.cert, Key: a.key}.Leaf(template, key)
+	if err != nil {
+		return nil, nil, err
+	}
+	return certs.PEM(leaf), certs.PEM(a.cert), nil
 }
 
 // SignChassis issues a node's certificate. The caller has verified that the request is from that node.

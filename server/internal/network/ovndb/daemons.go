@@ -122,7 +122,7 @@ func (s *Service) supervise(ctx context.Context) error {
 		if !wanted {
 			return d.Stop()
 		}
-		return s.supervisor.Ensure(ctx, d)
+		return d.Ensure(ctx, &s.supervisor)
 	}
 	errs, status := []error{s.renew()}, s.local.GetStatus()
 	if err := ovn.Central.Check(); err != nil {

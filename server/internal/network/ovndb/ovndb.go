@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/berthd/berth/internal/engine/ovn"
+	"github.com/berthd/berth/internal/daemon"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -69,7 +69,7 @@ type Service struct {
 	// mu serializes changes to the daemons and their files.
 	mu            sync.Mutex
 	local         *berthv1.SyncOVNRequest // the stored configuration, or nil
-	supervisor    ovn.Supervisor
+	supervisor    daemon.Supervisor
 	closed        bool
 	schemaChecked map[string]time.Time // by database
 	alive         []string             // the IDs of the members that releaseLock last saw alive
@@ -77,7 +77,7 @@ type Service struct {
 
 // New returns a Service, and starts nothing.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, configured: make(chan struct{}, 1), supervisor: ovn.Supervisor{Log: cfg.Log}, schemaChecked: map[string]time.Time{}}
+	s := &Service{cfg: cfg, configured: make(chan struct{}, 1), supervisor: daemon.Supervisor{Log: cfg.Log}, schemaChecked: map[string]time.Time{}}
 	s.local = s.load()
 	return s
 }

@@ -8,8 +8,8 @@ package spiffe
 import (
 	"cmp"
 	"context"
+	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -22,6 +22,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
@@ -69,7 +70,7 @@ func New(cfg Config) *Authority { return &Authority{cfg: cfg} }
 type ca struct {
 	stored *berthv1.Variable
 	items  map[string]string
-	root   tls.Certificate
+	root   certs.Issuer
 	// previousUntil is zero if there is no previous root.
 	previousUntil time.Time
 }
@@ -97,9 +98,11 @@ func (a *Authority) load(view *state.View) (*ca, error) {
 		return nil, err
 	}
 	c := &ca{stored: stored, items: v.GetItems()}
-	if c.root, err = tls.X509KeyPair([]byte(c.items[itemCert]), []byte(c.items[itemKey])); err != nil {
+	pair, err := tls.X509KeyPair([]byte(c.items[itemCert]), []byte(c.items[itemKey]))
+	if err != nil {
 		return nil, fmt.Errorf("cannot read the CA of X.509 identities: %w", err)
 	}
+	c.root = certs.Issuer{Cert: pair.Leaf, Key: pair.PrivateKey.(crypto.Signer)}
 	if block, _ := pem.Decode([]byte(c.items[itemCross])); block != nil {
 		cross, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -171,18 +174,21 @@ func (a *Authority) replace(ctx context.Context, trustDomain string, previous *c
 		return err
 	}
 	now, items := time.Now(), map[string]string{itemKey: keyPEM}
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		Subject: pkix.Name{CommonName: "Berth workload CA " + rand.Text()[:8]}, URIs: []*url.URL{{Scheme: "spiffe", Host: trustDomain}},
-		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(rootLifetime), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(rootLifetime),
 	}
-	if items[itemCert], err = sign(template, key, template, key); err != nil {
+	root, err := certs.Root(template, key)
+	if err != nil {
 		return err
 	}
-	if previous != nil {
-		template.NotAfter, items[itemPrevious] = now.Add(berthv1.MaxIdentityTTL+clockSkew), previous.items[itemCert]
-		if items[itemCross], err = sign(template, key, previous.root.Leaf, previous.root.PrivateKey); err != nil {
+	if items[itemCert] = string(certs.PEM(root)); previous != nil {
+		template.NotAfter = now.Add(berthv1.MaxIdentityTTL + clockSkew)
+		cross, err := previous.root.CrossSign(template, key.Public())
+		if err != nil {
 			return err
 		}
+		items[itemPrevious], items[itemCross] = previous.items[itemCert], string(certs.PEM(cross))
 	}
 	return a.cfg.Keyring.Write(ctx, &berthv1.Variable{Namespace: fsm.DefaultNamespace, Name: variableName, Items: items}, func(stored *berthv1.Variable) error {
 		result, err := a.cfg.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
@@ -192,16 +198,11 @@ func (a *Authority) replace(ctx context.Context, trustDomain string, previous *c
 	})
 }
 
-func newKey() (_ *ecdsa.PrivateKey, text string, _ error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+func newKey() (*ecdsa.PrivateKey, string, error) {
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, "", err
 	}
-	der, err := x509.MarshalPKCS8PrivateKey(key)
-	return key, string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})), err
-}
-
-func sign(template *x509.Certificate, key *ecdsa.PrivateKey, parent *x509.Certificate, parentKey any) (string, error) {
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), err
+	text, err := certs.KeyPEM(key)
+	return key, string(text), err
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -44,15 +45,16 @@ func (a *Authority) Issue(view *state.View, req Request) (*berthv1.SVID, error) 
 		return nil, err
 	}
 	now, id := time.Now(), &url.URL{Scheme: "spiffe", Host: view.ClusterID(), Path: req.Path}
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		Subject: pkix.Name{ExtraNames: []pkix.AttributeTypeAndValue{{Type: oidDescription, Value: id.String()}}}, URIs: []*url.URL{id}, DNSNames: req.DNSNames,
 		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(min(max(req.TTL, berthv1.MinIdentityTTL), berthv1.MaxIdentityTTL)).Truncate(time.Second),
-		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	chain, err := sign(template, key, c.root.Leaf, c.root.PrivateKey)
+	leaf, err := c.root.Leaf(template, key.Public())
 	if err != nil {
 		return nil, err
 	}
+	chain := string(certs.PEM(leaf))
 	if c.rotating(now) {
 		chain += c.items[itemCross]
 	}

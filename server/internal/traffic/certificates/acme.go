@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -128,7 +129,7 @@ func obtain(ctx context.Context, client *acme.Client, host string) (map[string]s
 	if o, err = client.WaitOrder(ctx, o.URI); err != nil {
 		return nil, err
 	}
-	key, err := newKey()
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/internal/security/keyring"
@@ -88,13 +89,14 @@ func (m *Manager) parseAuthority(items map[string]string) (*authority, error) {
 // selfSign returns the items of a new CA. A renewal keeps the key and the name of the previous
 // CA, so clients' copies of that stay valid until they expire.
 func selfSign(previous *authority, now time.Time) (map[string]string, error) {
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		Subject:   pkix.Name{CommonName: "Berth load balancer CA " + rand.Text()[:8]},
 		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(authorityLifetime),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, ExcludedDNSDomains: []string{"berth"},
+		MaxPathLenZero: true,
+		ExtKeyUsage:    []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, ExcludedDNSDomains: []string{"berth"},
 	}
-	key, err := newKey()
+	var key crypto.Signer
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}
@@ -102,21 +104,23 @@ func selfSign(previous *authority, now time.Time) (map[string]string, error) {
 	if previous != nil {
 		key, seed, template.Subject = previous.key, previous.seed, previous.chain[0].Subject
 	}
-	items, err := sign(template, key, template, key)
+	root, err := certs.Root(template, key)
+	if err != nil {
+		return nil, err
+	}
+	items, err := (&pair{key: key, chain: []*x509.Certificate{root}}).items()
 	if err == nil {
 		items[itemSeed] = seed
 	}
 	return items, err
 }
 
-func newKey() (crypto.Signer, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
-
 // issue returns the items of a certificate for host names and addresses.
 func (ca *authority) issue(names []string, now time.Time) (map[string]string, error) {
-	template := &x509.Certificate{
+	template := x509.Certificate{
 		Subject:   pkix.Name{CommonName: "Berth load balancer"},
-		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(leafLifetime), BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(leafLifetime),
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, name := range names {
 		if a, err := netip.ParseAddr(name); err == nil {
@@ -125,19 +129,15 @@ func (ca *authority) issue(names []string, now time.Time) (map[string]string, er
 			template.DNSNames = append(template.DNSNames, name)
 		}
 	}
-	key, err := newKey()
+	key, err := certs.NewKey()
 	if err != nil {
 		return nil, err
 	}
-	return sign(template, key, ca.chain[0], ca.key)
-}
-
-func sign(template *x509.Certificate, key crypto.Signer, parent *x509.Certificate, parentKey crypto.Signer) (map[string]string, error) {
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), parentKey)
+	leaf, err := certs.Issuer{Cert: ca.chain[0], Key: ca.key}.Leaf(template, key.Public())
 	if err != nil {
 		return nil, err
 	}
-	return (&pair{key: key, chain: []*x509.Certificate{{Raw: der}}}).items()
+	return (&pair{key: key, chain: []*x509.Certificate{leaf}}).items()
 }
 
 // addressNames returns the names under which clients reach a load balancer's addresses.

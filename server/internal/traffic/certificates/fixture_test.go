@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	"github.com/berthd/berth/internal/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
@@ -192,7 +193,7 @@ type testCert struct {
 // newCert creates a certificate for a host that is valid for 30 days. It is self-signed without a parent.
 func newCert(t testing.TB, host string, key crypto.Signer, parent *testCert, edits ...func(*x509.Certificate)) *testCert {
 	if key == nil {
-		key, _ = newKey()
+		key, _ = certs.NewKey()
 	}
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: host}, DNSNames: []string{host}, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(30 * 24 * time.Hour)}
 	for _, edit := range edits {

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/berthd/berth/internal/pki/certs"
 )
 
 // pair is a private key and its chain, which starts with the key's certificate.
@@ -146,15 +148,8 @@ func (p *pair) checkTime(now time.Time) error {
 
 // items returns the pair in the form that replicas read.
 func (p *pair) items() (map[string]string, error) {
-	der, err := x509.MarshalPKCS8PrivateKey(p.key)
-	if err != nil {
-		return nil, err
-	}
-	var chain []byte
-	for _, c := range p.chain {
-		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-	}
-	return map[string]string{itemCert: string(chain), itemKey: string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))}, nil
+	key, err := certs.KeyPEM(p.key)
+	return map[string]string{itemCert: string(certs.PEM(p.chain...)), itemKey: string(key)}, err
 }
 
 // leafOf returns the first certificate of a generated variable, or nil.

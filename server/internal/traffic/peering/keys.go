@@ -3,14 +3,11 @@ package peering
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"errors"
-	"math/big"
-	"time"
 
+	"github.com/berthd/berth/internal/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -75,9 +72,8 @@ func (m *Manager) deleteKey(ctx context.Context, region string) error {
 
 // certificate wraps the key for TLS. The peer checks only the key.
 func (c credentials) certificate() (*tls.Certificate, error) {
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Now(), NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, c.public(), c.key)
-	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: c.key}, err
+	certificate, err := certs.SelfSigned(c.key)
+	return &certificate, err
 }
 
 // keyOf returns the key whose possession the other side of a connection has proved, or nil.

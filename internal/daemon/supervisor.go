@@ -1,18 +1,13 @@
-package ovn
+package daemon
 
 import (
 	"context"
 	"errors"
 	"log/slog"
-	"os"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 const (
-	// maxLogBytes is the size at which a log is rotated. One previous file is kept.
-	maxLogBytes = 10 << 20
 	// A daemon that exits within stableAfter of its start is restarted with a delay, which doubles
 	// from firstDelay to maxDelay.
 	stableAfter = 10 * time.Second
@@ -25,10 +20,28 @@ const (
 	hungAfter     = 3 * time.Minute
 )
 
-// Restarts is the metric of unplanned restarts.
-var Restarts = prometheus.NewCounterVec(prometheus.CounterOpts{
-	Name: "berth_ovn_daemon_restarts_total", Help: "Restarts of an OVN or Open vSwitch daemon that had exited or hung.",
-}, []string{"daemon"})
+// State is the state of a supervised daemon.
+type State int
+
+// The states.
+const (
+	Absent   State = iota // never started, or stopped on purpose
+	Exited                // it should be running
+	Outdated              // running with another program or other settings than the wanted ones
+	Running
+)
+
+// Daemon describes a daemon to a Supervisor.
+type Daemon struct {
+	Name, LogFile string
+	State         State
+	Start         func(context.Context) error
+	Stop          func() error
+	// Probe returns an error if the daemon does not respond. It may be nil.
+	Probe func(context.Context) error
+	// OnFailure is called before the restart of a daemon that has exited or hung. It may be nil.
+	OnFailure func()
+}
 
 // Supervisor keeps daemons running. It is not safe for concurrent use.
 type Supervisor struct {
@@ -52,24 +65,23 @@ func (s *Supervisor) Ensure(ctx context.Context, d Daemon) error {
 	if h == nil {
 		h = &history{responded: time.Now()}
 		s.daemons[d.Name] = h
-		Restarts.WithLabelValues(d.Name)
 	}
-	record, _ := os.ReadFile(d.file(".args"))
-	pid := d.PID()
-	rotateLog(ctx, d)
+	rotateLog(d.LogFile)
 	switch {
-	case pid != 0 && string(record) != d.identity(pid):
+	case d.State == Outdated:
 		s.Log.Info("restarting a daemon whose program or settings have changed", "daemon", d.Name)
 		h.delay = 0
-	case pid != 0 && !h.hung(ctx, d):
+	case d.State == Running && !h.hung(ctx, d):
 		return nil
 	case time.Since(h.started) < h.delay:
 		return h.reason(d)
-	case len(record) > 0:
-		s.Log.Warn("restarting a daemon that has exited or hung", "daemon", d.Name, "log", d.LogFile())
-		Restarts.WithLabelValues(d.Name).Inc()
+	case d.State != Absent:
+		s.Log.Warn("restarting a daemon that has exited or hung", "daemon", d.Name, "log", d.LogFile)
+		if d.OnFailure != nil {
+			d.OnFailure()
+		}
 	}
-	if pid != 0 {
+	if d.State == Outdated || d.State == Running {
 		if err := d.Stop(); err != nil {
 			return err
 		}
@@ -88,11 +100,11 @@ func (h *history) reason(d Daemon) error {
 	if h.err != nil {
 		return errors.New(h.err.Error())
 	}
-	return errors.New(d.Name + " keeps exiting; see " + d.LogFile())
+	return errors.New(d.Name + " keeps exiting; see " + d.LogFile)
 }
 
 func (h *history) hung(ctx context.Context, d Daemon) bool {
-	if time.Since(h.probed) < probeInterval {
+	if d.Probe == nil || time.Since(h.probed) < probeInterval {
 		return false
 	}
 	if time.Since(h.probed) > hungAfter { // the supervisor itself was suspended
@@ -101,14 +113,8 @@ func (h *history) hung(ctx context.Context, d Daemon) bool {
 	h.probed = time.Now()
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if _, err := d.Control(ctx, "version"); err == nil {
+	if d.Probe(ctx) == nil {
 		h.responded = time.Now()
 	}
 	return time.Since(h.responded) > hungAfter
-}
-
-func rotateLog(ctx context.Context, d Daemon) {
-	if info, err := os.Stat(d.LogFile()); err == nil && info.Size() > maxLogBytes && os.Rename(d.LogFile(), d.LogFile()+".1") == nil {
-		_, _ = d.Control(ctx, "vlog/reopen") // a daemon that is not running opens a new file when it starts
-	}
 }
