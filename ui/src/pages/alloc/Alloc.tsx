@@ -16,14 +16,9 @@ import { Files } from "./Files";
 import { Grant } from "./Grant";
 import { Logs } from "./Logs";
 import { Snapshots } from "./Snapshots";
+import type { TaskProps } from "./task";
 import { Usage } from "./Usage";
 import { Migration, Power } from "./Vm";
-
-/** TaskProps names one task of an allocation. */
-export interface TaskProps {
-  alloc: Api<"Alloc">;
-  task: string;
-}
 
 /** tabs lists the sections that a driver supports. Other drivers are treated like exec. */
 const tabs: Record<string, string[]> = {

@@ -5,7 +5,7 @@ import { Search } from "../../components/lists";
 import { Empty, Load } from "../../components/Load";
 import { LogView, plainText, Streams, useLogSearch } from "../../components/LogView";
 import { useParam } from "../../routes";
-import type { TaskProps } from "./Alloc";
+import type { TaskProps } from "./task";
 import { isActive } from "./Allocs";
 
 /** limit is how many characters of the end of a log are kept. */

@@ -4,7 +4,7 @@ import { Card } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { allocName, bytes, time } from "../../format";
-import type { TaskProps } from "./Alloc";
+import type { TaskProps } from "./task";
 
 export function Snapshots({ alloc, task }: TaskProps) {
   const [path, need] = [{ alloc_id: alloc.id }, ["storage", alloc.namespace] as const];

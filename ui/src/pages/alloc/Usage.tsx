@@ -5,7 +5,7 @@ import { Chart } from "../../components/Chart";
 import { Empty, Load } from "../../components/Load";
 import { bytes, count, num, sum } from "../../format";
 import { cpuList } from "../node/model";
-import type { TaskProps } from "./Alloc";
+import type { TaskProps } from "./task";
 
 /** Servers keep no history of single tasks: the charts cover the time since the page was opened, up to 5 minutes. */
 const period = 2000;

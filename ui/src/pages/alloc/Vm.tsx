@@ -5,7 +5,7 @@ import { Action, Field } from "../../components/Action";
 import { Meter } from "../../components/layout";
 import { allocName, bytes } from "../../format";
 import { allocUrl } from "../../routes";
-import type { TaskProps } from "./Alloc";
+import type { TaskProps } from "./task";
 
 export function Power({ alloc, task }: TaskProps) {
   const [, navigate] = useLocation();
