@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/convert"
+	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -19,7 +20,7 @@ import (
 
 func (a *app) jobConvert() *cobra.Command {
 	var vars, varFiles []string
-	var opts convert.Options
+	var opts translate.Options
 	var strict bool
 	cmd := a.Leaf("convert FILE [FILE...]", "Convert a Nomad job, Compose file or Kubernetes manifest",
 		"Reads a Nomad job (HCL) or a Compose file, and prints a Berth job spec in HCL. "+
@@ -73,7 +74,7 @@ func (a *app) jobConvert() *cobra.Command {
 	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; repeatable")
 	cmd.Flags().BoolVar(&strict, "strict", false, "exit with 1 if any note is a difference in behaviour")
 	cmd.Flags().IntVar(&opts.MHzPerCore, "mhz-per-core", 0,
-		fmt.Sprintf("clock rate in `MHz` at which Nomad's cpu is converted to cores (default %d)", convert.DefaultMHzPerCore))
+		fmt.Sprintf("clock rate in `MHz` at which Nomad's cpu is converted to cores (default %d)", translate.DefaultMHzPerCore))
 	return cmd
 }
 
@@ -90,7 +91,7 @@ func (a *app) printConversion(file string, result *convert.Result, strict bool) 
 	}
 	if len(result.Notes) > 0 {
 		a.Note("%s to review, marked with \"# CONVERT:\" in the spec: %s in behaviour and %s.", ui.Count(len(result.Notes), "note"),
-			ui.Count(result.Count(convert.Differs), "difference"), ui.Count(result.Count(convert.Step), "step"))
+			ui.Count(result.Count(translate.Differs), "difference"), ui.Count(result.Count(translate.Step), "step"))
 	}
 	if result.Invalid != nil {
 		a.Note("The spec needs fixes before it can run:")
@@ -99,7 +100,7 @@ func (a *app) printConversion(file string, result *convert.Result, strict bool) 
 	for _, job := range result.Jobs {
 		a.Warn(jobspec.Warnings(job))
 	}
-	if n := result.Count(convert.Differs); strict && n > 0 {
+	if n := result.Count(translate.Differs); strict && n > 0 {
 		return problem.New(problem.Invalid, file, "the converted job has %s in behaviour", ui.Count(n, "difference")).
 			WithRemedy("resolve the notes that end with [differs], or convert without -strict")
 	}

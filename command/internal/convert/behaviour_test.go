@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/berthd/berth/command/internal/convert/compose"
+	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
 
@@ -21,7 +23,7 @@ type behaviourCase struct {
 
 func (c behaviourCase) check(t *testing.T, src string) {
 	t.Helper()
-	r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
+	r, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()})
 	if err == nil {
 		err = r.Invalid
 	}
@@ -29,12 +31,12 @@ func (c behaviourCase) check(t *testing.T, src string) {
 		t.Errorf("%s: %v", c.input, err)
 		return
 	}
-	lines := slices.DeleteFunc(strings.Split(string(r.Spec), "\n"), func(line string) bool { return strings.Contains(line, commentPrefix) })
+	lines := slices.DeleteFunc(strings.Split(string(r.Spec), "\n"), func(line string) bool { return strings.Contains(line, translate.CommentPrefix) })
 	spec := strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
 	if !strings.Contains(spec, c.has) || c.lacks != "" && strings.Contains(spec, c.lacks) {
 		t.Errorf("%s:\nwant %s\nwithout %s\ngot %s", c.input, c.has, c.lacks, spec)
 	}
-	noted := slices.ContainsFunc(r.Notes, func(n Note) bool { return n.Kind == Differs && strings.Contains(n.Text, c.differs) })
+	noted := slices.ContainsFunc(r.Notes, func(n translate.Note) bool { return n.Kind == translate.Differs && strings.Contains(n.Text, c.differs) })
 	if noted != (c.differs != "") {
 		t.Errorf("%s: want the difference %q, got:\n%s", c.input, c.differs, formatNotes(r))
 	}
@@ -198,11 +200,11 @@ func TestStepsAreNoted(t *testing.T) {
 		"add p.default.berth":     "name: p\nservices:\n  a: {image: a, networks: [n]}\nnetworks: {n: {external: true}}",
 		"-var PASSWORD=":          "services:\n  a: {image: a, environment: [PASSWORD]}",
 	} {
-		r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
+		r, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.ContainsFunc(r.Notes, func(n Note) bool { return n.Kind == Step && strings.Contains(n.Text, want) }) {
+		if !slices.ContainsFunc(r.Notes, func(n translate.Note) bool { return n.Kind == translate.Step && strings.Contains(n.Text, want) }) {
 			t.Errorf("no step contains %q:\n%s", want, formatNotes(r))
 		}
 	}
@@ -218,7 +220,7 @@ func TestUnmountedDataDir(t *testing.T) {
 		{"example/postgres", "/etc", ""},
 		{"nginx", "/etc", ""},
 	} {
-		if got := unmountedDataDir(c.image, []composeMount{{target: c.target}}); got != c.want {
+		if got := compose.UnmountedDataDir(c.image, []compose.ComposeMount{{Target: c.target}}); got != c.want {
 			t.Errorf("%s with %s: got %q, want %q", c.image, c.target, got, c.want)
 		}
 	}
@@ -230,7 +232,7 @@ func TestOverrideFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	explicit := []jobspec.File{{Name: "1.yaml", Data: []byte("services: {a: {image: first}}")}, {Name: "2.yaml", Data: []byte("services: {a: {image: last}}")}}
-	for want, opts := range map[string]Options{
+	for want, opts := range map[string]translate.Options{
 		"adjacent": {Filename: "compose.yaml", Dir: dir},
 		"base":     {Filename: "compose.yaml", Dir: dir, Overrides: []jobspec.File{{Name: os.DevNull}}},
 		"last":     {Filename: "compose.yaml", Dir: dir, Overrides: explicit},
@@ -247,7 +249,7 @@ func TestOverrideFiles(t *testing.T) {
 
 func TestBuildStepNamesTheFile(t *testing.T) {
 	for name, want := range map[string]string{"compose.yaml": "docker compose build a", "prod.yaml": "docker compose -f prod.yaml build a"} {
-		r, err := Convert(t.Context(), []byte("services: {a: {build: .}}"), Options{Filename: name, Dir: t.TempDir()})
+		r, err := Convert(t.Context(), []byte("services: {a: {build: .}}"), translate.Options{Filename: name, Dir: t.TempDir()})
 		if err != nil {
 			t.Fatal(err)
 		}

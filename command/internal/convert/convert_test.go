@@ -17,6 +17,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/internal/placeholder"
 	"github.com/berthd/berth/jobspec"
 )
@@ -60,14 +61,14 @@ func TestGolden(t *testing.T) {
 			if Detect("input", inputs[0].Data) == "" {
 				t.Error("the input is not detected")
 			}
-			r, err := Convert(t.Context(), inputs[0].Data, Options{Filename: inputs[0].Name, Dir: dir})
+			r, err := Convert(t.Context(), inputs[0].Data, translate.Options{Filename: inputs[0].Name, Dir: dir})
 			if err != nil {
 				t.Fatal(err)
 			}
 			if r.Invalid != nil || Detect("output.hcl", r.Spec) != "" || len(r.Notes) > 0 && Detect("output.nomad.hcl", r.Spec) != "" {
 				t.Errorf("the output is not a Berth spec: %v", r.Invalid)
 			}
-			if marks := strings.Count(string(r.Spec), commentPrefix); marks != len(r.Notes) {
+			if marks := strings.Count(string(r.Spec), translate.CommentPrefix); marks != len(r.Notes) {
 				t.Errorf("%d notes, but %d comments", len(r.Notes), marks)
 			}
 			got := txtar.Format(&txtar.Archive{Comment: archive.Comment,
@@ -96,11 +97,11 @@ func TestNothingIsDroppedSilently(t *testing.T) {
 				}
 				lines := append(slices.Clone(enclosing), b.TypeRange.Start.Line)
 				start, end := b.OpenBraceRange.End.Byte, b.CloseBraceRange.Start.Byte
-				r, err := Convert(t.Context(), []byte(src[:start]+"\nsurprise = 1\n"+src[start:end]+"\n"+src[end:]), Options{})
+				r, err := Convert(t.Context(), []byte(src[:start]+"\nsurprise = 1\n"+src[start:end]+"\n"+src[end:]), translate.Options{})
 				if err != nil {
 					t.Fatal(err)
 				}
-				if !strings.Contains(string(r.Spec), "surprise") && !slices.ContainsFunc(r.Notes, func(n Note) bool {
+				if !strings.Contains(string(r.Spec), "surprise") && !slices.ContainsFunc(r.Notes, func(n translate.Note) bool {
 					return slices.Contains(lines, n.Line) && strings.Contains(n.Text, "not converted")
 				}) {
 					t.Errorf("%s: a setting in %s on line %d was dropped silently", name, b.Type, b.TypeRange.Start.Line)
@@ -117,18 +118,18 @@ func TestTextSurvives(t *testing.T) {
 	pieces := []string{"$", "{", "}", "%", "\n", "\r", " ", `"`, `\`, "EOT", "${node.name}", "${BERTH_X}", "%{if}", "a", "é", "#", "\t"}
 	rapid.Check(t, func(t *rapid.T) {
 		text := norm.NFC.String("x" + strings.Join(rapid.SliceOf(rapid.SampledFrom(pieces)).Draw(t, "pieces"), "") + "\n")
-		file := &block{}
-		task := file.add("job", "j").add("group", "g").add("task", "t")
-		task.setText("driver", "mock")
-		task.setEntry("env", "A", literal(text))
-		task.section("env").setText("B", literal(text))
-		job, err := jobspec.Parse(file.format(), jobspec.Options{Format: jobspec.HCL})
+		file := &translate.Block{}
+		task := file.Add("job", "j").Add("group", "g").Add("task", "t")
+		task.SetText("driver", "mock")
+		task.SetEntry("env", "A", translate.Literal(text))
+		task.Section("env").SetText("B", translate.Literal(text))
+		job, err := jobspec.Parse(file.Format(), jobspec.Options{Format: jobspec.HCL})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for name, stored := range job.GetGroups()[0].GetTasks()[0].GetEnv() {
 			if got, err := placeholder.Expand(stored, func(string) (string, bool) { return "resolved", true }); err != nil || got != text {
-				t.Fatalf("%s: got %q, %v; want %q\n%s", name, got, err, text, file.format())
+				t.Fatalf("%s: got %q, %v; want %q\n%s", name, got, err, text, file.Format())
 			}
 		}
 	})
@@ -146,7 +147,7 @@ job "j" {
     }
   }
 }`, arg)
-		r, err := Convert(t.Context(), []byte(src), Options{MHzPerCore: 2500})
+		r, err := Convert(t.Context(), []byte(src), translate.Options{MHzPerCore: 2500})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,10 +170,10 @@ job "j" {
     resources { cpu = var.cpu * 2 }
   }
 }`
-	if _, err := Convert(t.Context(), []byte(src), Options{}); err == nil || !strings.Contains(err.Error(), "-var zones=") {
+	if _, err := Convert(t.Context(), []byte(src), translate.Options{}); err == nil || !strings.Contains(err.Error(), "-var zones=") {
 		t.Errorf("without a value: %v", err)
 	}
-	for _, opts := range []Options{
+	for _, opts := range []translate.Options{
 		{Variables: map[string]string{"zones": `["a", "b"]`, "cpu": "1000"}},
 		{Environ: []string{"NOMAD_VAR_cpu=1000"}, VarFiles: []jobspec.File{{Name: "v", Data: []byte("zones = [\"a\", \"b\"]\nother = 1")}}},
 	} {
@@ -204,7 +205,7 @@ func TestRejectedInput(t *testing.T) {
 		"job \"j\" {}\n" + strings.Repeat("#", jobspec.MaxSource):                                                              "larger than 1 MiB",
 		"job \"j\" {\n" + strings.Repeat("dynamic \"a\" {\nfor_each = range(1000)\ncontent {\n", 3) + strings.Repeat("}\n", 7): "more than 4 MiB",
 	} {
-		if _, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60q: got %v, want %q", src, err, want)
 		}
 	}
@@ -223,7 +224,7 @@ func FuzzConvert(f *testing.F) {
 
 // checkConversion checks that src is either rejected or converted to HCL that contains every note.
 func checkConversion(t *testing.T, src []byte, composeDir string) {
-	opts := Options{}
+	opts := translate.Options{}
 	if Detect("", src) == Compose {
 		opts.Dir = composeDir
 	}
@@ -234,7 +235,7 @@ func checkConversion(t *testing.T, src []byte, composeDir string) {
 	if _, diags := hclsyntax.ParseConfig(r.Spec, "output", hcl.InitialPos); diags.HasErrors() {
 		t.Fatalf("the output is not HCL: %v\ninput:\n%s\noutput:\n%s", diags, src, r.Spec)
 	}
-	if marks := strings.Count(string(r.Spec), commentPrefix); marks < len(r.Notes) {
+	if marks := strings.Count(string(r.Spec), translate.CommentPrefix); marks < len(r.Notes) {
 		t.Fatalf("%d notes, but %d comments:\n%s", len(r.Notes), marks, r.Spec)
 	}
 }

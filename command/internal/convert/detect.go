@@ -2,14 +2,11 @@ package convert
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"regexp"
-	"strings"
-	"unicode/utf16"
 
-	"github.com/berthd/berth/internal/invisible"
+	"github.com/berthd/berth/command/internal/convert/compose"
+	"github.com/berthd/berth/command/internal/convert/translate"
 )
 
 // Format is a kind of input file.
@@ -39,13 +36,12 @@ var (
 	indentedKubernetesKey = regexp.MustCompile(`(?m)(^|[{,])\s*["']?apiVersion["']?\s*:`)
 	// yamlStart tells a manifest that contains a job block from a job that contains a manifest.
 	yamlStart = regexp.MustCompile(`\A(\s*#.*\n)*\s*(---|\w+\s*:)`)
-	bom       = []byte("\ufeff")
 )
 
 // Detect returns the format of a file that is recognizably not a Berth spec, or "".
 func Detect(filename string, src []byte) Format {
-	src = normalize(src)
-	converted := bytes.Contains(src, []byte(commentPrefix)) // the output is often saved under a Nomad file name
+	src = translate.Normalize(src)
+	converted := bytes.Contains(src, []byte(translate.CommentPrefix)) // the output is often saved under a Nomad file name
 	switch isJob := jobBlock.Match(src); {
 	case kubernetesVersion.Match(src) && kubernetesKind.Match(src) && (!isJob || yamlStart.Match(src)) && !composeKey.Match(src):
 		return Kubernetes
@@ -62,7 +58,7 @@ func formatToConvert(src []byte) (Format, error) {
 	switch format := Detect("", src); {
 	case format == Kubernetes:
 		return Kubernetes, nil
-	case format == Compose || jobBlock.Match(src) && composeKey.Match(src) && isYAMLMapping(src):
+	case format == Compose || jobBlock.Match(src) && composeKey.Match(src) && compose.IsYAMLMapping(src):
 		return Compose, nil
 	case jobBlock.Match(src):
 		return Nomad, nil
@@ -72,40 +68,8 @@ func formatToConvert(src []byte) (Format, error) {
 		return Compose, nil
 	case indentedKubernetesKey.Match(src):
 		return Kubernetes, nil
-	case legacyService.Match(src) && isYAMLMapping(src):
+	case legacyService.Match(src) && compose.IsYAMLMapping(src):
 		return "", errors.New("the file has Compose's obsolete version 1 format; indent its services under a top-level services: key, and rename net to network_mode")
 	}
-	return "", withInvisibleCause(errors.New(`the file is neither a Nomad job (job "name" { ... }), a Compose file (services:) nor a Kubernetes manifest (apiVersion:)`), src)
+	return "", translate.WithInvisibleCause(errors.New(`the file is neither a Nomad job (job "name" { ... }), a Compose file (services:) nor a Kubernetes manifest (apiVersion:)`), src)
 }
-
-// normalize returns text as UTF-8 with LF line ends and no byte order mark.
-func normalize(text []byte) []byte {
-	if invisible.IsUTF16(text) {
-		var order binary.ByteOrder = binary.LittleEndian
-		if text[0] == 0xfe || text[0] == 0 {
-			order = binary.BigEndian
-		}
-		units := make([]uint16, len(text)/2)
-		for i := range units {
-			units[i] = order.Uint16(text[2*i:])
-		}
-		text = []byte(string(utf16.Decode(units)))
-	}
-	if text = bytes.TrimPrefix(text, bom); invisible.EndsLinesWithCR(text) {
-		return bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
-	}
-	return bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
-}
-
-// withInvisibleCause adds the first invisible character before a line's value to a syntax error.
-func withInvisibleCause(err error, src []byte) error {
-	for i, line := range strings.Split(string(src), "\n") {
-		if name, column := invisible.Find(beforeValue.FindString(line)); column > 0 {
-			return fmt.Errorf("%w; line %d has %s in column %d", err, i+1, name, column)
-		}
-	}
-	return err
-}
-
-// beforeValue matches a line's indentation and key, and the character that follows them.
-var beforeValue = regexp.MustCompile(`^[^#:=]*[:=]?[^#]?`)

@@ -3,11 +3,13 @@ package convert
 import (
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/command/internal/convert/translate"
 )
 
 func mustConvert(t *testing.T, src string) *Result {
 	t.Helper()
-	r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
+	r, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()})
 	if err == nil {
 		err = r.Invalid
 	}
@@ -26,7 +28,7 @@ func TestServicesThatFabioIgnoresGetNoRoute(t *testing.T) {
 			tcpCheck + "provider = \"consul\"\n": "",
 		} {
 			r := mustConvert(t, "variable \"p\" { default = \"nomad\" }\n"+strings.Replace(taggedJob(tag), tcpCheck, settings, 1))
-			if routed := r.Count(Step) > 0 || strings.Contains(string(r.Spec), "#lb|"); routed != (reason == "") || !strings.Contains(formatNotes(r), reason) {
+			if routed := r.Count(translate.Step) > 0 || strings.Contains(string(r.Spec), "#lb|"); routed != (reason == "") || !strings.Contains(formatNotes(r), reason) {
 				t.Errorf("%s with %q: routed = %t:\n%s", tag, settings, routed, r.Spec)
 			}
 		}
@@ -54,7 +56,7 @@ func TestRepeatedHCL1AttributeHasItsLastValue(t *testing.T) {
 }
 
 func TestLongVolumeNamesStayDistinct(t *testing.T) {
-	long := strings.Repeat("v", maxName)
+	long := strings.Repeat("v", translate.MaxName)
 	for _, src := range []string{
 		project("volumes: [\""+long+"1:/a\", \""+long+"2:/b\"]") + "volumes: {" + long + "1: {}, " + long + "2: {}}",
 		dockerJob("", "", "redis:7", `mounts = [{source = "`+long+`1", target = "/a"}, {source = "`+long+`2", target = "/b"}]`),

@@ -14,6 +14,8 @@ import (
 	"go.yaml.in/yaml/v4"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/command/internal/convert/kube"
+	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -68,7 +70,7 @@ func TestKubernetesBehaviour(t *testing.T) {
 			`(?s)auth_variable = "registry/s/docker.io".*username = "u"\s+password = "p"`, "NONE",
 		},
 	} {
-		r, err := Convert(t.Context(), []byte(tc.src), Options{})
+		r, err := Convert(t.Context(), []byte(tc.src), translate.Options{})
 		if err != nil || r.Invalid != nil {
 			t.Fatalf("%s: %v, %+v", name, err, r)
 		}
@@ -84,24 +86,24 @@ func TestRejectedManifests(t *testing.T) {
 		doubling += fmt.Sprintf(", {name: V%d, value: '$(V%d)$(V%[2]d)'}", i+1, i)
 	}
 	for src, want := range map[string]string{
-		deployment("a", "resources: {limits: {memory: 1GB}}", ""):                                        `line 5: Deployment/a.spec.template.spec.containers[c].resources.limits.memory: "1GB" is not a quantity`,
-		deployment("a", "ports: [{containerPort: http}]", ""):                                            "not a non-negative integer",
-		deployment("a", "volumeMounts: [{name: v, mountPath: /v}]", ""):                                  `no volume "v"`,
-		deployment("a", "env: ["+doubling+"]", ""):                                                       "more than 4 MiB",
-		deployment("a", "", "") + manifest("NetworkPolicy", "p", "spec: {ingress: [{form: [{}]}]}"):      "only the lists from and ports",
-		deployment("a", "", "") + manifest("NetworkPolicy", "p", "spec: {podSelector: {app: b}}"):        "only the object matchLabels",
-		deployment("a", "", "") + "---\nname: b\n":                                                       "line 7: the document has no apiVersion",
-		manifest("Deployment", "a", "spec: {replicas: 2}"):                                               "no containers",
-		manifest("Secret", "a", "data: {a: plain text}"):                                                 "use stringData",
-		manifest("Secret", "é", ""):                                                                      "a name has only letters",
-		manifest("Role", "a", ""):                                                                        "no object can be converted",
-		manifest("Kustomization", "a", ""):                                                               "kubectl kustomize",
-		"apiVersion: v1\nkind: Pod\nmetadata:\n  name: {{ .Release.Name }}\n":                            "helm template",
-		"apiVersion: v1\nkind: Pod\n{{- include \"x\" . }}\n":                                            "helm template",
-		"apiVersion: v1\nkind: Pod\nspec: &a [*a]\n":                                                     "nest deeper",
-		strings.Repeat(manifest("Role", "a", ""), 2) + lines(maxObjects, manifest("Role", "r%[1]s", "")): "more than 1024 objects",
+		deployment("a", "resources: {limits: {memory: 1GB}}", ""):                                             `line 5: Deployment/a.spec.template.spec.containers[c].resources.limits.memory: "1GB" is not a quantity`,
+		deployment("a", "ports: [{containerPort: http}]", ""):                                                 "not a non-negative integer",
+		deployment("a", "volumeMounts: [{name: v, mountPath: /v}]", ""):                                       `no volume "v"`,
+		deployment("a", "env: ["+doubling+"]", ""):                                                            "more than 4 MiB",
+		deployment("a", "", "") + manifest("NetworkPolicy", "p", "spec: {ingress: [{form: [{}]}]}"):           "only the lists from and ports",
+		deployment("a", "", "") + manifest("NetworkPolicy", "p", "spec: {podSelector: {app: b}}"):             "only the object matchLabels",
+		deployment("a", "", "") + "---\nname: b\n":                                                            "line 7: the document has no apiVersion",
+		manifest("Deployment", "a", "spec: {replicas: 2}"):                                                    "no containers",
+		manifest("Secret", "a", "data: {a: plain text}"):                                                      "use stringData",
+		manifest("Secret", "é", ""):                                                                           "a name has only letters",
+		manifest("Role", "a", ""):                                                                             "no object can be converted",
+		manifest("Kustomization", "a", ""):                                                                    "kubectl kustomize",
+		"apiVersion: v1\nkind: Pod\nmetadata:\n  name: {{ .Release.Name }}\n":                                 "helm template",
+		"apiVersion: v1\nkind: Pod\n{{- include \"x\" . }}\n":                                                 "helm template",
+		"apiVersion: v1\nkind: Pod\nspec: &a [*a]\n":                                                          "nest deeper",
+		strings.Repeat(manifest("Role", "a", ""), 2) + lines(kube.MaxObjects, manifest("Role", "r%[1]s", "")): "more than 1024 objects",
 	} {
-		if _, err := Convert(t.Context(), []byte(src), Options{}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Convert(t.Context(), []byte(src), translate.Options{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.200q: got %v, want %q", src, err, want)
 		}
 	}
@@ -109,7 +111,7 @@ func TestRejectedManifests(t *testing.T) {
 
 func TestNotesNameTheirFile(t *testing.T) {
 	more := jobspec.File{Name: "b.yaml", Data: []byte(manifest("Service", "web", "spec: {selector: {app: web}, surprise: 1}"))}
-	r, err := Convert(t.Context(), []byte(deployment("web", "", "")), Options{Overrides: []jobspec.File{more}})
+	r, err := Convert(t.Context(), []byte(deployment("web", "", "")), translate.Options{Overrides: []jobspec.File{more}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,8 +146,8 @@ func TestNoFieldIsDroppedSilently(t *testing.T) {
 			changed, _ := yaml.Marshal(&doc)
 			n.Content = n.Content[:len(n.Content)-2]
 			src := strings.Join(slices.Concat(docs[:i], []string{string(changed)}, docs[i+1:]), "---\n")
-			c := &converter{file: &block{}, noted: map[string]bool{}}
-			if err := convertKubernetes(t.Context(), c, []byte(src)); err == nil && !strings.Contains(string(c.file.format()), "surprise") && !omitted[path] {
+			c := &translate.Converter{File: &translate.Block{}, Noted: map[string]bool{}}
+			if err := kube.Convert(t.Context(), c, []byte(src)); err == nil && !strings.Contains(string(c.File.Format()), "surprise") && !omitted[path] {
 				t.Errorf("a field in %s of document %d was dropped silently", path, i)
 			}
 		}
@@ -163,16 +165,16 @@ func TestSecretsSurvive(t *testing.T) {
 		want := strings.Join(rapid.SliceOfN(rapid.SampledFrom(pieces), 0, 8).Draw(t, "pieces"), "")
 		src := manifest("Secret", "s", "data: {k: '"+base64.StdEncoding.EncodeToString([]byte(want))+"'}") +
 			deployment("a", "volumeMounts: [{name: v, mountPath: /v}]", "volumes: [{name: v, secret: {secretName: s}}]")
-		r, err := Convert(t.Context(), []byte(src), Options{})
+		r, err := Convert(t.Context(), []byte(src), translate.Options{})
 		if err != nil || r.Invalid != nil {
 			t.Fatal(err, r.Invalid)
 		}
-		docs, _ := jobspec.ParseDocuments([]jobspec.File{{Name: "a.hcl", Data: r.Spec}}, jobspec.Options{}, documentKinds())
+		docs, _ := jobspec.ParseDocuments([]jobspec.File{{Name: "a.hcl", Data: r.Spec}}, jobspec.Options{}, translate.DocumentKinds())
 		var got strings.Builder
 		err = template.Must(template.New("").Funcs(template.FuncMap{
 			"var": func(name string) map[string]string {
 				v := docs[slices.IndexFunc(docs, func(d *jobspec.Document) bool { return d.Name == name })].Spec.(*berthv1.VariableManifest)
-				if len(v.GetItems()["k"]) > variableBytes {
+				if len(v.GetItems()["k"]) > kube.VariableBytes {
 					t.Fatalf("%s is too large", name)
 				}
 				return v.GetItems()
@@ -194,7 +196,7 @@ func TestSubtractPrefix(t *testing.T) {
 			return netip.MustParsePrefix("10.0.0." + strconv.Itoa(rapid.IntRange(0, 255).Draw(t, "host")) + "/" + strconv.Itoa(rapid.IntRange(24, 32).Draw(t, "bits"))).Masked()
 		}
 		all, hole := draw(), draw()
-		rest := subtractPrefix([]netip.Prefix{all}, hole)
+		rest := kube.SubtractPrefix([]netip.Prefix{all}, hole)
 		for host := range 256 {
 			a := netip.AddrFrom4([4]byte{10, 0, 0, byte(host)})
 			if slices.ContainsFunc(rest, func(p netip.Prefix) bool { return p.Contains(a) }) != (all.Contains(a) && !hole.Contains(a)) {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/berthd/berth/command/internal/convert/translate"
 )
 
 // lines formats a line for each number from 1 to n. The format's arguments are the number and its predecessor.
@@ -51,7 +53,7 @@ func TestLimits(t *testing.T) {
 		"services:\n  a:\n    image:\u00a0a\n":                                        "no-break space",
 		"job \"j\" {\n  a = <<EOT \nb\nEOT\n}":                                        "after the heredoc marker",
 	} {
-		if _, err := Convert(t.Context(), []byte(src), Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Convert(t.Context(), []byte(src), translate.Options{Dir: dir}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.80q: got %v, want %q", src, err, want)
 		}
 	}
@@ -64,7 +66,7 @@ func TestDenseDependencies(t *testing.T) {
 		src += fmt.Sprintf("  s%d: {image: a, depends_on: [%s], volumes_from: [%[2]s]}\n", i, earlier)
 		earlier += fmt.Sprintf(", s%d", i)
 	}
-	r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
+	r, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()})
 	if err != nil || r.Invalid != nil {
 		t.Fatal(err, r)
 	}
@@ -78,13 +80,13 @@ func TestEncodingsAndLineEnds(t *testing.T) {
 		"# app\nname: p\nservices:\n  a:\n    image: a\n    command: |\n      echo é\n",
 		"# app\njob \"j\" {\n  meta {\n    a = <<EOT\né\nEOT\n  }\n}\n",
 	} {
-		want, err := Convert(t.Context(), []byte(text), Options{})
+		want, err := Convert(t.Context(), []byte(text), translate.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		wide, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+text)))
 		for _, src := range []string{"\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r"), string(wide)} {
-			if got, err := Convert(t.Context(), []byte(src), Options{}); err != nil || !bytes.Equal(got.Spec, want.Spec) {
+			if got, err := Convert(t.Context(), []byte(src), translate.Options{}); err != nil || !bytes.Equal(got.Spec, want.Spec) {
 				t.Errorf("%q: got %v, %+v", src, err, got)
 			}
 		}

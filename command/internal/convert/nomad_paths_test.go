@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/command/internal/convert/translate"
 )
 
 func TestRelativePaths(t *testing.T) {
@@ -38,7 +40,7 @@ job "j" {
     %s
   }
 }`, c.args, c.blocks)
-		r, err := Convert(t.Context(), []byte(src), Options{})
+		r, err := Convert(t.Context(), []byte(src), translate.Options{})
 		if err != nil {
 			t.Fatalf("%s: %v", c.args, err)
 		}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/command/internal/convert/translate"
 )
 
 func dockerJob(group, task, image, config string) string {
@@ -43,79 +45,79 @@ func TestNoteKinds(t *testing.T) {
 		return dockerJob("", fmt.Sprintf("template {\ndestination = \"local/c\"\ndata = %q\n}", data), "redis:7", "")
 	}
 	pair := func(a, b string) string { return service("image: redis, "+a) + "  b: {" + b + "}" }
-	const none Kind = ""
+	const none translate.Kind = ""
 	const consul = "Consul's API"
 	for _, c := range []struct {
 		src, text string
-		kind      Kind
+		kind      translate.Kind
 	}{
-		{csi(`access_mode = "single-node-writer"`), "-size SIZE -pool POOL data", Step},
+		{csi(`access_mode = "single-node-writer"`), "-size SIZE -pool POOL data", translate.Step},
 		{csi(`access_mode = "single-node-writer"`), "run on one node", none},
 		{csi(`access_mode = "multi-node-reader-only"`), "run on one node", none},
-		{csi(`access_mode = "multi-node-multi-writer"`), "mount its filesystem on each node", Step},
-		{dockerJob("", "", "redis:7", `args = ["${NOMAD_ALLOC_DIR}/logs/a.stdout.0"]`), "${BERTH_ALLOC_ID}/logs", Step},
-		{dockerJob("", "", "traefik:v3", ""), "providers.file.directory", Step},
-		{template("formation.backend = rabbit_peer_discovery_consul"), consul, Differs},
-		{template("formation.consul.host = h"), consul, Differs},
-		{template("storage \"consul\" {}"), consul, Differs},
-		{template("ring:\n  store: consul\n"), consul, Differs},
-		{template("consul:\n  host: h\n"), consul, Differs},
-		{dockerJob("", `env { PATRONI_CONSUL_HOST = "h" }`, "redis:7", ""), consul, Differs},
-		{dockerJob("", "", "redis:7", `args = ["-consul-addr", "h"]`), consul, Differs},
-		{dockerJob("", "", "redis:7", `args = ["consul://h"]`), consul, Differs},
+		{csi(`access_mode = "multi-node-multi-writer"`), "mount its filesystem on each node", translate.Step},
+		{dockerJob("", "", "redis:7", `args = ["${NOMAD_ALLOC_DIR}/logs/a.stdout.0"]`), "${BERTH_ALLOC_ID}/logs", translate.Step},
+		{dockerJob("", "", "traefik:v3", ""), "providers.file.directory", translate.Step},
+		{template("formation.backend = rabbit_peer_discovery_consul"), consul, translate.Differs},
+		{template("formation.consul.host = h"), consul, translate.Differs},
+		{template("storage \"consul\" {}"), consul, translate.Differs},
+		{template("ring:\n  store: consul\n"), consul, translate.Differs},
+		{template("consul:\n  host: h\n"), consul, translate.Differs},
+		{dockerJob("", `env { PATRONI_CONSUL_HOST = "h" }`, "redis:7", ""), consul, translate.Differs},
+		{dockerJob("", "", "redis:7", `args = ["-consul-addr", "h"]`), consul, translate.Differs},
+		{dockerJob("", "", "redis:7", `args = ["consul://h"]`), consul, translate.Differs},
 		{template("# store: consul\nstore: db.service.consul\njob_name: consul\n{{ key \"consul/host\" }}"), consul, none},
-		{template(`{{ nomadVar " a/b " }}`), `var put "a/b" `, Step},
+		{template(`{{ nomadVar " a/b " }}`), `var put "a/b" `, translate.Step},
 		{template(`{{ nomadVar " a/b " }}`), "valid variable path", none},
-		{template(`{{ nomadVar "a/b@prod" }}`), "valid variable path", Differs},
-		{template(`{{ key "a b" }}`), "valid variable path", Differs},
-		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${attr.unique.network.ip-address}"]`), "replace the name with ${node.address}", Differs},
-		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${meta.db}"]`), "not NAME:IP", Differs},
-		{dockerJob("", "resources { disk = 10 }", "redis:7", ""), "Nomad ignores it", Info},
-		{pair("hostname: a.test", "image: redis"), "cannot resolve a.test", Step},
+		{template(`{{ nomadVar "a/b@prod" }}`), "valid variable path", translate.Differs},
+		{template(`{{ key "a b" }}`), "valid variable path", translate.Differs},
+		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${attr.unique.network.ip-address}"]`), "replace the name with ${node.address}", translate.Differs},
+		{dockerJob("", "", "redis:7", `extra_hosts = ["db:${meta.db}"]`), "not NAME:IP", translate.Differs},
+		{dockerJob("", "resources { disk = 10 }", "redis:7", ""), "Nomad ignores it", translate.Info},
+		{pair("hostname: a.test", "image: redis"), "cannot resolve a.test", translate.Step},
 		{pair(`hostname: a.test, command: "https://a.test/"`, "image: redis"), "a.test does not resolve", none},
-		{pair("hostname: a.test", "image: redis, environment: {HOST: a.test}"), "a.test does not resolve", Differs},
+		{pair("hostname: a.test", "image: redis, environment: {HOST: a.test}"), "a.test does not resolve", translate.Differs},
 		{service("image: redis, hostname: a.test"), "a.test", none},
-		{pair(`ports: ["80-82:80-82"]`, `image: redis, ports: ["127.0.0.1:81:80"]`), "a and b both publish", Differs},
+		{pair(`ports: ["80-82:80-82"]`, `image: redis, ports: ["127.0.0.1:81:80"]`), "a and b both publish", translate.Differs},
 		{pair(`ports: ["53:53"]`, `image: redis, ports: ["53:53/udp"]`), "both publish", none},
 		{pair(`ports: ["127.0.0.2:80:80"]`, `image: redis, ports: ["127.0.0.1:80:80"]`), "both publish", none},
 		{pair(`command: "tcp://b:2375"`, `image: "docker:27-dind"`), "Docker's API", none},
 		{pair(`command: "tcp://d:2376"`, `image: "docker:dind", networks: {default: {aliases: [d]}}`), "Docker's API", none},
-		{pair(`command: "tcp://b:2375,tcp://c:2375"`, `image: "docker:dind"`), "Docker's API at tcp://c", Differs},
-		{csi("per_alloc = true"), "per_instance", Step},
-		{mount("/run/containerd/containerd.sock"), "namespace berth", Differs},
-		{mount("/run/k3s/containerd"), "namespace berth", Differs},
-		{mount("/var/run/crio/crio.sock"), "not visible", Differs},
-		{mount("/run/user/1000/podman"), "not visible", Differs},
+		{pair(`command: "tcp://b:2375,tcp://c:2375"`, `image: "docker:dind"`), "Docker's API at tcp://c", translate.Differs},
+		{csi("per_alloc = true"), "per_instance", translate.Step},
+		{mount("/run/containerd/containerd.sock"), "namespace berth", translate.Differs},
+		{mount("/run/k3s/containerd"), "namespace berth", translate.Differs},
+		{mount("/var/run/crio/crio.sock"), "not visible", translate.Differs},
+		{mount("/run/user/1000/podman"), "not visible", translate.Differs},
 		{mount("/run/mysqld/mysqld.sock"), "not visible", none},
-		{service("image: team/app, pull_policy: never"), "docker save team/app", Step},
-		{service("image: nodenv:1.0.0"), "docker save nodenv:1.0.0", Step},
-		{service("image: localhost/app"), "docker save", Step},
-		{service("image: team/app") + "  b: {image: team/app, build: .}", "docker save", Step},
+		{service("image: team/app, pull_policy: never"), "docker save team/app", translate.Step},
+		{service("image: nodenv:1.0.0"), "docker save nodenv:1.0.0", translate.Step},
+		{service("image: localhost/app"), "docker save", translate.Step},
+		{service("image: team/app") + "  b: {image: team/app, build: .}", "docker save", translate.Step},
 		{service("image: app, build: ."), "docker save", none},
 		{service("image: postgres:17"), "docker save", none},
 		{service("image: localhost:5000/app"), "docker save", none},
-		{dockerJob("", "", "team/app:local", ""), "docker save", Step},
-		{remote(`type: nfs, o: "addr=nas,soft", device: ":/x"`), "mount -t nfs -o soft nas:/x DIRECTORY", Step},
-		{remote(`type: nfs4, o: "addr=fd00::1", device: ":/a b"`), "-o defaults '[fd00::1]:/a b' DIRECTORY", Step},
-		{remote(`type: nfs, o: ro, device: "nas:/x"`), "-o ro nas:/x DIRECTORY", Step},
-		{remote(`type: cifs, o: "addr=nas,password=x", device: //nas/x`), "-o addr=nas,password=PASSWORD //nas/x DIRECTORY", Step},
-		{service("image: redis, logging: {driver: fluentd}"), "fluentd", Differs},
-		{service("image: redis, networks: {default: {aliases: [a.local]}}") + "  b: {image: redis}", "a.local does not resolve", Differs},
-		{service("image: containrrr/watchtower"), "skopeo inspect", Step},
-		{service("image: containrrr/watchtower"), "remain in Docker", Differs},
-		{service("image: willfarrell/autoheal"), `on = "both"`, Step},
-		{dockerJob("", "", "containrrr/watchtower", ""), "skopeo inspect", Step},
-		{dockerJob("", "", "redis:7", "port_map { p = 80 }"), "no port has this label", Info},
-		{dockerJob("", `env { A = "${NOMAD_PORT_p}" }`, "redis:7", "port_map { p = 80 }"), "no such port", Differs},
-		{dockerJob("", `service { port = "p" }`, "redis:7", "port_map { p = 80 }"), "write 80 where", Differs},
+		{dockerJob("", "", "team/app:local", ""), "docker save", translate.Step},
+		{remote(`type: nfs, o: "addr=nas,soft", device: ":/x"`), "mount -t nfs -o soft nas:/x DIRECTORY", translate.Step},
+		{remote(`type: nfs4, o: "addr=fd00::1", device: ":/a b"`), "-o defaults '[fd00::1]:/a b' DIRECTORY", translate.Step},
+		{remote(`type: nfs, o: ro, device: "nas:/x"`), "-o ro nas:/x DIRECTORY", translate.Step},
+		{remote(`type: cifs, o: "addr=nas,password=x", device: //nas/x`), "-o addr=nas,password=PASSWORD //nas/x DIRECTORY", translate.Step},
+		{service("image: redis, logging: {driver: fluentd}"), "fluentd", translate.Differs},
+		{service("image: redis, networks: {default: {aliases: [a.local]}}") + "  b: {image: redis}", "a.local does not resolve", translate.Differs},
+		{service("image: containrrr/watchtower"), "skopeo inspect", translate.Step},
+		{service("image: containrrr/watchtower"), "remain in Docker", translate.Differs},
+		{service("image: willfarrell/autoheal"), `on = "both"`, translate.Step},
+		{dockerJob("", "", "containrrr/watchtower", ""), "skopeo inspect", translate.Step},
+		{dockerJob("", "", "redis:7", "port_map { p = 80 }"), "no port has this label", translate.Info},
+		{dockerJob("", `env { A = "${NOMAD_PORT_p}" }`, "redis:7", "port_map { p = 80 }"), "no such port", translate.Differs},
+		{dockerJob("", `service { port = "p" }`, "redis:7", "port_map { p = 80 }"), "write 80 where", translate.Differs},
 	} {
-		r, err := Convert(t.Context(), []byte(c.src), Options{Dir: t.TempDir()})
+		r, err := Convert(t.Context(), []byte(c.src), translate.Options{Dir: t.TempDir()})
 		if err != nil {
 			t.Errorf("%s: %v", c.src, err)
 			continue
 		}
 		got := none
-		if i := slices.IndexFunc(r.Notes, func(n Note) bool { return strings.Contains(n.Text, c.text) }); i >= 0 {
+		if i := slices.IndexFunc(r.Notes, func(n translate.Note) bool { return strings.Contains(n.Text, c.text) }); i >= 0 {
 			got = r.Notes[i].Kind
 		}
 		if got != c.kind {
@@ -142,7 +144,7 @@ func TestComposeFileVariable(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		r, err := Convert(t.Context(), []byte("services: {a: {image: team/base}}"), Options{Filename: "compose.yaml", Dir: dir})
+		r, err := Convert(t.Context(), []byte("services: {a: {image: team/base}}"), translate.Options{Filename: "compose.yaml", Dir: dir})
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = string(r.Spec)

@@ -11,13 +11,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v4"
 
+	"github.com/berthd/berth/command/internal/convert/translate"
 	"github.com/berthd/berth/jobspec"
 )
 
 // applied converts src, and returns what applyCommand extracts for a tag, without its layout.
 func applied(t *testing.T, src, tag string) string {
 	t.Helper()
-	r, err := Convert(t.Context(), []byte(src), Options{Dir: t.TempDir()})
+	r, err := Convert(t.Context(), []byte(src), translate.Options{Dir: t.TempDir()})
 	if err != nil || r.Invalid != nil {
 		t.Fatalf("%s: %v, %v", src, err, r)
 	}
@@ -28,10 +29,10 @@ func applied(t *testing.T, src, tag string) string {
 	if text == "" {
 		return ""
 	}
-	if err := checkResources([]byte(text)); err != nil {
+	if err := translate.CheckResources([]byte(text)); err != nil {
 		t.Errorf("%v in:\n%s", err, text)
 	}
-	if !strings.Contains(formatNotes(r), applyCommand(tag)) {
+	if !strings.Contains(formatNotes(r), translate.ApplyCommand(tag)) {
 		t.Errorf("no note applies:\n%s", text)
 	}
 	for _, m := range regexp.MustCompile(`service += ("[^"]+")`).FindAllStringSubmatch(text, -1) {
@@ -45,9 +46,9 @@ func applied(t *testing.T, src, tag string) string {
 const tcpCheck = "check { type = \"tcp\" }\n"
 
 func taggedJob(tags ...string) string {
-	list := &block{}
-	list.setList("tags", tags)
-	return dockerJob("network {\nport \"p\" { to = 80 }\n}\nservice {\nname = \"w\"\nport = \"p\"\n"+tcpCheck+string(list.format())+"}", "", "redis:7", `ports = ["p"]`)
+	list := &translate.Block{}
+	list.SetList("tags", tags)
+	return dockerJob("network {\nport \"p\" { to = 80 }\n}\nservice {\nname = \"w\"\nport = \"p\"\n"+tcpCheck+string(list.Format())+"}", "", "redis:7", `ports = ["p"]`)
 }
 
 func project(settings string) string {
@@ -78,7 +79,7 @@ func TestLoadBalancers(t *testing.T) {
 		project(`labels: {caddy: a.example, caddy.reverse_proxy: "{{upstreams 81}}"}`):                                                  `acme = true } route { host = "a.example" service = "p-a-81"`,
 		project("environment: {VIRTUAL_HOST: a.example}") + "  b: {image: nginxproxy/nginx-proxy, volumes: [\"./c:/etc/nginx/certs\"]}": `host = "a.example"`,
 	} {
-		if got := applied(t, src, balancerTag); !strings.Contains(got, want) {
+		if got := applied(t, src, translate.BalancerTag); !strings.Contains(got, want) {
 			t.Errorf("%s\nwant %s\ngot  %s", src, want, got)
 		}
 	}
@@ -106,7 +107,7 @@ func TestRestrictedRoutesAreNotOpened(t *testing.T) {
 		project("environment: {VIRTUAL_HOST: a.example}") + `  b: {image: jwilder/nginx-proxy, volumes: ["./h:/etc/nginx/htpasswd"]}`,
 		project(`labels: {caddy: a.example, caddy.import: auth, caddy.reverse_proxy: "{{upstreams}}"}`),
 	} {
-		if got := applied(t, src, balancerTag); got != "" {
+		if got := applied(t, src, translate.BalancerTag); got != "" {
 			t.Errorf("%s\ngot %s", src, got)
 		}
 	}
@@ -115,8 +116,8 @@ func TestRestrictedRoutesAreNotOpened(t *testing.T) {
 func FuzzParseRule(f *testing.F) {
 	f.Add("(Host(`a`, `b`) || Header(`c`, `d`)) && PathPrefix(`/e`)")
 	f.Fuzz(func(t *testing.T, rule string) {
-		for _, r := range parseRule(rule) {
-			if r.host == "" && r.path == "" && r.headers == nil {
+		for _, r := range translate.ParseRule(rule) {
+			if r.Host == "" && r.Path == "" && r.Headers == nil {
 				t.Errorf("%q matches every request", rule)
 			}
 		}
@@ -171,18 +172,18 @@ func TestResources(t *testing.T) {
 		return project(`volumes: ["vol:/v"]`) + "volumes: {vol: {driver_opts: {" + options + "}}}"
 	}
 	for _, c := range []struct{ src, tag, want string }{
-		{pluginJob("node", "rocketduck/csi-plugin-nfs:1", `args = ["--nfs-server=nas:/x"]`), poolTag, `storage_pool "nas" { filesystem { type = "nfs" source = "nas:/x"`},
-		{pluginJob("controller", "sig-storage/nfsplugin:1", ""), poolTag, `"SERVER:/EXPORT"`},
-		{pluginJob("node", "sig-storage/smbplugin:1", ""), poolTag, `type = "cifs"`},
-		{pluginJob("node", "cephcsi/cephcsi:1", `args = ["--type=rbd"]`), poolTag, `credentials = "default/nas" rbd {`},
-		{pluginJob("node", "cephcsi/cephcsi:1", `args = ["--type=cephfs"]`), poolTag, `type = "cephfs"`},
-		{pluginJob("node", "amazon/aws-ebs-csi-driver:1", ""), poolTag, `csi { plugin = "default/j" }`},
-		{remote(`type: nfs, o: "addr=nas,nfsvers=3", device: ":/x"`), poolTag, `source = "nas:/x" options = ["vers=3"]`},
-		{remote(`type: cifs, o: "password=x", device: //nas/x`), poolTag, `source = "//nas/x"`},
-		{dockerJob("", "", "redis:7", "mount {\nsource = \"v\"\ntarget = \"/v\"\nvolume_options {\ndriver_config {\noptions {\ntype = \"nfs\"\no = \"addr=nas\"\ndevice = \":/x\"\n}\n}\n}\n}"), poolTag, `source = "nas:/x"`},
-		{connectGroups, meshTag, `security_group "api" { ingress { ports = ["9001/tcp"] from = ["service:web"] } }`},
-		{dockerJob("", "", "traefik:v3", `args = ["--providers.nomad", "--certificatesresolvers.le.acme.email=a@a.example"]`), issuerTag, `email = "a@a.example"`},
-		{"services: {a: {image: nginxproxy/acme-companion, environment: {DEFAULT_EMAIL: a@a.example}}}", issuerTag, `email = "a@a.example"`},
+		{pluginJob("node", "rocketduck/csi-plugin-nfs:1", `args = ["--nfs-server=nas:/x"]`), translate.PoolTag, `storage_pool "nas" { filesystem { type = "nfs" source = "nas:/x"`},
+		{pluginJob("controller", "sig-storage/nfsplugin:1", ""), translate.PoolTag, `"SERVER:/EXPORT"`},
+		{pluginJob("node", "sig-storage/smbplugin:1", ""), translate.PoolTag, `type = "cifs"`},
+		{pluginJob("node", "cephcsi/cephcsi:1", `args = ["--type=rbd"]`), translate.PoolTag, `credentials = "default/nas" rbd {`},
+		{pluginJob("node", "cephcsi/cephcsi:1", `args = ["--type=cephfs"]`), translate.PoolTag, `type = "cephfs"`},
+		{pluginJob("node", "amazon/aws-ebs-csi-driver:1", ""), translate.PoolTag, `csi { plugin = "default/j" }`},
+		{remote(`type: nfs, o: "addr=nas,nfsvers=3", device: ":/x"`), translate.PoolTag, `source = "nas:/x" options = ["vers=3"]`},
+		{remote(`type: cifs, o: "password=x", device: //nas/x`), translate.PoolTag, `source = "//nas/x"`},
+		{dockerJob("", "", "redis:7", "mount {\nsource = \"v\"\ntarget = \"/v\"\nvolume_options {\ndriver_config {\noptions {\ntype = \"nfs\"\no = \"addr=nas\"\ndevice = \":/x\"\n}\n}\n}\n}"), translate.PoolTag, `source = "nas:/x"`},
+		{connectGroups, translate.MeshTag, `security_group "api" { ingress { ports = ["9001/tcp"] from = ["service:web"] } }`},
+		{dockerJob("", "", "traefik:v3", `args = ["--providers.nomad", "--certificatesresolvers.le.acme.email=a@a.example"]`), translate.IssuerTag, `email = "a@a.example"`},
+		{"services: {a: {image: nginxproxy/acme-companion, environment: {DEFAULT_EMAIL: a@a.example}}}", translate.IssuerTag, `email = "a@a.example"`},
 	} {
 		if got := applied(t, c.src, c.tag); !strings.Contains(got, c.want) {
 			t.Errorf("%s\nwant %s\ngot  %s", c.src, c.want, got)
@@ -191,7 +192,7 @@ func TestResources(t *testing.T) {
 }
 
 func TestIsolationStepGivesAValidJob(t *testing.T) {
-	r, err := Convert(t.Context(), []byte(connectGroups), Options{})
+	r, err := Convert(t.Context(), []byte(connectGroups), translate.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -247,7 +248,7 @@ func TestReplacedIntegrations(t *testing.T) {
 }
 
 func TestTargetsAreValidYAML(t *testing.T) {
-	r, err := Convert(t.Context(), []byte(prometheusJob(consulDiscovery+"    services: [a, b]")), Options{})
+	r, err := Convert(t.Context(), []byte(prometheusJob(consulDiscovery+"    services: [a, b]")), translate.Options{})
 	if err != nil || r.Invalid != nil {
 		t.Fatal(err, r)
 	}
