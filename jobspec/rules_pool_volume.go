@@ -2,6 +2,8 @@ package jobspec
 
 import (
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/jobspec/cron"
@@ -84,6 +86,21 @@ func (c *checker) diskVolumes(g *berthv1.Group, claimed map[string]string, at st
 			users[d.Volume] = t.GetName()
 		}
 	}
+}
+
+// instanceVolume returns the per_instance block through which an instance also claims the volume of v, but
+// with another access, and that instance's index. It returns nil if there is none.
+func instanceVolume(job *berthv1.Job, g *berthv1.Group, v *berthv1.VolumeRequest) (*berthv1.VolumeRequest, uint64) {
+	claim, size := v.Grant(""), uint64(max(1, g.GetCount(), highestCount(g)))+uint64(job.StandbyOf(g))
+	for _, other := range g.GetVolumes() {
+		if own := other.Grant(""); other.GetPerInstance() != nil && v.GetType() != berthv1.VolumeHost && own.GetAccess() != claim.GetAccess() {
+			suffix, ok := strings.CutPrefix(claim.GetName(), own.GetName()+"-")
+			if index, err := strconv.ParseUint(suffix, 10, 32); ok && err == nil && index < size && strconv.FormatUint(index, 10) == suffix {
+				return other, index
+			}
+		}
+	}
+	return nil, 0
 }
 
 // perInstance checks a volume block that creates a volume for each instance.

@@ -24,6 +24,9 @@ func (c *checker) volumes(job *berthv1.Job, g *berthv1.Group, at string) {
 		claimed[source], labels = v.GetName(), append(labels, v.GetName())
 		if v.GetPerInstance() != nil {
 			c.perInstance(job, g, v, at+".per_instance")
+		} else if other, index := instanceVolume(job, g, v); other != nil {
+			c.add(at+".source", "use another source, or claim the volume once and mount it twice",
+				"%q and instance %d's %q both claim %s", v.GetName(), index, other.GetName(), syntax.Clip(source))
 		}
 	}
 	c.diskVolumes(g, claimed, at)

@@ -29,6 +29,10 @@ func TestVolumeRules(t *testing.T) {
 		"invalid scratch directory name": func(_ *berthv1.Group, t *berthv1.Task) {
 			t.VolumeMounts[0].Volume, t.VolumeMounts[0].Scratch = "", "../logs"
 		},
+		`"data" and instance 0's "own" both claim volume data-0`: func(g *berthv1.Group, _ *berthv1.Task) {
+			g.Volumes[0].Source, g.Volumes[0].Access = "data-0", berthv1.AccessReadOnly
+			g.Volumes = append(g.Volumes, &berthv1.VolumeRequest{Name: "own", Source: "data", PerInstance: &berthv1.VolumeSpec{SizeMib: 64}})
+		},
 		"both claim volume data": func(g *berthv1.Group, _ *berthv1.Task) {
 			g.Volumes = append(g.Volumes, &berthv1.VolumeRequest{Name: "again", Source: "data"})
 		},

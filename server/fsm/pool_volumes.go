@@ -117,6 +117,9 @@ func (a *applier) bindVolumes(alloc *berthv1.Alloc, held *berthv1.Assignment) (r
 			return nil, problem.New(problem.Conflict, "assignment", "volume %s is not in a pool, or the group does not claim it", grant.GetName())
 		}
 		b := volumerules.Bind(a, claimant, group.GetVolumes()[i])
+		if b.NodeID != node.GetId() {
+			b.Float()
+		}
 		reason := cmp.Or(scheduler.PoolRefuses(node, grant.GetPool()), b.Refuses(node.GetId()))
 		switch {
 		case b.Err != nil:

@@ -16,7 +16,7 @@ type askSet struct {
 	unbound    *scheduler.Group
 	asks       []reconcile.Ask // placed in this order
 	remaining  int             // number of instances
-	compileErr error           // why the group does not compile
+	compileErr error           // why the group does not compile, or the *refusal that it backs off from
 	// penalised lists the nodes to use only if no other node fits.
 	penalised []string
 	// replaces is set if some asks replace running allocations.

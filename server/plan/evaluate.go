@@ -64,6 +64,9 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	for _, g := range result.Groups {
 		w.outcomes[g.GetGroup()] = g
 	}
+	if at := j.refusals.withhold(spec, w.asks, now); !at.IsZero() {
+		l.schedule(j, at, j.trigger)
+	}
 	retried := l.blocked.Get(j.key.inQueue()) != nil
 	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && !l.refreshesExplanation(j, now)
 	switch {
@@ -121,7 +124,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 		}
 		switch {
 		case set.compileErr != nil:
-			l.block(j, set, &berthv1.Explanation{Remedies: []string{"fix the job: " + set.compileErr.Error()}})
+			l.block(j, set, explainUnplaceable(set.compileErr))
 			w.asks = w.asks[1:]
 		case l.paused:
 			l.block(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler resume"}})

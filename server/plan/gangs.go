@@ -70,9 +70,21 @@ func (l *Loop) onCommitted(entries []*entry, refused []fsm.Refusal) {
 	for _, r := range refused {
 		l.log.Warn("FSM refused a placement", "alloc", r.AllocID, "reason", r.Reason)
 		if id, ok := rows.ParseID(r.AllocID); ok {
+			if j, group := l.proposerOf(id); j != nil {
+				j.refusals.record(group, r.Reason, time.Now())
+			}
 			l.rollBack(id)
 		}
 	}
+}
+
+// proposerOf returns the job, which may be nil, and the group of a placement or resize in flight.
+func (l *Loop) proposerOf(id rows.ID) (*job, string) {
+	if p, ok := l.pending[id]; ok {
+		return l.jobs[p.job], p.group
+	}
+	a := l.view.Alloc(id.String())
+	return l.jobs[jobKey{a.GetNamespace(), a.GetJob()}], a.GetGroup()
 }
 
 // onFailed rolls back the placements and resizes of failed entries.

@@ -57,6 +57,7 @@ type job struct {
 	claims     []*claim
 
 	refusedRevert *refusedRevert // nil unless admission has refused an automatic revert
+	refusals      refusals
 
 	// registering is the spec while the entry that registers and places it is in flight; see register.
 	registering *berthv1.Job

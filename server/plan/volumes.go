@@ -2,7 +2,6 @@ package plan
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -19,19 +18,6 @@ import (
 
 // volumeDebounce batches the changes that free disk space for jobs that wait for volumes.
 const volumeDebounce = 250 * time.Millisecond
-
-// binder binds groups to volumes in pools.
-type binder struct {
-	view  *state.View
-	fleet *scheduler.Fleet
-	now   time.Time
-	// listening is the time since which the leader has been able to receive heartbeats.
-	listening time.Time
-	// pending holds the allocations with volumes that are not in view yet.
-	pending []*berthv1.Alloc
-	// retry is the earliest time at which a wait for a silent node ends, or zero.
-	retry time.Time
-}
 
 // usesPools reports whether a group claims a volume in a pool.
 func usesPools(view *state.View, namespace string, g *berthv1.Group) bool {
@@ -62,81 +48,6 @@ func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*a
 				out = append(out, &one)
 			}
 		}
-	}
-	return out
-}
-
-// bindSet binds a set's group for its next instance.
-func (b *binder) bindSet(set *askSet) {
-	if set.unbound == nil {
-		return
-	}
-	var held *berthv1.Assignment
-	if set.resizes {
-		held = set.asks[0].Previous.GetAssignment()
-	}
-	set.group = b.bind(set.unbound, &set.asks[0], held)
-}
-
-// bind returns g for the instance of an ask. The instance keeps the claims in held, which may be nil.
-func (b *binder) bind(g *scheduler.Group, ask *reconcile.Ask, held *berthv1.Assignment) *scheduler.Group {
-	namespace := g.Key.Namespace
-	claimant := &volumerules.Claimant{
-		Alloc: &berthv1.Alloc{Namespace: namespace, Job: g.Key.Job, Group: g.Key.Group, Index: ask.Index, PreviousAlloc: ask.Previous.GetId(), Incoming: ask.Incoming},
-		Gang:  g.Gang, Pending: b.pending, Now: b.now,
-		Silence: func(n *berthv1.Node) time.Time {
-			return slices.MaxFunc([]time.Time{n.GetStatusTime().AsTime(), b.listening}, time.Time.Compare)
-		},
-	}
-	if ask.Replaces {
-		claimant.Ignored = ask.Previous.GetId()
-	}
-	bound, needs := make([]*scheduler.BoundVolume, len(ask.Group.GetVolumes())), map[string]uint64{volumerules.LocalPool: ask.Group.GetDiskMib()}
-	for i, request := range ask.Group.GetVolumes() {
-		if !volumerules.InPool(b.view, request, namespace) {
-			continue
-		}
-		if grant := held.Volume(namespace, volumerules.GrantOf(request, namespace, ask.Index).GetName()); grant != nil {
-			bound[i] = &scheduler.BoundVolume{Grant: grant}
-			continue
-		}
-		binding := volumerules.Bind(b.view, claimant, request)
-		needs[binding.Grant.GetPool()] += binding.NeedsMiB
-		bound[i] = b.describe(binding, needs[binding.Grant.GetPool()])
-		if held != nil && binding.Volume != nil && binding.NeedsMiB > 0 {
-			bound[i].Blocked = binding.Grant.Describe() + " would have to move"
-		}
-	}
-	return g.WithVolumes(bound)
-}
-
-// describe converts a binding for the scheduler. needs is the space that the instance needs in its pool.
-func (b *binder) describe(binding *volumerules.Binding, needs uint64) *scheduler.BoundVolume {
-	name, pool := binding.Grant.GetName(), binding.Grant.GetPool()
-	out := &scheduler.BoundVolume{Grant: binding.Grant, NodeID: binding.NodeID, NodeName: cmp.Or(b.view.Node(binding.NodeID).GetName(), binding.NodeID)}
-	switch {
-	case binding.Err != nil:
-		out.Blocked, out.Remedy = binding.Err.Reason, binding.Err.Remedy
-		if !binding.Retry.IsZero() && (b.retry.IsZero() || binding.Retry.Before(b.retry)) {
-			b.retry = binding.Retry
-		}
-	case binding.NeedsMiB > 0:
-		space := volumerules.SpaceOf(b.view, volumerules.PoolNamed(b.view, pool))
-		space.Granted = func(id string) uint64 {
-			n := b.view.Node(id)
-			return n.GetHardware().GetDiskMib() - min(n.GetHardware().GetDiskMib(), n.GetVolumeMib()+b.fleet.Free(id).DiskMiB)
-		}
-		full := fmt.Sprintf("storage pool %s has no space for the %d MiB of volume %s", pool, binding.NeedsMiB, name)
-		out.Refusals = map[string]string{}
-		for n := range b.view.Nodes("") {
-			if reason := binding.Refuses(n.GetId()); reason != "" {
-				out.Refusals[n.GetId()] = reason
-			} else if space.Free(n.GetId()) < needs {
-				out.Refusals[n.GetId()] = full
-			}
-		}
-	case binding.Volume.GetNodeId() != "":
-		out.Remedy = fmt.Sprintf("volume %s is on node %s: make that node available, run berth volume move, or set follow so that drains move the volume", name, out.NodeName)
 	}
 	return out
 }

@@ -77,6 +77,7 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		}
 		a, err := m.join(ctx, v, c)
 		if err != nil {
+			m.startProbe(v.access.GetPool().GetName()) // if the node has lost the pool, the servers place the instance elsewhere
 			return Opened{}, err
 		}
 		return a.opened(c)

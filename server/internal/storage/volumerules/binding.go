@@ -38,6 +38,8 @@ type Binding struct {
 	NodeID string
 	// NeedsMiB is the space that a local pool must have on the instance's node.
 	NeedsMiB uint64
+	// Floating is set if Float can release the instance from the volume's node.
+	Floating bool
 	// Err is why the instance cannot be placed anywhere. If Retry is set, that changes at that time.
 	Err   *problem.Error
 	Retry time.Time
@@ -74,6 +76,7 @@ func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 	default:
 		b.locate(c, request.GetPerInstance())
 		err = cmp.Or(b.checkClaims(c), b.follow(c), b.checkGrowth())
+		b.Floating = err == nil && b.floats(c)
 	}
 	if err != nil {
 		b.Err = problem.From(err)
@@ -234,7 +237,7 @@ func (b *Binding) takeOver(c *Claimant, held Claim, node *berthv1.Node) error {
 // Refuses returns why a node cannot have the volume that the instance brings along, or "".
 func (b *Binding) Refuses(nodeID string) string {
 	switch {
-	case b.copy == nil:
+	case b.copy == nil, b.staysOn(nodeID):
 	case nodeID == b.Volume.GetNodeId():
 		return "volume " + b.Grant.GetName() + " is leaving the node"
 	case HasLeftover(b.Volume, Place{b.Grant.GetPool(), nodeID}):
@@ -256,7 +259,7 @@ func (b *Binding) Record(allocID string, node *berthv1.Node) *berthv1.Volume {
 	} else {
 		SetSpec(v, b.spec)
 	}
-	if b.copy != nil {
+	if b.copy != nil && !b.staysOn(node.GetId()) {
 		v.State.Move = &berthv1.VolumeCopy{Method: b.copy.GetMethod(), Pool: b.Grant.GetPool(), NodeId: node.GetId(), AllocId: allocID}
 	}
 	nodes := []string{node.GetId()}

@@ -106,7 +106,7 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 			return problem.New(problem.Unavailable, "", "volume %s %s", volumerules.Name(v), reason)
 		}
 		w = &berthv1.VolumeWriter{NodeId: q.GetNodeId(), AllocId: q.GetAllocId(), ReadOnly: c.Access == berthv1.AccessReadOnly}
-		x.Writers = append(x.Writers, w)
+		x.Writers, x.Floating = append(x.Writers, w), false
 	case x.GetMove().GetMethod() == berthv1.VolumeCopy_mirror:
 		v.ModifyRevision++ // forces a write, which keeps an interrupted mirror from being committed
 	}

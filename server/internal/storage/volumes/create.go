@@ -54,6 +54,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 	if err != nil {
 		return nil, err
 	}
+	pinned := node != nil
 	if node, err = m.complete(namespace, spec, node); err != nil {
 		return nil, err
 	}
@@ -65,6 +66,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
+	v.State.Floating = !pinned && node != nil && view.FeatureLevel() >= volumerules.FloatingLevel
 	if err := volumerules.CheckChange(view, nil, v); err != nil || dryRun {
 		return v, err
 	}

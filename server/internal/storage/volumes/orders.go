@@ -130,10 +130,11 @@ func nodeIn(view *state.View, place volumerules.Place, seed string, accept func(
 	}
 	best, bestHash := "", uint32(0)
 	for n := range view.Nodes("") {
-		h := fnv.New32a()
-		_, _ = h.Write([]byte(n.GetId() + seed))
-		if pool.Serves(n) && accept(n) && h.Sum32() >= bestHash {
-			best, bestHash = n.GetId(), h.Sum32()
+		if pool.Serves(n) && accept(n) {
+			h := fnv.New32a()
+			if _, _ = h.Write([]byte(n.GetId() + seed)); h.Sum32() >= bestHash {
+				best, bestHash = n.GetId(), h.Sum32()
+			}
 		} else if p := volumerules.NodePool(n, place.Pool).GetProblem(); p != "" {
 			reason = n.GetName() + ": " + p
 		}

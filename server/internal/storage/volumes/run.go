@@ -30,6 +30,7 @@ func (m *Manager) Run(ctx context.Context) {
 		Name: "volume-writers", Log: m.cfg.Log, Workers: writerWorkers, MaxBackoff: writerPoll, Reconcile: m.reconcileWriters,
 		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return len(v.GetState().GetClaimNodes()) > 0 }),
 	}
+	writers.Sources = append(writers.Sources, m.changedNodes(m.volumesWithoutPool))
 	backups := &controller.Controller[controller.Key]{
 		Name: "volume-backups", Log: m.cfg.Log, Workers: backupWorkers, Resync: 10 * time.Minute, Reconcile: m.reconcileBackups,
 		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return v.GetSpec().GetBackup().GetSchedule() != "" }),
@@ -37,9 +38,7 @@ func (m *Manager) Run(ctx context.Context) {
 	usage := &controller.Controller[struct{}]{Name: "volume-usage", Log: m.cfg.Log, Reconcile: m.pollUsage, Sources: []controller.Source[struct{}]{controller.Once}}
 	pools := controllers.ForKind[*berthv1.StoragePool]{Kind: resource.StoragePool, Name: resource.StoragePool.Name, Apply: m.poolStatus}.
 		Controller(controllers.Leader{Store: m.cfg.Store, Propose: m.cfg.Propose, Log: m.cfg.Log})
-	pools.Sources = append(pools.Sources, controllers.Feed[controller.Key]{
-		Store: m.cfg.Store, Tables: []state.Table{state.TableNodes}, All: func(*state.View, func(controller.Key)) {}, Changed: poolsOfNode,
-	}.Run)
+	pools.Sources = append(pools.Sources, m.changedNodes(poolsOfNode))
 	targets := &controller.Controller[controller.Key]{
 		Name: "backup-targets", Log: m.cfg.Log, Workers: backupWorkers, Reconcile: m.reconcileTarget,
 		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, resource.BackupTarget.Name)},
@@ -75,13 +74,28 @@ func (m *Manager) volumesWhere(match func(*berthv1.Volume) bool) []controller.So
 	}.Run}
 }
 
-// poolsOfNode adds the pools whose health a node's change affects.
-func poolsOfNode(c *state.Change, add func(controller.Key)) {
+// changedNodes returns the source of the keys that changed adds for each change of a node.
+func (m *Manager) changedNodes(changed func(*state.Change, func(controller.Key))) controller.Source[controller.Key] {
+	return controllers.Feed[controller.Key]{
+		Store: m.cfg.Store, Tables: []state.Table{state.TableNodes}, All: func(*state.View, func(controller.Key)) {}, Changed: changed,
+	}.Run
+}
+
+// poolsChanged reports whether a node's change affects which pools it can use.
+func poolsChanged(c *state.Change) bool {
 	before, _ := c.Before().(*berthv1.Node)
 	after, _ := c.Item().(*berthv1.Node)
-	if before.GetStatus() == after.GetStatus() && slices.EqualFunc(before.GetStoragePools(), after.GetStoragePools(), func(a, b *berthv1.NodePool) bool { return proto.Equal(a, b) }) {
+	return before.GetStatus() != after.GetStatus() ||
+		!slices.EqualFunc(before.GetStoragePools(), after.GetStoragePools(), func(a, b *berthv1.NodePool) bool { return proto.Equal(a, b) })
+}
+
+// poolsOfNode adds the pools whose health a node's change affects.
+func poolsOfNode(c *state.Change, add func(controller.Key)) {
+	if !poolsChanged(c) {
 		return
 	}
+	before, _ := c.Before().(*berthv1.Node)
+	after, _ := c.Item().(*berthv1.Node)
 	for _, p := range slices.Concat(before.GetStoragePools(), after.GetStoragePools()) {
 		add(controller.Key{Name: p.GetName()})
 	}

@@ -41,7 +41,7 @@ func (m *Manager) Update(ctx context.Context, v *berthv1.Volume, c Change) (_ *b
 		if err := m.changeSpec(view, next, c); err != nil {
 			return err
 		}
-		from = volumerules.PlaceOf(next)
+		from, next.State.Floating = volumerules.PlaceOf(next), next.GetState().GetFloating() && c.Node == nil
 		if to, migrating, err = planMove(view, next, c.Node); err != nil {
 			return err
 		}

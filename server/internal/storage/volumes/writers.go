@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -26,6 +27,9 @@ const (
 	closeGrace = 5 * time.Minute
 	// writerPoll is how often the writers of a volume are compared with their allocations and nodes.
 	writerPoll = 5 * time.Second
+
+	// cannotFence starts the status reason of a volume whose fence has failed.
+	cannotFence = "cannot fence the previous writer: "
 )
 
 // reconcileWriters removes the writers that have exited, and fences those on silent nodes that keep
@@ -35,7 +39,8 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 	defer cancel()
 	view := m.cfg.Store.View()
 	v := volumerules.Find(view, key.Namespace, key.Name)
-	err = m.releaseStranded(ctx, view, v)
+	again, err = m.releaseStranded(ctx, view, v)
+	fencing := false
 	for _, w := range v.GetState().GetWriters() {
 		again = writerPoll
 		switch {
@@ -44,8 +49,11 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 		case exited(view, w):
 			err = cmp.Or(m.dropWriter(ctx, v, w), err)
 		case volumerules.Silent(view.Node(w.GetNodeId())) && !w.GetReadOnly():
-			err = cmp.Or(m.cutOff(ctx, view, v, w), err)
+			fencing, err = true, cmp.Or(m.cutOff(ctx, view, v, w), err)
 		}
+	}
+	if !fencing && strings.HasPrefix(v.GetStatusReason(), cannotFence) { // the writer's node has returned
+		err = cmp.Or(m.set(ctx, v, func(next *berthv1.Volume) { next.StatusReason = "" }), err)
 	}
 	return again, err
 }
@@ -79,17 +87,36 @@ func fencer(view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) (strin
 	})
 }
 
+// hasFence reports whether a pool can cut off a node, which may be nil. The answer does not depend on
+// whether the pool is reachable now.
+func hasFence(view *state.View, pool string, node *berthv1.Node) bool {
+	if volumerules.NodePool(node, pool).GetFences() {
+		return true
+	}
+	for n := range view.Nodes("") {
+		if volumerules.NodePool(n, pool).GetFences() {
+			return true
+		}
+	}
+	return false
+}
+
+// neededElsewhere reports whether a writer delays a volume's destruction, or an allocation on a node that responds.
+func neededElsewhere(view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) bool {
+	return volumerules.Deleted(v) || slices.ContainsFunc(volumerules.Claims(view, v), func(c volumerules.Claim) bool {
+		return c.Alloc.Wanted() && !c.Alloc.Terminal() && !volumerules.Silent(view.Node(c.Alloc.GetNodeId())) && volumerules.Blocks(view, v, w, c)
+	})
+}
+
 // cutOff fences the writer of a silent node if the volume is needed elsewhere.
 func (m *Manager) cutOff(ctx context.Context, view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) error {
 	a, node := view.Alloc(w.GetAllocId()), view.Node(w.GetNodeId())
 	over := a == nil || a.Ended() || node == nil
-	needed := volumerules.Deleted(v) || slices.ContainsFunc(volumerules.Claims(view, v), func(c volumerules.Claim) bool {
-		return c.Alloc.Wanted() && !c.Alloc.Terminal() && !volumerules.Silent(view.Node(c.Alloc.GetNodeId())) && volumerules.Blocks(view, v, w, c)
-	})
-	from, unable := fencer(view, v, w)
-	if v.GetNodeId() != "" || unable != nil && !volumerules.NodePool(node, v.GetState().GetPool()).GetFences() {
-		at, stops := volumerules.StoppedBy(volumerules.GroupOf(view, a), node)
-		if !over && !(needed && stops && time.Now().After(at)) {
+	if !over && !neededElsewhere(view, v, w) {
+		return nil // the usual case during an outage, which must not cost a scan of all nodes
+	}
+	if v.GetNodeId() != "" || !hasFence(view, v.GetState().GetPool(), node) {
+		if at, stops := volumerules.StoppedBy(volumerules.GroupOf(view, a), node); !over && !(stops && time.Now().After(at)) {
 			return nil
 		}
 		if err := m.stop(ctx, a, "its node is down, and its agent has stopped it by now (on_disconnect.stop_after)"); err != nil {
@@ -97,24 +124,27 @@ func (m *Manager) cutOff(ctx context.Context, view *state.View, v *berthv1.Volum
 		}
 		return m.dropWriter(ctx, v, w)
 	}
-	if !over && (!needed || !a.Terminal() && time.Since(node.GetStatusTime().AsTime()) < volumerules.SilenceMargin) {
+	if !over && !a.Terminal() && time.Since(node.GetStatusTime().AsTime()) < volumerules.SilenceMargin {
 		return nil
 	}
-	// The allocation must not continue if its node returns, because it can no longer write.
-	err := cmp.Or(unable, m.stop(ctx, a, "its node is down, and it was cut off from volume "+volumerules.Name(v)))
+	from, err := fencer(view, v, w)
 	if err == nil {
 		err = m.fence(ctx, view, v, w, from)
 	}
 	if err != nil && ctx.Err() == nil {
-		_ = m.set(ctx, v, func(next *berthv1.Volume) { next.StatusReason = "cannot fence the previous writer: " + reasonOf(err) })
+		_ = m.set(ctx, v, func(next *berthv1.Volume) { next.StatusReason = cannotFence + reasonOf(err) })
 	}
 	return err
 }
 
-// fence sends a fence order, and records its result.
+// fence sends a fence order. If that succeeds, it stops the writer's allocation and records the fence.
 func (m *Manager) fence(ctx context.Context, view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter, from string) error {
 	result, err := m.order(ctx, view, v, from, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_fence, Writer: w})
 	if err != nil {
+		return err
+	}
+	// Only now is the allocation unable to write. It must not continue if its node returns.
+	if err := m.stop(ctx, m.cfg.Store.View().Alloc(w.GetAllocId()), "its node is down, and it was cut off from volume "+volumerules.Name(v)); err != nil {
 		return err
 	}
 	m.renewed.Store(v.GetState().GetId()+w.GetAllocId(), time.Now())
@@ -168,20 +198,6 @@ func (m *Manager) maintainFence(ctx context.Context, view *state.View, v *berthv
 		return err
 	}
 	return m.dropWriter(ctx, v, w)
-}
-
-// releaseStranded stops the allocations that wait for a volume which a cancelled move has left on
-// another node. They are then placed again.
-func (m *Manager) releaseStranded(ctx context.Context, view *state.View, v *berthv1.Volume) (err error) {
-	if v.GetNodeId() == "" || v.GetState().GetMove() != nil {
-		return nil
-	}
-	for _, c := range volumerules.Claims(view, v) {
-		if a := c.Alloc; a.GetNodeId() != v.GetNodeId() && !a.Ran() {
-			err = cmp.Or(m.stop(ctx, a, "volume "+v.GetName()+" did not move to its node"), err)
-		}
-	}
-	return err
 }
 
 // stop stops an allocation, which may be nil.

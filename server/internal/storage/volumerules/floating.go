@@ -1,0 +1,35 @@
+package volumerules
+
+import berthv1 "github.com/berthd/berth/proto/berth/v1"
+
+// A local volume is usually created before the job that uses it, so the servers choose its node without
+// knowing what that job needs. The volume floats until an allocation opens it: a placement on another
+// node moves it there.
+
+// FloatingLevel is the feature level that introduced VolumeState.floating.
+const FloatingLevel = 4
+
+// floats reports whether the placement may take a volume that is bound to its node to another one.
+func (b *Binding) floats(c *Claimant) bool {
+	v := b.Volume
+	return v.GetState().GetFloating() && v.GetNodeId() != "" && b.copy == nil && !c.Gang && Immovable(v) == nil &&
+		(Pool{Name: v.GetState().GetPool()}).Serves(b.s.Node(v.GetNodeId())) && len(b.claims(c)) == 0
+}
+
+// Float lets the instance run on any node with space for the volume, if the volume is floating.
+func (b *Binding) Float() {
+	if b.Floating {
+		b.NodeID, b.NeedsMiB, b.copy = "", b.spec.GetSizeMib(), &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
+	}
+}
+
+// staysOn reports whether a floating volume is on a node already.
+func (b *Binding) staysOn(nodeID string) bool { return b.Floating && nodeID == b.Volume.GetNodeId() }
+
+// NeedsOn returns the space that a local pool must have if the instance is placed on a node.
+func (b *Binding) NeedsOn(nodeID string) uint64 {
+	if b.staysOn(nodeID) {
+		return 0
+	}
+	return b.NeedsMiB
+}
