@@ -201,7 +201,7 @@ test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 # hack/testsum/areas.go assigns every test to one area. needs_AREA lists the targets that install its dependencies.
 AREA :=
 AREAS := core cluster scheduler workload container vm vm-driver hosts network traffic storage backup image fleet fleet-faults \
-	security metal metal-boot packs packs-postgresql packs-stores packs-kubernetes console
+	security metal metal-boot packs packs-postgresql packs-stores packs-kubernetes console combinations
 needs_core := utilities qemu containers opentofu terraform $(call tool,protoc-gen-openapiv3) releases
 needs_cluster := utilities lab qemu releases
 needs_scheduler := utilities lab mpi
@@ -225,6 +225,7 @@ needs_packs-postgresql := utilities containers ovn lab storage haproxy
 needs_packs-stores := utilities containers ovn lab storage mongodb
 needs_packs-kubernetes := utilities qemu containers ovn lab storage haproxy debian kubernetes
 needs_console := utilities qemu containers ovn lab storage haproxy browser
+needs_combinations := utilities qemu containers ovn lab storage haproxy
 NEEDS = $(if $(AREA),$(needs_$(AREA)),qemu components releases)
 
 # Results are kept by commit, and by a hash of the uncommitted changes.
@@ -441,7 +442,7 @@ bench: build needs ## Run the benchmarks and print their goals (BENCH=regexp, BE
 SCRIPTS = hack/dist examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-standby hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/pack/catalogue/*/files/*.sh) \
-	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
+	e2e/demo/training.sh e2e/testdata/mpi/run.sh $(wildcard e2e/testdata/combinations/*.sh e2e/testdata/hosts/*.sh e2e/testdata/faults/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the console and the scripts

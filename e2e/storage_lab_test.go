@@ -44,6 +44,9 @@ func TestStorageDemo(t *testing.T) {
 // selects the order and timing of the faults, and BERTH_TEST_ROUNDS their number. Outside the full suite,
 // there is one fault, in which only the fence stops the writer.
 func TestStorageFaults(t *testing.T) {
+	if !suite.IsFull() { // most of one round is the wait for the fence
+		t.Parallel()
+	}
 	seed, rounds := cmp.Or(os.Getenv("BERTH_TEST_SEED"), "1"), cmp.Or(os.Getenv("BERTH_TEST_ROUNDS"), suite.Size("1", "6"))
 	runInLab(t, "testdata/storage/faults.sh", buildStorageLab(t), seed, rounds)
 }

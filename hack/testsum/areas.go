@@ -57,6 +57,7 @@ var areas = []area{
 	},
 	{"packs-kubernetes", "", ""},
 	{"console", "", ""},
+	{"combinations", "", ""},
 }
 
 func isArea(name string) bool {

@@ -1,0 +1,17 @@
+variable "lab" {}
+
+namespace "shop" {}
+
+storage_pool "nas" {
+  filesystem {
+    type   = "mounted"
+    source = "${var.lab}/nas"
+  }
+}
+
+backup_target "default" {
+  location    = "${var.lab}/backups"
+  credentials = "default/backups"
+}
+
+address_pool "default" { ranges = ["192.0.2.100"] }
