@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
@@ -72,6 +73,43 @@ func TestBackupAfterDamage(t *testing.T) {
 	_, err = r.SaveVolume(ctx, volume("1", 2), disk(data))
 	if must(t, err); repositoriesAt(t, location) != "default.2" {
 		t.Errorf("after retention, the repositories are %s", repositoriesAt(t, location))
+	}
+}
+
+// A backup that fails because of a damaged index lets the next one succeed.
+func TestDamagedIndex(t *testing.T) {
+	suite.Full(t)
+	t.Parallel()
+	location, data := t.TempDir(), random(0, 1<<20)
+	_, err := open(t, location, "p").SaveVolume(t.Context(), volume("1", 0), disk(data))
+	must(t, err)
+	files, _ := filepath.Glob(location + "/default/index/*")
+	must(t, errors.Join(os.Chmod(files[0], 0o600), os.WriteFile(files[0], random(1, 500), 0o600)))
+	r := open(t, location, "p")
+	if _, err := r.SaveVolume(t.Context(), volume("1", 0), disk(data)); err == nil || problem.From(err).Field != "repository" {
+		t.Fatalf("the backup with a damaged index: %v", err)
+	}
+	_, err = r.SaveVolume(t.Context(), volume("1", 0), disk(data))
+	if must(t, err); !bytes.Equal(restoreDisk(t, r, ""), data) {
+		t.Error("the next backup differs")
+	}
+}
+
+func TestBrokenChain(t *testing.T) {
+	link := func(second int64, name, parent string) Snapshot {
+		return Snapshot{Time: time.Unix(second, 0), Labels: Labels{labelID: "1", labelLink: name, labelParent: parent}}
+	}
+	for name, c := range map[string]struct {
+		all  []Snapshot
+		want bool
+	}{
+		"whole":         {[]Snapshot{link(1, "a", ""), link(2, "b", "a")}, false},
+		"being expired": {[]Snapshot{link(3, "c", ""), link(2, "b", "a")}, false},
+		"no full one":   {[]Snapshot{link(2, "b", "a"), link(3, "c", "b")}, true},
+	} {
+		if _, broken := brokenChain(c.all); broken != c.want {
+			t.Errorf("%s: got %v", name, broken)
+		}
 	}
 }
 

@@ -218,12 +218,13 @@ func explain(location, operation, stderr string, err error) error {
 	case code == 10 || strings.Contains(text, "unable to open config file") && (strings.Contains(text, "no such file") || strings.Contains(text, "does not exist")):
 		return problem.New(problem.NotFound, "target", "there are no backups at %s", location)
 	}
-	return problem.New(problem.Unavailable, "target", "restic %s: %w", operation, failure{cmp.Or(text[max(0, len(text)-500):], err.Error()), code})
+	return problem.New(problem.Unavailable, "target", "restic %s: %w", operation, failure{cmp.Or(text[max(0, len(text)-500):], err.Error()), text, code})
 }
 
 // failure is an error of restic that has no known cause.
 type failure struct {
-	text string
+	// text is the end of stderr.
+	text, stderr string
 	// code is the exit code, or -1 after a signal.
 	code int
 }

@@ -132,7 +132,7 @@ func (r *Repository) save(ctx context.Context, labels Labels, c command) (id str
 	var out tail
 	c.args, c.stdout = append([]string{"backup", "--json", "--quiet", "--tag", labels.tags()}, c.args...), &out
 	if err := r.runLocked(ctx, lockWait, c); err != nil {
-		return "", 0, err
+		return "", 0, r.diagnoseWrite(ctx, c.repository, err)
 	}
 	var summary struct {
 		ID    string `json:"snapshot_id"`

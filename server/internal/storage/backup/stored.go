@@ -20,7 +20,7 @@ func (s backupService) ListStoredBackups(ctx context.Context, q *berthv1.ListSto
 		MayRead: func(namespace string) bool { return p.Holds(acl.Read|acl.Backup, namespace) },
 	}
 	if namespace := rpc.NamespaceOf(q); namespace != rpc.AnyNamespace {
-		if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+		if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil && !query.Admin { // a deleted one may have left backups
 			return nil, err
 		}
 		query.Namespace = namespace

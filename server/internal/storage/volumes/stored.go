@@ -24,7 +24,7 @@ type StoredQuery struct {
 	// MayRead reports whether the caller may see a namespace's backups.
 	MayRead func(namespace string) bool
 	// Admin is set if the caller may know about the backups of other clusters and of deleted namespaces. They
-	// are listed only with all namespaces.
+	// are not listed for one existing namespace.
 	Admin bool
 }
 
@@ -41,7 +41,7 @@ func (m *Manager) Stored(ctx context.Context, q StoredQuery) (*berthv1.ListStore
 			response.Backups, failures = append(response.Backups, all...), append(failures, errs...)
 		}
 	}
-	if q.Namespace != "" || !q.Admin {
+	if view.Namespace(q.Namespace) != nil || !q.Admin {
 		listed := len(response.GetBackups())
 		response.Backups = slices.DeleteFunc(response.Backups, (*berthv1.StoredBackup).GetForeign)
 		if hidden := listed - len(response.GetBackups()); hidden > 0 && q.Admin {

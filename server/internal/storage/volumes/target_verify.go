@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/internal/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const (
@@ -111,6 +112,9 @@ func (m *Manager) verifyRepository(ctx context.Context, target, location string,
 	attempt, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
 	_, err = m.sendToTarget(attempt, "", targetOrder(berthv1.VolumeOrder_verify_repository, access, r.GetNamespace()))
+	if err == nil {
+		err = m.flagLostBackups(attempt, target, r.GetNamespace())
+	}
 	switch {
 	case err == nil:
 	case problem.Is(err, problem.Denied) && view.Namespace(r.GetNamespace()) == nil: // it has another password
@@ -120,5 +124,33 @@ func (m *Manager) verifyRepository(ctx context.Context, target, location string,
 		return fmt.Errorf("repository %s: %s", r.GetName(), reasonOf(err))
 	}
 	*checked = time.Now()
+	return nil
+}
+
+// flagLostBackups sets the backup error of the volumes whose newest backup is no longer at their target.
+func (m *Manager) flagLostBackups(ctx context.Context, target, namespace string) error {
+	view := m.cfg.Store.View() // before the listing, which then includes its backups
+	stored, err := m.storedIn(ctx, target, namespace)
+	if err != nil {
+		return err
+	}
+	present := map[string]bool{}
+	for _, b := range stored {
+		present[b.GetId()] = true
+	}
+	for v := range volumerules.Live(view, namespace) {
+		last := v.GetState().GetLastBackup()
+		if last == nil || targetOf(v.GetSpec()) != target || present[last.GetId()] {
+			continue
+		}
+		err := m.set(ctx, v, func(next *berthv1.Volume) {
+			if next.GetState().GetLastBackup().GetId() == last.GetId() {
+				next.State.BackupError = fmt.Sprintf("its newest backup, %s, is missing at target %s; create a new backup", last.GetId(), target)
+			}
+		})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return err
+		}
+	}
 	return nil
 }
