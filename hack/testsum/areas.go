@@ -26,7 +26,7 @@ var featureTrees = []string{"server/internal/", "agent/internal/", "command/inte
 // areas are in the order of AREAS in the Makefile, which also lists what each one installs.
 var areas = []area{
 	{defaultArea, "server/api server/internal", ""},
-	{"cluster", "server e2e/chaos", "agent dead_server node recover servers snapshot upgrade"},
+	{"cluster", "server e2e/chaos", "agent dead_server node recover replace_host servers snapshot upgrade"},
 	{"scheduler", "scheduler topology server/external server/plan server/schedule e2e/virtual", "limits open_mpi place preempt queue training"},
 	{
 		"workload", "agent drivers",
@@ -42,7 +42,7 @@ var areas = []area{
 		"balancer canary certificates cloud_balancer cloud_certificates clusters federation load_balancer mesh peer",
 	},
 	{"storage", "agent/internal/hook/disks agent/internal/hook/volume drivers/storage", "csi volume"},
-	{"backup", "agent/backup agent/internal/storage/backup", "vm_backup vm_volume"},
+	{"backup", "agent/backup agent/internal/storage/backup", "cluster_backup disaster upgrade_backups vm_backup vm_volume"},
 	{"image", "internal/debimage internal/ocirepo server/images", "registry"},
 	{"fleet", "", "alerts conditions drain maint otlp prometheus rebalance remediation"},
 	{"fleet-faults", "", "faults"},

@@ -91,6 +91,7 @@ func TestReasonOf(t *testing.T) {
 	}
 	for output, want := range map[string]string{
 		"    a_test.go:1: chatter\n    a_test.go:2: needs root\n":                "needs root",
+		"    a_test.go:1: needs vhost\n    a_test.go:2: chatter\n":               "needs vhost",
 		"    cmd.go:380: needs curl\n" + script:                                  "needs curl",
 		"    guest_test.go:57: no guest\n" + script + "        > guest kernel\n": "no guest",
 		script + "        > [!full] skip\n":                                      "runs in make test-full",

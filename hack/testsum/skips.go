@@ -16,7 +16,7 @@ var expectedSkips = []struct {
 	reasons *regexp.Regexp
 }{
 	{"run by another target or process", anyOf(
-		suite.SkipReason, "runs in make test-dist", "which make test-full builds", "runs in the guests of",
+		suite.SkipReason, "runs in make test-dist", "runs in the guests of",
 	)},
 	{"left out of the race stage", anyOf(
 		"-short", "boots dozens of guests", "takes longer than 10 s", "writes 64 MiB", "parses several MiB",
@@ -85,15 +85,15 @@ var (
 	scriptCommand = regexp.MustCompile(`^\s*(?:testscript\.go:\d+: )?> (.*)`)
 )
 
-// reasonOf returns the reason for a skip, which is the test's last message. The log of a script is not a
-// message, and [!full] skip needs none.
+// reasonOf returns the reason for a skip: an expected one, after which cleanups may have logged, or else
+// the test's last message. The log of a script is not a message, and [!full] skip needs none.
 func reasonOf(output []string) string {
 	var reason, command string
 	for _, line := range output {
 		line = childPrefix.ReplaceAllString(line, "")
 		if m := scriptCommand.FindStringSubmatch(line); m != nil {
 			command = m[1]
-		} else if at := position.FindString(line); at != "" && !strings.Contains(at, "testscript.go") {
+		} else if at := position.FindString(line); at != "" && !strings.Contains(at, "testscript.go") && (skip{Reason: reason}).kind() == "" {
 			reason = strings.TrimSpace(line[len(at):])
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/csi/fileplugin"
+	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -84,6 +85,7 @@ func TestDestroyWithoutHandle(t *testing.T) {
 
 // The mock driver of kubernetes-csi/csi-test checks the arguments of each call. It stores no data.
 func TestMockDriver(t *testing.T) {
+	suite.Full(t)
 	if _, err := exec.LookPath("mock-driver"); err != nil {
 		t.Skip("needs mock-driver: go install github.com/kubernetes-csi/csi-test/v4/cmd/mock-driver@v4.0.2")
 	}
