@@ -202,6 +202,9 @@ func release(ctx context.Context, s ovn.Switch) error {
 	}
 	var t transaction
 	_, ours, err := credentialsFile(ctx, s)
+	if err != nil { // a partial undo would delete the record that leads to the next attempt
+		return err
+	}
 	if ours {
 		t.add("del-ssl")
 	}
@@ -209,5 +212,5 @@ func release(ctx context.Context, s ovn.Switch) error {
 	want := savedIDs(have)
 	want[savedKey] = ""
 	t.setIDs(have, want)
-	return cmp.Or(err, t.commit(ctx, s))
+	return t.commit(ctx, s)
 }
