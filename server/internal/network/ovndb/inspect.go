@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/tenantnet"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -41,19 +42,26 @@ func (s *Service) upgrade(ctx context.Context, db database, served ovn.Row) {
 	if installed == nil || running == nil || !installed.GreaterThan(running) {
 		return
 	}
-	err := s.run(context.WithoutCancel(ctx), "ovsdb-client", "convert", "unix:"+s.socket(db), ovn.Schema(db.schema))
-	s.cfg.Log.Info("upgrading the schema of an OVN database", "database", db.name, "from", text, "to", schema.Version, "error", err)
+	log := s.cfg.Log.With("database", db.name, "from", text, "to", schema.Version)
+	if err := s.run(context.WithoutCancel(ctx), "ovsdb-client", "convert", "unix:"+s.socket(db), ovn.Schema(db.schema)); err != nil {
+		log.Warn("cannot upgrade the schema of an OVN database; retrying", "error", err)
+		return
+	}
+	log.Info("upgraded the schema of an OVN database")
 }
 
 // count returns the numbers of logical switches and of all objects in the northbound database.
-func (s *Service) count(ctx context.Context) (switches, objects uint64) {
+func (s *Service) count(ctx context.Context) (switches, objects uint64, err error) {
 	for i, table := range []string{"Logical_Switch", "Logical_Switch_Port", "Logical_Router_Port", "ACL", "NAT", "Load_Balancer"} {
-		rows, _ := ovn.Select(ctx, s.socket(northbound), northbound.title, table, "_uuid")
+		rows, err := ovn.Select(ctx, s.socket(northbound), northbound.title, table, "_uuid")
+		if err != nil {
+			return 0, 0, problem.New(problem.Unavailable, "", "cannot count the rows of %s: %w", table, err)
+		}
 		if objects += uint64(len(rows)); i == 0 {
 			switches = objects
 		}
 	}
-	return switches, objects
+	return switches, objects, nil
 }
 
 // pruneChassis deletes the chassis of nodes that are gone, and of nodes that are down and whose tunnel

@@ -153,7 +153,10 @@ func (s *Service) Sync(ctx context.Context, q *berthv1.SyncOVNRequest) (*berthv1
 		}
 	}
 	if resp.GetConnected()[northbound.name] && len(q.GetStatus().GetSouthbound()) == 0 {
-		resp.Switches, resp.Objects = s.count(ctx)
+		var err error
+		if resp.Switches, resp.Objects, err = s.count(ctx); err != nil { // a partial count would look like a filled database
+			return nil, err
+		}
 	}
 	return resp, nil
 }
