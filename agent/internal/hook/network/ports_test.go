@@ -277,3 +277,22 @@ func FuzzParseRuleset(f *testing.F) {
 		}
 	})
 }
+
+func TestFailedUpdateIsRepeated(t *testing.T) {
+	onHost(t, Config{}, func(h *host) {
+		task := h.task(mode("bridge"), httpPort)
+		h.serve(h.setup(task), ":80")
+		task.Resolved.Ports = []*berthv1.PortGrant{{Port: 25001, To: 80}}
+		const users = "/run/berth/bridges/berth0/users"
+		h.sh("mv " + users + " " + users + ".saved && touch " + users)
+		for range 2 {
+			if _, err := h.hook.Update(h.Context(), task); err == nil {
+				h.Error("the update succeeded although its mappings were not recorded")
+			}
+		}
+		h.sh("rm " + users + " && mv " + users + ".saved " + users)
+		_, err := h.hook.Update(h.Context(), task)
+		h.check(err)
+		h.want(h.get(outside, "192.0.2.10:25001"), "192.0.2.1")
+	})
+}

@@ -15,15 +15,17 @@ type publication struct {
 	a  *attachment // nil after Teardown or Close
 	// requested are the mappings of the job, and active those for the node's current address.
 	requested, active []mapping
+	// applied is set once the rules for requested are in place and recorded.
+	applied bool
 }
 
 // publish applies the allocation's port mappings and firewall rules, and hands them to Repair.
 // Unless force is set, it does nothing if this process has already applied the same mappings.
-func (h *Hook) publish(t *hook.Task, a *attachment, force bool) error {
+func (h *Hook) publish(t *hook.Task, a *attachment, force bool) (err error) {
 	if a.CNI == nil {
 		return nil
 	}
-	stored, known := h.published.LoadOrStore(t.ID, new(publication))
+	stored, _ := h.published.LoadOrStore(t.ID, new(publication))
 	p := stored.(*publication)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -31,10 +33,11 @@ func (h *Hook) publish(t *hook.Task, a *attachment, force bool) error {
 	if a.Network.PortsMapped {
 		requested = mappingsOf(t)
 	}
-	if known && !force && slices.Equal(requested, p.requested) {
+	if p.applied && !force && slices.Equal(requested, p.requested) {
 		return nil
 	}
 	p.a, p.requested = a, requested
+	defer func() { p.applied = err == nil }()
 	if err := h.activate(t.ID, p, t.Node.GetAddress()); err != nil {
 		// The mapping is older than the other program's claim, so the allocation keeps it.
 		t.Event("port conflict", err.Error())
@@ -113,12 +116,14 @@ func (h *Hook) Repair(nodeAddress string) (repaired int, errs error) {
 // where they are while a program on the host uses one of the new ports.
 func (h *Hook) followAddress(p *publication, nodeAddress string) error {
 	before := p.active
-	if slices.Equal(before, onNode(p.requested, nodeAddress)) {
+	if p.applied && slices.Equal(before, onNode(p.requested, nodeAddress)) {
 		return nil
 	}
 	if err := h.activate(p.a.id, p, nodeAddress); err != nil {
 		p.active = before
 		return errors.Join(fmt.Errorf("allocation %s: %w", p.a.id, err), h.ports.hold(p.a.id, before))
 	}
-	return p.saveUser()
+	err := p.saveUser()
+	p.applied = err == nil
+	return err
 }
