@@ -207,6 +207,7 @@ func (c *Consensus) start() (_ *running, err error) {
 	}
 	r := &running{trans: newTrackingTransport(trans, c.conf.Timing.Heartbeat, c.conf.Timing.IO, resolve),
 		wake: make(chan struct{}, 1), reconcile: make(chan struct{}, 1), renew: make(chan struct{}, 1)}
+	r.trans.replicatesTo = c.replicatesTo
 	cache, err := raft.NewLogCache(cachedEntries, c.log)
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"io"
 	"log"
 	"log/slog"
@@ -40,6 +41,11 @@ func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	}
 	for _, u := range unreachable {
 		if strings.HasPrefix(msg, u) {
+			l = slog.LevelDebug
+		}
+	}
+	for _, arg := range args { // the caller retries until it has removed the server that this one replaces
+		if err, ok := arg.(error); ok && errors.Is(err, errOtherServer) {
 			l = slog.LevelDebug
 		}
 	}

@@ -59,6 +59,13 @@ func (c *Consensus) responsive(p progress) bool {
 	return time.Since(p.at) < 2*c.conf.Timing.Heartbeat
 }
 
+// replicatesTo reports whether this server is the leader, and another is in its Raft configuration.
+func (c *Consensus) replicatesTo(id raft.ServerID) bool {
+	r := c.running.Load()
+	return r != nil && r.raft.State() == raft.Leader &&
+		slices.ContainsFunc(r.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
+}
+
 // peer looks up a server in the Raft configuration.
 func (c *Consensus) peer(id string) (Peer, error) {
 	peers, err := c.Peers()

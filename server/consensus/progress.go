@@ -25,6 +25,9 @@ type progress struct {
 type trackingTransport struct {
 	raft.Transport
 	resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+	// replicatesTo reports whether this server leads another. hashicorp/raft keeps sending heartbeats to
+	// a removed server until AppendEntries returns, so that call must stop waiting.
+	replicatesTo func(raft.ServerID) bool
 	// silence is how long a server may be unresponsive before AppendEntries waits for it to
 	// respond again.
 	silence time.Duration
@@ -42,7 +45,8 @@ type trackingTransport struct {
 
 func newTrackingTransport(t raft.Transport, silence, responseTimeout time.Duration, resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *trackingTransport {
 	return &trackingTransport{Transport: t, resolve: resolve, silence: silence, responseTimeout: responseTimeout, closing: make(chan struct{}),
-		progress: map[raft.ServerID]progress{}, responded: map[raft.ServerID]chan struct{}{}}
+		replicatesTo: func(raft.ServerID) bool { return true },
+		progress:     map[raft.ServerID]progress{}, responded: map[raft.ServerID]chan struct{}{}}
 }
 
 // AppendEntries implements raft.Transport. Entries for an unresponsive server wait until it
@@ -94,13 +98,14 @@ func (w *trackingTransport) await(id raft.ServerID) bool {
 	if !silent {
 		return false
 	}
-	t := time.NewTimer(maxFollowerWait)
-	defer t.Stop()
-	select {
-	case <-c:
-		return true
-	case <-w.closing:
-	case <-t.C:
+	for end := time.Now().Add(maxFollowerWait); time.Now().Before(end) && w.replicatesTo(id); {
+		select {
+		case <-c:
+			return true
+		case <-w.closing:
+			return false
+		case <-time.After(w.silence):
+		}
 	}
 	return false
 }

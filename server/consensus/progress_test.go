@@ -60,3 +60,20 @@ func TestEntriesWaitForUnreachablePeer(t *testing.T) {
 		}
 	})
 }
+
+// hashicorp/raft stops the heartbeats to a removed server only when its entries are no longer waiting.
+func TestEntriesStopWaitingForRemovedPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other := &flaky{}
+		other.unreachable.Store(true)
+		w := newTrackingTransport(other, time.Second, time.Second, func(_ raft.ServerID, at raft.ServerAddress) raft.ServerAddress { return at })
+		removal := time.Now().Add(5 * time.Second)
+		w.replicatesTo = func(raft.ServerID) bool { return time.Now().Before(removal) }
+		for range 2 {
+			err := w.AppendEntries("b", "b", &raft.AppendEntriesRequest{PrevLogEntry: 7}, &raft.AppendEntriesResponse{})
+			if late := time.Since(removal); err == nil || late != 0 {
+				t.Errorf("%v after the removal: %v", late, err)
+			}
+		}
+	})
+}

@@ -129,13 +129,19 @@ func checkInterruptedRecovery(dataDir string) error {
 	return nil
 }
 
-// Foreign reports whether m belongs to another peer set, like a server from before a recovery.
-func (c *Consensus) Foreign(m Member) bool {
+// PeerSet returns the ID of this server's Raft cluster, or "" if it is not known yet.
+func (c *Consensus) PeerSet() string {
 	r := c.running.Load()
 	if r == nil {
-		return false
+		return ""
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return m.Set != "" && r.self.Set != "" && m.Set != r.self.Set
+	return r.self.Set
+}
+
+// Foreign reports whether m belongs to another peer set, like a server from before a recovery.
+func (c *Consensus) Foreign(m Member) bool {
+	set := c.PeerSet()
+	return m.Set != "" && set != "" && m.Set != set
 }

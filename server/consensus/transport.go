@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -61,6 +62,9 @@ func (s *streamLayer) Addr() net.Addr { return advertised(s.advertise) }
 // server that replaced a server at the same address must not vote or acknowledge entries as that
 // server.
 const preambleVersion = 1
+
+// errOtherServer refuses a connection that is meant for an earlier server at this address.
+var errOtherServer = errors.New("wrong server")
 
 // target combines a server's ID and address into the argument of Dial.
 func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
@@ -168,7 +172,7 @@ func (c *acceptedConn) readPreamble() error {
 		return fmt.Errorf("reading the preamble from %s: %w", c.RemoteAddr(), err)
 	}
 	if string(id) != c.layer.id {
-		return fmt.Errorf("%s dialled server %q, but this is %q", c.RemoteAddr(), id, c.layer.id)
+		return fmt.Errorf("%w: %s dialled server %q, but this is %q", errOtherServer, c.RemoteAddr(), id, c.layer.id)
 	}
 	return c.Conn.SetDeadline(time.Time{})
 }
