@@ -19,6 +19,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/peers"
 )
 
@@ -38,6 +39,7 @@ type cluster struct {
 	*consensus.Consensus
 	peers    *peers.Pool
 	features *featureGate
+	roster   *roster.Keeper
 	local    keyringPeer
 
 	isLeader atomic.Bool   // set once everything before this term is applied
@@ -208,7 +210,7 @@ func (c *cluster) Status(context.Context) (*berthv1.GetRaftResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp := &berthv1.GetRaftResponse{Term: c.Term(), Applied: c.AppliedIndex(), Committed: c.CommitIndex()}
+	resp := &berthv1.GetRaftResponse{Term: c.Term(), Applied: c.AppliedIndex(), Committed: c.CommitIndex(), Absent: c.roster.Absent(peers)}
 	for _, p := range peers {
 		peer := &berthv1.RaftPeer{
 			Id: p.ID, Name: p.Name, Address: p.Address, Leader: p.Leader, Voter: p.Voter, Alive: p.Alive, Behind: p.Behind,

@@ -51,6 +51,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	loops := map[string]func(context.Context) error{
 		"cluster-id":          l.createCluster,
 		"feature-level":       untilCancelled(s.cluster.features.run),
+		"server-roster":       s.cluster.roster.Run,
 		"heartbeats":          s.dispatch.Lead,
 		"external-schedulers": func(ctx context.Context) error { return broker.Run(ctx, loop) },
 		"schedules":           schedules.Run,

@@ -106,6 +106,9 @@ func (c *cluster) ForgetServer(ctx context.Context, id string) error {
 	if err := c.Consensus.RemovePeer(ctx, id); err != nil && !problem.Is(err, problem.NotFound) {
 		return err
 	}
+	if err := c.roster.Forget(ctx, id); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
 	var wg sync.WaitGroup

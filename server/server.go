@@ -29,6 +29,7 @@ import (
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/features"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/fleet/roster"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/network/ovndb"
 	"github.com/berthd/berth/server/internal/security/keyring"
@@ -88,6 +89,7 @@ func New(cfg Config) (*Server, error) {
 	s.cluster = newCluster(s.consensus, s.cfg)
 	s.cluster.local = keyringPeer{server: s}
 	s.cluster.features = &featureGate{store: s.store, servers: s.consensus, propose: s.cluster.Propose, log: s.log}
+	s.cluster.roster = &roster.Keeper{Store: s.store, Cluster: s.consensus, Propose: s.cluster.Propose}
 	if err := errors.Join(s.initTrust(), s.openImages()); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}

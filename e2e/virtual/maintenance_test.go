@@ -443,7 +443,82 @@ func TestMaintenanceKeepsTheQuorum(t *testing.T) {
 		if s := m.status(); !strings.Contains(s.GetReason(), "while server s3 is unavailable") || m.node("s1").GetHold() != nil {
 			t.Fatalf("with a server down: %v", s)
 		}
-		m.servers[2].start()
+
+		// The dead server still counts after its removal, for a leader that has never seen it.
+		time.Sleep(2 * time.Minute)
+		for _, s := range m.servers[:2] {
+			s.crash()
+		}
+		for _, s := range m.servers[:2] {
+			s.start()
+		}
+		m.leader()
+		time.Sleep(time.Minute)
+		if s := m.status(); !strings.HasSuffix(s.GetReason(), "berth server forget s3") || m.node("s1").GetHold() != nil {
+			t.Fatalf("with a server removed: %v", s)
+		}
+		if ready, text := check(); ready || !strings.Contains(text, "unreachable or lagging: s3") {
+			t.Errorf("the check with a server removed:\n%s", text)
+		}
+		if _, err := berthv1.NewClusterServiceClient(m.user["s1"]).ForgetServer(t.Context(), &berthv1.ForgetServerRequest{Server: "s3"}); err != nil {
+			t.Fatal(err)
+		}
 		m.untilState("complete")
+	})
+}
+
+// TestMaintenanceStopsInPlace has a replica with a volume on each node, and services that cannot move
+// for other reasons.
+func TestMaintenanceStopsInPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMaintained(t, 1, "", "")
+		defer m.close()
+		for _, a := range m.agents {
+			configure := a.configure
+			a.crash()
+			a.configure = func(cfg *agent.Config) { configure(cfg); cfg.HostVolumes = map[string]string{"data": t.TempDir()} }
+			a.start()
+		}
+		db, queue, pinned := service("db", 2), service("queue", 2), service("pinned", 1)
+		queue.Groups[0].Stateful = &berthv1.Stateful{StickyDisk: true}
+		for _, job := range []*berthv1.Job{db, queue} {
+			job.Constraints = []*berthv1.Constraint{{Operator: "distinct_hosts"}}
+		}
+		db.Groups[0].Volumes = []*berthv1.VolumeRequest{{Name: "data", Type: "host"}}
+		db.Groups[0].Disruption = &berthv1.Disruption{MaxUnavailable: "0"}
+		pinned.Constraints = []*berthv1.Constraint{{Attribute: "node.name", Value: "a1"}}
+		all := map[string]int{"db": 2, "queue": 2, "pinned": 1}
+		for _, job := range []*berthv1.Job{db, queue, pinned} {
+			m.register(job)
+		}
+		m.waitConverged(all, time.Minute)
+
+		// Every obstacle is named immediately, and nothing stops while there is one.
+		m.spec = &berthv1.Maintenance{Reboot: true, MaxNodes: 2, DrainTimeout: durationpb.New(10 * time.Minute), StableFor: durationpb.New(time.Second)}
+		m.set()
+		time.Sleep(3 * time.Second)
+		for _, want := range []string{"default/db.g[", `bound to the node by host volume data, and waits for its disruption budget`, "default/pinned.g[0] fits on no other node", "stop_unmovable"} {
+			if reason := m.status().GetReason(); !strings.Contains(reason, want) {
+				t.Errorf("the reason lacks %q: %s", want, reason)
+			}
+		}
+		m.spec.StopUnmovable = true
+		m.set()
+		time.Sleep(time.Minute)
+		m.checkBudget("pinned", 1)
+
+		db.Groups[0].Disruption.MaxUnavailable = "1"
+		m.register(db)
+		m.until("the maintenance ends", func() bool {
+			m.checkBudget("db", 1)
+			m.checkBudget("queue", 1)
+			return m.status().GetState() != "running"
+		})
+		if s := m.status(); s.GetState() != "complete" || m.reboots["a1"] != 1 || m.reboots["a2"] != 1 {
+			t.Fatalf("reboots %v, with the status %v", m.reboots, s)
+		}
+		for job, count := range all {
+			m.checkBudget(job, count)
+		}
 	})
 }

@@ -35,7 +35,8 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 	health, _ := statusService{a: s.a}.GetHealth(ctx, nil)
 	view := s.a.store.View()
 	in := upgradecheck.Input{
-		Now: time.Now(), Leader: health.GetLeader(), HasLeader: health.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(), Peers: raft.GetPeers(),
+		Now: time.Now(), Leader: health.GetLeader(), HasLeader: health.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(),
+		Peers: raft.GetPeers(), Absent: raft.GetAbsent(),
 		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
 		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),

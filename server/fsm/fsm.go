@@ -189,6 +189,9 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
 		a.adoptVolumes()
 		return nil
+	case *berthv1.LogEntry_ServerRosterSet:
+		a.PutServerRoster(f.ServerRosterSet)
+		return nil
 	case *berthv1.LogEntry_JobRegistered:
 		return a.registerJob(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:

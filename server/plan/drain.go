@@ -59,7 +59,7 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 			for _, key := range system {
 				l.schedule(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
 			}
-		case l.awaitsDisks(id) || l.awaitsVolumes(id, drain.GetDeadline() != nil && !now.Before(drain.GetDeadline().AsTime())):
+		case l.awaitsDisks(id) || l.awaitsVolumes(id, drain.GetStopInPlace() || drain.GetDeadline() != nil && !now.Before(drain.GetDeadline().AsTime())):
 		default:
 			done := proto.Clone(drain).(*berthv1.Drain)
 			done.DoneTime = timestamppb.New(now)
@@ -72,6 +72,9 @@ func (l *Loop) checkDrains(ctx context.Context, now time.Time) {
 // another node. The next change to that instance's job rechecks the drains.
 func (l *Loop) awaitsDisks(node string) bool {
 	awaited := lineage.NewIndex(l.view).Awaited(node)
+	if l.nodes[node].GetDrain().GetStopInPlace() { // an instance without a successor waits for this node
+		awaited = slices.DeleteFunc(awaited, func(a *berthv1.Alloc) bool { return a.GetNextAlloc() == "" })
+	}
 	for _, a := range awaited {
 		l.job(a.GetNamespace(), a.GetJob()).holdsDrain = true
 	}

@@ -17,11 +17,8 @@ import (
 // Immovable simulates a drain of each ready node, one at a time. It calls found for each allocation
 // that would delay the drain, or that is a VM and would restart. It changes nothing.
 func Immovable(ctx context.Context, view *state.View, now time.Time, found func(a *berthv1.Alloc, reason string)) error {
-	fleet := fleetOf(view, now)
-	d := drainSimulation{
-		view: view, binder: binder{view: view, fleet: fleet, now: now}, groups: map[scheduler.GroupKey]*scheduler.Group{},
-		trial: newOccupancy(func() *state.View { return view }).trial(fleet),
-	}
+	d := newDrainSimulation(view, now)
+	fleet := d.binder.fleet
 	for n := range view.Nodes("") {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -50,6 +47,14 @@ type drainSimulation struct {
 	groups map[scheduler.GroupKey]*scheduler.Group
 }
 
+func newDrainSimulation(view *state.View, now time.Time) *drainSimulation {
+	fleet := fleetOf(view, now)
+	return &drainSimulation{
+		view: view, binder: binder{view: view, fleet: fleet, now: now}, groups: map[scheduler.GroupKey]*scheduler.Group{},
+		trial: newOccupancy(func() *state.View { return view }).trial(fleet),
+	}
+}
+
 // move places an allocation's successor. It returns why the allocation cannot move without harm, or "".
 func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 	job := d.view.Job(a.GetNamespace(), a.GetJob())
@@ -60,29 +65,13 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 	case job.GetType() != berthv1.Job_service:
 		return "a drain waits for the batch job to finish"
 	}
-	version := func(v uint64) *berthv1.Job { return d.view.JobVersion(job.GetNamespace(), job.GetName(), v) }
-	live := reconcile.MigrationObstacle(job, version, g, a, n) == nil && reconcile.DriverObstacle(a) == nil
+	live := d.migratesLive(job, a, n)
 	if !live && g.GetDisruption() != nil && scheduler.MaxUnavailable(g, int(g.GetCount())) == 0 {
 		return "its disruption budget allows no instance to stop"
 	}
-	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
-	if d.groups[key] == nil {
-		compiled, err := compileGroup(d.view, job, g, false)
-		if err != nil {
-			return "its job has an invalid spec"
-		}
-		d.groups[key] = compiled
-	}
-	group, follows := d.groups[key], false
-	if usesPools(d.view, a.GetNamespace(), g) {
-		// A local volume that follows a drain is bound like one that migrates.
-		follows = slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
-			return volumerules.Find(d.view, v.GetNamespace(), v.GetName()).GetSpec().GetFollow()
-		})
-		group = d.binder.bind(group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Replaces: true, Incoming: live || follows}, nil)
-	}
-	d.trial.TakeOut(a)
-	switch placed := len(d.trial.Place(&scheduler.Ask{Group: group, Count: 1, Silent: true})) > 0; {
+	switch placed, follows, err := d.place(job, a, live); {
+	case err != nil:
+		return "its job has an invalid spec"
 	case !placed && len(g.GetVolumes()) > 0 && !follows:
 		return "no other node has its volumes and enough free capacity"
 	case !placed:
@@ -91,4 +80,33 @@ func (d *drainSimulation) move(a *berthv1.Alloc, n *berthv1.Node) string {
 		return "the VM cannot migrate live"
 	}
 	return ""
+}
+
+func (d *drainSimulation) migratesLive(job *berthv1.Job, a *berthv1.Alloc, n *berthv1.Node) bool {
+	version := func(v uint64) *berthv1.Job { return d.view.JobVersion(job.GetNamespace(), job.GetName(), v) }
+	return reconcile.MigrationObstacle(job, version, job.GroupNamed(a.GetGroup()), a, n) == nil && reconcile.DriverObstacle(a) == nil
+}
+
+// place reports whether an allocation's successor fits on another node, and whether a local volume
+// would follow it.
+func (d *drainSimulation) place(job *berthv1.Job, a *berthv1.Alloc, live bool) (placed, follows bool, err error) {
+	g := job.GroupNamed(a.GetGroup())
+	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
+	if d.groups[key] == nil {
+		compiled, err := compileGroup(d.view, job, g, false)
+		if err != nil {
+			return false, false, err
+		}
+		d.groups[key] = compiled
+	}
+	group := d.groups[key]
+	if usesPools(d.view, a.GetNamespace(), g) {
+		// A local volume that follows a drain is bound like one that migrates.
+		follows = slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
+			return volumerules.Find(d.view, v.GetNamespace(), v.GetName()).GetSpec().GetFollow()
+		})
+		group = d.binder.bind(group, &reconcile.Ask{Group: g, Index: a.GetIndex(), Previous: a, Replaces: true, Incoming: live || follows}, nil)
+	}
+	d.trial.TakeOut(a)
+	return len(d.trial.Place(&scheduler.Ask{Group: group, Count: 1, Silent: true})) > 0, follows, nil
 }

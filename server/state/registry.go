@@ -50,4 +50,5 @@ var registry = []*schema{
 	portSchema,
 	containerImageSchema, imageBlobSchema,
 	deletedNamespaceSchema,
+	rosterSchema,
 }

@@ -86,7 +86,7 @@ func (a *app) serverLeave() *cobra.Command {
 func (a *app) serverForget() *cobra.Command {
 	var yes bool
 	cmd := a.ClusterLeaf("forget SERVER", "Remove a dead server from the cluster",
-		"Removes the server from the Raft configuration and from the list of members, so that key rotations no longer wait for it. "+
+		"Removes the server from the Raft configuration and from the list of members, so that key rotations, maintenance and remediation no longer wait for it. "+
 			"The server can still return; to prevent that, use `berth server revoke`. SERVER is a name, an ID or a unique ID prefix.",
 		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
 			if err := a.Confirm(yes, "Remove the dead server %s from the cluster?", args[0]); err != nil {

@@ -34,6 +34,7 @@ func (a *app) maintainStart() *cobra.Command {
 	spec := &berthv1.Maintenance{}
 	cmd := a.Leaf("start NAME [NODE...]", "Start a maintenance",
 		"Each selected node is drained within the disruption budgets, runs -job, reboots, must stay healthy, runs -verify-job and returns to service. "+
+			"Instances with local volumes stop within their budgets, and start again when their node returns. "+
 			"Both jobs are batch jobs with a parameters block.\n\n"+maintainExitCodes, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		spec.Nodes = args[1:]
@@ -61,6 +62,7 @@ func (a *app) maintainStart() *cobra.Command {
 	flags.Uint32Var(&spec.MaxNodes, "max-nodes", 1, "`number` of nodes that may be out of service at a time, all in one rack")
 	flags.DurationVar(&f.drain, "drain-timeout", time.Hour, "`duration` for which a node may wait for its turn, and then drain")
 	flags.BoolVar(&spec.Force, "force", false, "at -drain-timeout, stop the remaining allocations instead of failing")
+	flags.BoolVar(&spec.StopUnmovable, "stop-unmovable", false, "also stop instances that fit on no other node, within their disruption budgets, until their node returns")
 	flags.BoolVar(&spec.IgnoreSystem, "ignore-system", false, "leave system jobs running")
 	flags.DurationVar(&f.job, "job-timeout", time.Hour, "`duration` that each job may take")
 	flags.DurationVar(&f.reboot, "reboot-timeout", 15*time.Minute, "`duration` that a host may take to reboot, and then to become healthy")

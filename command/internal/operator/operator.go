@@ -65,6 +65,9 @@ func (a *app) raftList() *cobra.Command {
 					a.Note("Warning: %s is alive in gossip, but does not answer over Raft at %s. Restarting another server may stop all writes.", p.GetName(), p.GetAddress())
 				}
 			}
+			for _, p := range r.GetAbsent() {
+				a.Note("Warning: server %s was removed while it was dead, and is not a voter again yet. Automation counts it as unavailable. Start or replace it, or run: berth server forget %[1]s", cmp.Or(p.GetName(), p.GetId()))
+			}
 			return nil
 		})
 	})
@@ -84,7 +87,7 @@ func (a *app) raftRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			p, err := findPeer(r.GetPeers(), args[0])
+			p, err := findPeer(append(r.GetPeers(), r.GetAbsent()...), args[0])
 			if err != nil {
 				return err
 			}

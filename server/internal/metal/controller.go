@@ -30,6 +30,8 @@ type Config struct {
 	Propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
 	// VerifyLeader returns an error unless a quorum confirms that this server is the leader.
 	VerifyLeader func(context.Context) error
+	// Raft returns the servers and their replication progress. If it is nil, no machine hosts a server.
+	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
 	// JoinToken returns the credentials with which an installed machine joins the cluster.
 	JoinToken func(context.Context) (*berthv1.IssueMachineTokenResponse, error)
 }

@@ -21,6 +21,7 @@ func NewService(h *feature.Host, cluster berthv1.ClusterServiceServer) *Service 
 	a := &Service{Host: h, cluster: cluster}
 	a.Controller = New(Config{
 		Store: h.Store, Keyring: h.Keyring, Log: h.Log, Propose: h.Proposer, VerifyLeader: h.Leadership.VerifyLeader, JoinToken: a.machineJoinToken,
+		Raft: h.Core.RaftStatus,
 	})
 	return a
 }

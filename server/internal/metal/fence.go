@@ -62,7 +62,7 @@ func surveyHosts(view *state.View, since time.Time) *hosts {
 		h.count(view)
 	}
 	for m := range view.Machines("") {
-		if isLost(h.byName[hostName(m)]) || m.GetFenceBlocked() != "" || m.GetOperation().GetKind() == berthv1.MachineOperation_fence {
+		if isLost(h.byName[hostName(m)]) || m.GetFenceBlocked() != "" || automatic(m.GetOperation()) {
 			h.suspects[machineKey{m.GetId(), m.GetName()}] = true
 		}
 	}
@@ -108,11 +108,16 @@ func fenced(m *berthv1.Machine, host *berthv1.Node) bool {
 }
 
 // fence starts a fence operation if the machine's host is lost and the policy allows it.
-func (c *change) fence(h *hosts) {
+func (c *change) fence(h *hosts, quorumRisk func() string) {
 	m, host := c.m, h.hostOf(c.view, c.m)
+	heldBack := m.GetFenceBlocked() != ""
 	m.FenceBlocked = ""
-	if op := m.GetOperation(); !isLost(host) && m.Busy() && op.GetKind() == berthv1.MachineOperation_fence && op.GetProgress() == nil {
-		m.Operation = nil // the host is back, or fencing was disabled, before a conductor began
+	switch op := m.GetOperation(); {
+	case !m.Busy() || op.GetKind() != berthv1.MachineOperation_fence:
+	case !isLost(host) && (op.GetProgress() == nil || heldBack):
+		m.Operation = nil // the host is back, or fencing was disabled, before the power was cut
+	default:
+		m.FenceBlocked = quorumRisk()
 	}
 	lostAt := host.GetStatusTime().AsTime()
 	running := m.GetPhase() == berthv1.Machine_active || m.GetPhase() == berthv1.Machine_adopted
@@ -125,11 +130,13 @@ func (c *change) fence(h *hosts) {
 		return
 	}
 	p.Recent = slices.DeleteFunc(p.Recent, func(t *timestamppb.Timestamp) bool { return c.now.Sub(t.AsTime()) >= p.GetWindow().AsDuration() })
-	switch {
+	switch risk := quorumRisk(); {
 	case halted(m):
 		m.FenceBlocked = "the machine " + unavailable(m)
 	case host.GetHold().Counts() && host.GetDrain().GetDoneTime() != nil: // it is rebooting, and runs nothing
 		m.FenceBlocked = "the host was drained by " + host.GetHold().GetOwner()
+	case risk != "":
+		m.FenceBlocked = risk
 	case h.claims[host.GetName()] > 1: // powering off the wrong machine would release allocations that are still running
 		m.FenceBlocked = "several machines name host " + host.GetName()
 	case h.lost > 1 && h.lost*100 > len(h.byName)*int(p.GetMaxLostPercent()):

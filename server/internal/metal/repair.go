@@ -62,5 +62,8 @@ func (c *change) repairHost(host *berthv1.Node, reinstall bool, reason string) e
 	if failure := m.GetQuarantine(); failure != nil {
 		return refuse(problem.Unsupported, "cannot start: "+failure.GetProblem().GetReason())
 	}
+	if m.Busy() {
+		m.Operation.Repair = c.view.FeatureLevel() >= repairLevel
+	}
 	return nil
 }

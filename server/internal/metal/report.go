@@ -25,7 +25,17 @@ func (c *Controller) Report(ctx context.Context, q *berthv1.ReportMachineRequest
 	if size > maxProgress || len(q.GetAddresses()) > 64 {
 		return problem.New(problem.Invalid, "progress", "the report exceeds %d KiB or 64 addresses", maxProgress>>10)
 	}
-	_, err := c.update(ctx, q.GetMachineId(), func(ch *change) error { return ch.report(proto.CloneOf(q)) })
+	_, err := c.update(ctx, q.GetMachineId(), func(ch *change) error {
+		if err := ch.report(proto.CloneOf(q)); err != nil {
+			return err
+		}
+		if q.GetOperationId() != "" && q.GetResult() == berthv1.ReportMachineRequest_running && automatic(ch.m.GetOperation()) {
+			if why := c.quorumRisk(ctx, ch); why != "" {
+				return problem.New(problem.Unavailable, "", "%s", why)
+			}
+		}
+		return nil
+	})
 	return err
 }
 

@@ -125,7 +125,9 @@ func (t *term) reconcile(ctx context.Context, key machineKey) (time.Duration, er
 	suspect := hosts.suspects[key]
 	m, err := t.update(ctx, key.id, func(ch *change) error {
 		if suspect {
-			ch.fence(hosts)
+			risk := func() string { return t.quorumRisk(ctx, ch) }
+			ch.withdrawRepair(risk)
+			ch.fence(hosts, risk)
 		}
 		return nil
 	})

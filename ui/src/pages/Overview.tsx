@@ -184,11 +184,17 @@ function Servers() {
   return (
     <Card title="Servers">
       <Load query={raft}>
-        {({ peers }) => (
+        {({ peers, absent }) => (
           <>
             {!peers.some((p) => p.leader) && (
               <p className="notice bad">The cluster has no leader. Running tasks are unaffected.</p>
             )}
+            {absent?.map((p) => (
+              <p key={p.id} className="notice bad">
+                Server {p.name || p.id} is missing. Start or replace it, or run{" "}
+                <code>berth server forget {p.name || p.id}</code>.
+              </p>
+            ))}
             <Table
               rows={peers}
               id={byId}

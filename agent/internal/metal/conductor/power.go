@@ -58,8 +58,28 @@ func (c *Conductor) switchPower(ctx context.Context, b BMC, action bmc.Action, w
 	}
 }
 
+// guardedBMC is the BMC of an operation. Before each command with which fencing or remediation stops
+// a machine, it waits until the servers accept a report, which they refuse while their quorum needs the host.
+type guardedBMC struct {
+	BMC
+	o *operation
+}
+
+// SetPower implements BMC.
+func (g guardedBMC) SetPower(ctx context.Context, action bmc.Action) error {
+	if action != bmc.PowerOn && (g.o.kind() == berthv1.MachineOperation_fence || g.o.machine.GetOperation().GetRepair()) {
+		if err := g.o.persist(ctx); err != nil {
+			return err
+		}
+		if err := g.o.c.lease.check(ctx); err != nil {
+			return err
+		}
+	}
+	return g.BMC.SetPower(ctx, action)
+}
+
 func (o *operation) switchPower(ctx context.Context, action bmc.Action, want bmc.Power) error {
-	return o.c.switchPower(ctx, o.conn.bmc, action, want, func(state bmc.Power) { o.power = powerStates[state] })
+	return o.c.switchPower(ctx, guardedBMC{o.conn.bmc, o}, action, want, func(state bmc.Power) { o.power = powerStates[state] })
 }
 
 func (o *operation) verify(ctx context.Context) (string, error) {
@@ -96,7 +116,7 @@ func (o *operation) shutDown(ctx context.Context) (string, error) {
 			o.power = berthv1.Machine_off
 			return "the machine is off", nil
 		case err == nil && !pressed && o.c.lease.check(ctx) == nil:
-			err = o.conn.bmc.SetPower(ctx, bmc.Shutdown)
+			err = guardedBMC{o.conn.bmc, o}.SetPower(ctx, bmc.Shutdown)
 			pressed = err == nil
 		}
 		if isPermanent(err) {

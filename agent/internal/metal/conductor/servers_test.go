@@ -3,6 +3,7 @@ package conductor
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -21,6 +22,7 @@ type servers struct {
 	records     map[string]*record
 	lastContact map[string]time.Time // by instance
 	revision    uint64
+	refusing    atomic.Bool // reports are refused, as while the quorum needs a host
 }
 
 // record is a machine's replicated state.
@@ -106,6 +108,9 @@ func (s *servers) report(q *berthv1.ReportMachineRequest) error {
 	r := s.records[q.MachineId]
 	if r == nil || q.Epoch != r.order.Machine.Epoch || q.OperationId != "" && q.OperationId != r.order.Machine.Operation.GetId() {
 		return problem.New(problem.Conflict, "", "outdated")
+	}
+	if s.refusing.Load() {
+		return errUnreachable
 	}
 	if len(q.Progress.GetState()) > 4<<10 || len(q.Progress.GetStages()) > 32 {
 		return problem.New(problem.Invalid, "", "the progress is too large")

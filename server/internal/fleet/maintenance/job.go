@@ -40,6 +40,9 @@ func (r *run) runJob(ctx context.Context, n *berthv1.NodeMaintenance, template s
 		return failing("job %s was deleted before its result was recorded", ref)
 	case job == nil:
 		parent, o := r.admitted(ctx, template)
+		if why := r.quorumRisk(ctx, r.view().Node(n.GetNodeId())); why != "" && parent != nil { // the job may restart the server
+			parent, o = nil, blocked("%s", why)
+		}
 		if o.pending && r.overdue(n) {
 			return failing("%s", o.message)
 		} else if parent == nil {
@@ -59,7 +62,7 @@ func (r *run) runJob(ctx context.Context, n *berthv1.NodeMaintenance, template s
 		return failing("job %s failed", ref)
 	case job.GetStatus() == berthv1.Job_dead:
 		return outcome{}
-	case job == nil || !r.overdue(n):
+	case job == nil || !r.overdue(n) || r.now.Sub(job.GetSubmitTime().AsTime()) < r.spec.GetJobTimeout().AsDuration():
 		return waiting("job %s", ref)
 	}
 	if err := r.stopJob(ctx, job, false); err != nil {

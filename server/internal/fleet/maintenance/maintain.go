@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/controllers"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
+	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -27,10 +28,13 @@ const (
 	// tick is the interval at which nodes in progress are checked, and nextStep the delay after a change.
 	tick     = time.Second
 	nextStep = 50 * time.Millisecond
+	// surveyPause limits the share of time that a large cluster spends on explaining drains.
+	surveyPause = 10
 	// These limits keep the status within one log entry.
 	maxFinished = 30
 	maxNext     = 20
-	maxMessage  = 200 // bytes
+	maxMessage  = 400 // bytes
+	maxStopped  = 200 // allocations of all active nodes
 )
 
 // Config is the controller's access to the cluster.
@@ -58,6 +62,11 @@ type run struct {
 	status   *berthv1.MaintenanceStatus
 	owner    string
 	now      time.Time
+	// blocked describes the first node whose step may need an operator.
+	blocked string
+	// survey is shared by the draining nodes, and surveyed is the time spent on it.
+	survey   *plan.DrainSurvey
+	surveyed time.Duration
 }
 
 func (c Config) newRun(r *berthv1.Resource, spec *berthv1.Maintenance) *run {
@@ -94,9 +103,9 @@ func (c Config) apply(ctx context.Context, stored *berthv1.Resource, spec *berth
 	}
 	switch {
 	case !proto.Equal(s, before):
-		return nextStep, nil
+		return max(nextStep, surveyPause*r.surveyed), nil
 	case len(s.GetActive()) > 0:
-		return tick, nil
+		return max(tick, surveyPause*r.surveyed), nil
 	}
 	return 0, nil
 }
@@ -123,7 +132,7 @@ func (r *run) retire(n *berthv1.NodeMaintenance) bool {
 	default:
 		return n.GetStep() == stepDropped
 	}
-	n.Drivers, n.BootId, n.HealthyTime = nil, "", nil
+	n.Drivers, n.BootId, n.HealthyTime, n.StoppedAllocs = nil, "", nil, nil
 	s.Finished = append(s.Finished[max(0, len(s.Finished)+1-maxFinished):], n)
 	return true
 }
@@ -234,7 +243,7 @@ func (r *run) summarize(invalid string) {
 	case r.spec.GetPaused():
 		s.State = resource.MaintenancePaused
 	default:
-		s.State = resource.MaintenanceRunning
+		s.State, s.Reason = resource.MaintenanceRunning, r.blocked
 		if !idle && !slices.ContainsFunc(s.GetActive(), func(n *berthv1.NodeMaintenance) bool { return n.GetStep() != stepWait }) {
 			s.Reason = s.GetActive()[0].GetMessage()
 		}

@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"cmp"
 	"context"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -14,31 +15,28 @@ func (r *run) quorumRisk(ctx context.Context, node *berthv1.Node) string {
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	if nodeops.ServerOn(raft.GetPeers(), node) == nil {
-		return ""
-	}
-	if why := nodeops.QuorumRisk(raft.GetPeers(), node, upgradecheck.Replicating); why != "" {
+	voters := nodeops.VotersOf(raft)
+	if why := voters.Risk(node, nil); why != "" || len(voters.On(node)) == 0 || node.MaintainedBy(r.owner) && node.GetHold().Counts() {
 		return why
 	}
-	if node.GetHold().GetOwner() == r.owner && node.GetHold().Counts() {
-		return ""
-	}
 	for other := range r.view().Nodes("") {
-		if other.GetId() != node.GetId() && other.GetHold().Counts() && nodeops.ServerOn(raft.GetPeers(), other) != nil {
+		if other.GetId() != node.GetId() && other.GetHold().Counts() && len(voters.On(other)) > 0 {
 			return "node " + other.GetName() + ", which also runs a server, is held by " + other.GetHold().GetOwner()
 		}
 	}
 	return ""
 }
 
-// serverMissing returns a message if the server on a node's host has not caught up with the leader.
+// serverMissing returns a message if a server on a node's host has not caught up with the leader.
 func (r *run) serverMissing(ctx context.Context, node *berthv1.Node) string {
 	raft, err := r.Raft(ctx)
 	if err != nil {
 		return "cannot read the Raft configuration: " + err.Error()
 	}
-	if p := nodeops.ServerOn(raft.GetPeers(), node); p != nil && !upgradecheck.Replicating(p) {
-		return "server " + p.GetName() + " has not rejoined the cluster"
+	for _, p := range nodeops.VotersOf(raft).On(node) {
+		if name := cmp.Or(p.GetName(), p.GetId()); !upgradecheck.Replicating(p) {
+			return "server " + name + " has not rejoined the cluster; start it, or run berth server forget " + name
+		}
 	}
 	return ""
 }

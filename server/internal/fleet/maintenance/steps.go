@@ -40,11 +40,17 @@ const (
 // outcome is the result of checking a step. The zero value is success.
 type outcome struct {
 	pending, failed bool
-	message         string
+	// blocked is set if a pending step may need an operator.
+	blocked bool
+	message string
 }
 
 func waiting(format string, args ...any) outcome {
 	return outcome{pending: true, message: fmt.Sprintf(format, args...)}
+}
+
+func blocked(format string, args ...any) outcome {
+	return outcome{pending: true, blocked: true, message: fmt.Sprintf(format, args...)}
 }
 
 func failing(format string, args ...any) outcome {
@@ -70,7 +76,7 @@ func (r *run) enter(n *berthv1.NodeMaintenance, step string) {
 // no longer be drained.
 func (r *run) retry(n *berthv1.NodeMaintenance) {
 	step := n.GetStep()
-	if hold := r.view().Node(n.GetNodeId()).GetHold(); hold.GetOwner() != r.owner || hold.GetOverridden() {
+	if hold := r.view().Node(n.GetNodeId()).GetHold(); step != stepReturn && (hold.GetOwner() != r.owner || hold.GetOverridden()) {
 		step, n.BootId = stepWait, ""
 	}
 	// After a restore, the job may still be running. A second one must not start next to it.
@@ -84,7 +90,7 @@ func (r *run) retry(n *berthv1.NodeMaintenance) {
 func (r *run) advance(ctx context.Context, n *berthv1.NodeMaintenance) {
 	early := n.GetStep() == stepWait || n.GetStep() == stepDrain
 	switch {
-	case slices.Contains(r.spec.GetSkip(), n.GetName()) && n.GetStep() != stepReturn, r.spec.GetCancelled() && (early || n.GetFailed()):
+	case slices.Contains(r.spec.GetSkip(), n.GetName()) && (n.GetStep() != stepReturn || n.GetFailed()), r.spec.GetCancelled() && (early || n.GetFailed()):
 		r.leave(ctx, n)
 	case n.GetFailed():
 		if r.view().Node(n.GetNodeId()).MaintainedBy(r.owner) {
@@ -109,6 +115,9 @@ func (r *run) record(n *berthv1.NodeMaintenance, o outcome) {
 	}
 	if o.pending || o.failed {
 		n.Failed, n.Message = o.failed, clip(o.message)
+		if o.blocked && r.blocked == "" {
+			r.blocked = fmt.Sprintf("node %s, step %s: %s", n.GetName(), n.GetStep(), n.GetMessage())
+		}
 		return
 	}
 	unused := map[string]bool{stepJob: r.spec.GetJob() == "", stepReboot: !r.spec.GetReboot(), stepVerifyJob: r.spec.GetVerifyJob() == ""}
@@ -130,7 +139,7 @@ func (r *run) timeout(step string) time.Duration {
 		return r.spec.GetDrainTimeout().AsDuration() + forceGrace
 	case step == stepWait || step == stepDrain:
 		return r.spec.GetDrainTimeout().AsDuration()
-	case step == stepReboot || step == stepVerify:
+	case step == stepReboot || step == stepVerify || step == stepReturn:
 		return r.spec.GetRebootTimeout().AsDuration()
 	}
 	return 0
@@ -140,7 +149,7 @@ func (r *run) perform(ctx context.Context, n *berthv1.NodeMaintenance) outcome {
 	node := r.view().Node(n.GetNodeId())
 	switch step := n.GetStep(); {
 	case step == stepReturn:
-		return unless(r.Ops.Release(ctx, n.GetNodeId(), r.owner))
+		return r.returnToService(ctx, n)
 	case node == nil:
 		return failing("the node was removed")
 	case step == stepWait:
@@ -155,6 +164,11 @@ func (r *run) perform(ctx context.Context, n *berthv1.NodeMaintenance) outcome {
 			return unless(err)
 		}
 		return failing("an operator has changed the node's drain or eligibility")
+	}
+	if !node.GetHold().Counts() && n.GetStep() != stepVerify { // other automation has not counted a parked hold
+		if why := r.quorumRisk(ctx, node); why != "" {
+			return blocked("%s", why)
+		}
 	}
 	if err := r.Ops.Acquire(ctx, node.GetId(), r.owner, r.budget(), true); err != nil { // after a retry, the hold is parked
 		return unless(err)
@@ -205,38 +219,13 @@ func (r *run) acquire(ctx context.Context, n *berthv1.NodeMaintenance, node *ber
 	if err := r.Ops.Acquire(ctx, node.GetId(), r.owner, r.budget(), true); err != nil {
 		return unless(err)
 	}
-	n.StartTime = timestamppb.New(r.now)
+	n.StartTime, n.StoppedAllocs = timestamppb.New(r.now), nil
 	for _, d := range node.GetDrivers() {
 		if d.GetHealthy() && !slices.Contains(n.GetDrivers(), d.GetName()) {
 			n.Drivers = append(n.Drivers, d.GetName())
 		}
 	}
 	return outcome{}
-}
-
-func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
-	want := &berthv1.Drain{StartTime: n.GetStepTime(), IgnoreSystem: r.spec.GetIgnoreSystem(), Reason: "maintenance " + r.resource.GetName()}
-	if r.spec.GetForce() {
-		want.Deadline = timestamppb.New(n.GetStepTime().AsTime().Add(r.spec.GetDrainTimeout().AsDuration()))
-	}
-	switch d := node.GetDrain(); {
-	case d.GetDoneTime() != nil:
-		return outcome{}
-	case d == nil || node.GetHold().GetDrained() && (d.GetIgnoreSystem() != want.GetIgnoreSystem() || !d.GetDeadline().AsTime().Equal(want.GetDeadline().AsTime())):
-		if err := r.Ops.Drain(ctx, node.GetId(), r.owner, want); err != nil {
-			return unless(err)
-		}
-	}
-	left, example := 0, ""
-	for a := range r.view().AllocRowsByNode(node.GetId()) {
-		if !a.Terminal() && !(want.GetIgnoreSystem() && r.view().Job(a.Namespace(), a.Job()).GetType() == berthv1.Job_system) {
-			left, example = left+1, a.Namespace()+"/"+a.Job()
-		}
-	}
-	if left == 0 {
-		return waiting("")
-	}
-	return waiting("allocations left: %d, including job %s", left, example)
 }
 
 func (r *run) reboot(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
@@ -247,12 +236,15 @@ func (r *run) reboot(ctx context.Context, n *berthv1.NodeMaintenance, node *bert
 		if node.GetBootId() == "" {
 			return failing("the node reports no boot ID")
 		}
-		n.BootId, n.Changed = node.GetBootId(), true
+		if why := r.quorumRisk(ctx, node); why != "" {
+			return blocked("%s", why)
+		}
+		n.BootId, n.Changed, n.StepTime = node.GetBootId(), true, timestamppb.New(r.now)
 	case nodeops.Rebooted(node, n.GetBootId()):
 		return outcome{}
 	case node.GetStatus() == berthv1.Node_ready:
 		if why := r.quorumRisk(ctx, node); why != "" {
-			return waiting("%s", why)
+			return blocked("%s", why)
 		}
 		ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 		defer cancel()

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/controllers"
+	"github.com/berthd/berth/server/internal/fleet/nodeops"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -85,7 +86,7 @@ func relevant(item any) bool {
 	return false
 }
 
-func (t *term) input(view *state.View) Input {
+func (t *term) input(ctx context.Context, view *state.View) (Input, error) {
 	in := Input{Now: time.Now(), LeaderSince: t.since, Incidents: t.Records.All(view), Allocs: func(nodeID string) (n int) {
 		for a := range view.AllocRowsByNode(nodeID) {
 			if !a.Terminal() {
@@ -102,25 +103,23 @@ func (t *term) input(view *state.View) Input {
 	for r := range view.Resources(resource.Remediation.Name, "") {
 		in.Policies = append(in.Policies, Policy{r.GetName(), resource.Remediation.Spec(r)})
 	}
-	return in
+	raft, err := t.Raft(ctx)
+	in.Voters = nodeops.VotersOf(raft)
+	return in, err
 }
 
 func (t *term) reconcile(ctx context.Context, _ struct{}) (time.Duration, error) {
 	if t.Records.Ops.Store.FeatureLevel() < resource.Remediation.Since {
 		return time.Minute, nil
 	}
-	in := t.input(t.Records.Ops.Store.View())
-	active := slices.ContainsFunc(in.Incidents, func(i *berthv1.Incident) bool { return !i.Ended() })
-	if active { // a new incident starts no step before it holds its node
-		raft, err := t.Raft(ctx)
-		if err != nil {
-			return 0, err
-		}
-		in.Peers = raft.GetPeers()
+	in, err := t.input(ctx, t.Records.Ops.Store.View())
+	if err != nil {
+		return 0, err
 	}
+	active := slices.ContainsFunc(in.Incidents, func(i *berthv1.Incident) bool { return !i.Ended() })
 	d := Decide(in)
 	t.latest.Store(&d)
-	err := t.apply(ctx, d)
+	err = t.apply(ctx, d)
 	var queued []uint32
 	for _, incident := range d.Deliver {
 		if queued = append(queued, incident.GetId()); !slices.Contains(t.queued, incident.GetId()) { // Add would cut a retry's delay short
@@ -183,7 +182,11 @@ func (t *term) apply(ctx context.Context, d Decision) error {
 func (t *term) deliver(ctx context.Context, id uint32) (time.Duration, error) {
 	view := t.Records.Ops.Store.View()
 	// A retry must not act on a decision that is no longer true.
-	due := Decide(t.input(view)).Deliver
+	input, err := t.input(ctx, view)
+	if err != nil {
+		return 0, err
+	}
+	due := Decide(input).Deliver
 	i := slices.IndexFunc(due, func(in *berthv1.Incident) bool { return in.GetId() == id })
 	if i < 0 {
 		if in, err := Find(view, id); err != nil || in.Ended() || lastStep(in).GetDelivered() || lastStep(in).GetFinishTime() != nil {

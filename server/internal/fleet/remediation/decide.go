@@ -39,8 +39,8 @@ type Input struct {
 	// Policies are sorted by name, and Incidents by ID.
 	Policies  []Policy
 	Incidents []*berthv1.Incident
-	// Peers are the servers. Only the start of a step depends on them.
-	Peers []*berthv1.RaftPeer
+	// Voters are the servers that the cluster should have.
+	Voters nodeops.Voters
 	// Allocs returns the number of allocations that a drain has yet to move off a node.
 	Allocs func(nodeID string) int
 }

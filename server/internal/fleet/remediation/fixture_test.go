@@ -49,6 +49,7 @@ type host struct {
 	busy           bool // its drain never completes
 	server         bool
 	serverDown     bool
+	unreachable    bool // requests to its agent and BMC fail
 	keys           map[string]bool
 	actions        []string
 }
@@ -218,7 +219,7 @@ func (f *fleet) act(nodeID, action, key, bootID string) error {
 			h = x
 		}
 	}
-	if bootID != "" && silent(n) {
+	if bootID != "" && silent(n) || h.unreachable {
 		return problem.New(problem.Unavailable, "", "no session")
 	}
 	if !h.keys[key] && (bootID == "" || bootID == n.GetBootId()) {

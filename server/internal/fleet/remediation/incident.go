@@ -46,7 +46,12 @@ func (c *incident) advance() {
 	c.observe()
 	c.choosePolicy()
 	if step := c.running(); step != nil {
-		if c.track(step); c.running() != nil {
+		if disruptsServer(step.GetStep().GetAction()) {
+			c.trackDisruption(step)
+		} else {
+			c.track(step)
+		}
+		if c.running() != nil {
 			return
 		}
 		c.observe() // silence during the step was no fault

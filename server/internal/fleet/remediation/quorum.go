@@ -2,30 +2,50 @@ package remediation
 
 import (
 	"slices"
-	"strings"
 
-	"github.com/berthd/berth/internal/resource"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
-	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
-// quorumRisk returns why a host must not go down now, or "". A host whose server is already
-// unavailable may always go down.
-func (r *round) quorumRisk(n *berthv1.Node) string {
-	if own := nodeops.ServerOn(r.Peers, n); own == nil || !upgradecheck.Replicating(own) {
+// disruptsServer reports whether an action can stop a server on the host. A component may be the
+// server itself, or its network.
+func disruptsServer(action string) bool { return action == restart || takesHostDown(action) }
+
+// quorumRisk returns why the incident's host must not be disrupted now, or "".
+func (c *incident) quorumRisk() string {
+	if len(c.Voters.On(c.node)) == 0 {
 		return ""
 	}
-	leaving := map[*berthv1.RaftPeer]bool{}
-	for _, in := range slices.Concat(r.Incidents, r.Write) { // Write has the steps that start in this round
-		if step := lastStep(in); !in.Ended() && step.GetFinishTime() == nil && takesHostDown(step.GetStep().GetAction()) {
-			leaving[nodeops.ServerOn(r.Peers, r.byID[in.GetNodeId()])] = true
+	leaving := c.Voters.Maintained(slices.Values(c.Nodes))
+	for _, in := range slices.Concat(c.Incidents, c.Write) { // Write has the steps that start in this round
+		step := lastStep(in)
+		yields := c.running() != nil && in.GetId() > c.in.GetId() && !step.GetDelivered() // two unsent steps must not wait for each other
+		if !in.Ended() && step.GetFinishTime() == nil && disruptsServer(step.GetStep().GetAction()) && !yields {
+			leaving = append(leaving, c.Voters.On(c.byID[in.GetNodeId()])...)
 		}
 	}
-	for _, other := range r.Nodes {
-		if hold := other.GetHold(); hold.Counts() && strings.HasPrefix(hold.GetOwner(), resource.Maintenance.Name+"/") {
-			leaving[nodeops.ServerOn(r.Peers, other)] = true
-		}
+	return clip(c.Voters.Risk(c.node, leaving))
+}
+
+// trackDisruption is track for a step that waits for the quorum. The timeout of an unsent step starts
+// again after the wait, so that the wait does not escalate the incident.
+func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
+	waited := c.in.GetReason() != ""
+	c.in.Reason = ""
+	// A BMC's conductor retries by itself, and package metal holds it back.
+	if action := step.GetStep().GetAction(); !step.GetDelivered() || (action == powerCycle || action == reinstall) && !nodeops.Rebooted(c.node, step.GetBootId()) {
+		c.in.Reason = c.quorumRisk()
 	}
-	return nodeops.QuorumRisk(r.Peers, n, func(p *berthv1.RaftPeer) bool { return upgradecheck.Replicating(p) && !leaving[p] })
+	switch {
+	case step.GetDelivered():
+	case c.in.GetReason() != "" && !c.cleared() && !nodeops.Rebooted(c.node, step.GetBootId()):
+		return
+	case waited:
+		step.StartTime = timestamppb.New(c.Now)
+	}
+	if c.track(step); c.running() == nil {
+		c.in.Reason = ""
+	}
 }

@@ -2,6 +2,7 @@ package remediation
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -16,7 +17,13 @@ func (f *fleet) raft(context.Context) (*berthv1.GetRaftResponse, error) {
 	r := &berthv1.GetRaftResponse{}
 	for _, h := range f.hosts {
 		if h.server {
-			r.Peers = append(r.Peers, &berthv1.RaftPeer{Name: h.name, Voter: true, Alive: !h.serverDown && !h.dead && h.booting == 0, LastContact: durationpb.New(0)})
+			alive := !h.serverDown && !h.dead && h.booting == 0
+			p := &berthv1.RaftPeer{Name: h.name, Voter: true, Alive: alive, Unresponsive: !alive, LastContact: durationpb.New(0)}
+			if h.serverDown { // long enough to be removed
+				r.Absent = append(r.Absent, p)
+			} else {
+				r.Peers = append(r.Peers, p)
+			}
 		}
 	}
 	return r, nil
@@ -32,7 +39,7 @@ func TestRebootsKeepTheQuorum(t *testing.T) {
 		f.set(1, broken(reboot))
 		f.pass(120)
 		f.equal([]any{f.hosts[0].actions, f.hosts[1].actions, f.incident(1).GetReason()},
-			"[[] [] the quorum needs the server on n0 while server n2 is unavailable]")
+			"[[] [] the quorum needs the server on n0 while server n2 is unavailable; start or replace it, or run berth server forget n2]")
 
 		// Both hosts are drained, and become due in the same round.
 		f.set(2, func(h *host) { h.serverDown = false })
@@ -41,4 +48,33 @@ func TestRebootsKeepTheQuorum(t *testing.T) {
 		f.pass(2 * bootTime)
 		f.equal([]any{f.hosts[0].actions, f.hosts[1].actions}, "[[reboot] [reboot]]")
 	})
+}
+
+// A request fails while all servers are up, and could be repeated after one of them has died.
+func TestRetriesKeepTheQuorum(t *testing.T) {
+	for _, action := range []string{restart, reboot, powerCycle} {
+		step := `action: "` + action + `" timeout {seconds: 60}`
+		if action == restart {
+			step += ` component: "disks"`
+		}
+		inFleet(t, 7, `after {seconds: 5} rules {conditions: "disk-broken" steps {`+step+`} steps {action: "quarantine"}}`, func(f *fleet) {
+			for i := range 3 {
+				f.set(i, func(h *host) { h.server, h.unreachable = true, true })
+			}
+			f.set(0, broken(action))
+			f.pass(30)
+			f.equal(lastStep(f.incident(1)).GetStep().GetAction(), action)
+
+			f.set(2, func(h *host) { h.serverDown = true })
+			f.set(0, func(h *host) { h.unreachable = false })
+			f.pass(100) // longer than the step's timeout
+			f.elect()
+			f.pass(20)
+			f.equal([]any{f.hosts[0].actions, strings.HasSuffix(f.incident(1).GetReason(), "berth server forget n2")}, "[[] true]")
+
+			f.set(2, func(h *host) { h.serverDown = false })
+			f.pass(2 * bootTime)
+			f.equal([]any{f.hosts[0].actions, lastStep(f.incident(1)).GetError(), f.incident(1).GetReason()}, "[["+action+"]  ]")
+		})
+	}
 }

@@ -151,8 +151,8 @@ func (c *incident) due() bool {
 // blocked returns why a step must wait, or "".
 func (c *incident) blocked(step *berthv1.RemediationStep) string {
 	rack, risk := c.node.Rack(), ""
-	if takesHostDown(step.GetAction()) && c.unsupported(step) == "" {
-		risk = c.quorumRisk(c.node)
+	if disruptsServer(step.GetAction()) && c.unsupported(step) == "" {
+		risk = c.quorumRisk()
 	}
 	switch hold := c.node.GetHold(); {
 	case c.in.GetPaused():
@@ -160,7 +160,7 @@ func (c *incident) blocked(step *berthv1.RemediationStep) string {
 	case (step.GetAction() == drain || step.GetAction() == quarantine) && c.healthy == 0:
 		return "no healthy node can take over the node's work"
 	case risk != "":
-		return clip(risk)
+		return risk
 	case c.holds():
 	case hold != nil:
 		return "the node is held by " + hold.GetOwner()
@@ -291,6 +291,9 @@ func (c *incident) enforce() {
 // deliverable reports whether a step's request is unsent and still justified.
 func (c *incident) deliverable(step *berthv1.IncidentStep) bool {
 	if step == nil || step.GetDelivered() || step.GetStep().GetAction() == drain || c.in.GetPaused() || c.node.GetHold().GetOverridden() {
+		return false
+	}
+	if disruptsServer(step.GetStep().GetAction()) && c.quorumRisk() != "" {
 		return false
 	}
 	inRule := slices.ContainsFunc(c.rule.GetSteps(), func(s *berthv1.RemediationStep) bool { return sameAction(s, step.GetStep()) })

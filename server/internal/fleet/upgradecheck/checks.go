@@ -57,7 +57,7 @@ func (c *checker) versions() string {
 func (c *checker) quorum() string {
 	var voters int
 	var missing []string
-	for _, p := range c.Peers {
+	for _, p := range slices.Concat(c.Peers, c.Absent) {
 		if !p.GetVoter() {
 			c.add(warning, "wait until it has caught up", "server %s is not a voter yet", p.GetName())
 			continue
@@ -67,7 +67,7 @@ func (c *checker) quorum() string {
 		}
 	}
 	spare := voters - len(missing) - (voters/2 + 1)
-	const remedy = "see berth operator raft list; start each server, or remove it"
+	const remedy = "see berth operator raft list; start or replace each server, or remove it with berth server forget"
 	switch {
 	case !c.HasLeader:
 		c.add(failed, "see berth server members, and start the missing servers", "the cluster has no leader")

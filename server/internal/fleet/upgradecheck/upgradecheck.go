@@ -39,9 +39,11 @@ type Input struct {
 	Leader, HasLeader bool
 	FeatureLevel      uint32
 	Peers             []*berthv1.RaftPeer
-	Servers           []Server
-	Nodes             []*berthv1.Node
-	Certificates      []Deadline
+	// Absent are the dead voters that were removed from Peers.
+	Absent       []*berthv1.RaftPeer
+	Servers      []Server
+	Nodes        []*berthv1.Node
+	Certificates []Deadline
 	// Backups are the scheduled backups of volumes and VMs, with the time at which each is due.
 	Backups   []Deadline
 	Immovable []Immovable

@@ -52,6 +52,8 @@ func TestCheck(t *testing.T) {
 		{"failed quorum the cluster has no leader", 3, func(in *Input) { in.Leader, in.HasLeader = false, false }},
 		{"failed quorum restarting a server", 3, func(in *Input) { in.Peers[1].Behind = 5000 }},
 		{"warning quorum unreachable or lagging: s2", 5, func(in *Input) { in.Peers[1].Unresponsive = true }},
+		{"failed quorum restarting a server would lose the quorum; unreachable or lagging: s3", 2, func(in *Input) { in.Absent = []*berthv1.RaftPeer{{Name: "s3", Voter: true}} }},
+		{"warning quorum unreachable or lagging: s5", 4, func(in *Input) { in.Absent = []*berthv1.RaftPeer{{Name: "s5", Voter: true}} }},
 		{"warning quorum with fewer than three", 1, func(*Input) {}},
 		{"warning quorum a follower", 3, func(in *Input) { in.Leader = false }},
 		{"warning nodes nodes are not ready: down (n1)", 3, func(in *Input) { in.Nodes[0].Status = berthv1.Node_down }},

@@ -60,7 +60,7 @@ func (s *Service) failingServers(ctx context.Context, call func(context.Context,
 	return slices.DeleteFunc(slices.Concat(failures, dead), func(f string) bool { return f == "" }), nil
 }
 
-// findServer resolves a name, an ID or an ID prefix among the members and the Raft peers. With
+// findServer resolves a name, an ID or an ID prefix among the members and the expected voters. With
 // preferDead, a name that a replacement has taken over selects the server that it replaced.
 func (s *Service) findServer(ctx context.Context, ref string, preferDead bool) (*berthv1.ServerRef, error) {
 	if s.Cluster == nil {
@@ -71,7 +71,7 @@ func (s *Service) findServer(ctx context.Context, ref string, preferDead bool) (
 		return nil, err
 	}
 	known := s.Cluster.Members()
-	for _, p := range raft.GetPeers() {
+	for _, p := range slices.Concat(raft.GetPeers(), raft.GetAbsent()) {
 		if !slices.ContainsFunc(known, func(m *berthv1.Member) bool { return m.GetId() == p.GetId() }) {
 			known = append(known, &berthv1.Member{Id: p.GetId(), Name: p.GetName()})
 		}

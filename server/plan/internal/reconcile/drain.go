@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -10,7 +11,8 @@ import (
 // An allocation on a draining node is replaced: its successor is placed on another node, and the
 // allocation stops at the same time. The instance is unavailable until the successor is up. The
 // group's disruption budget limits how many instances may be unavailable. An instance that fits on
-// no other node keeps running.
+// no other node keeps running, unless the drain has StopInPlace. It then stops within the same budget,
+// and is placed again when a node can run it.
 //
 // An instance that supports live migration is migrated (migrate.go) and stays available.
 //
@@ -19,6 +21,7 @@ import (
 
 const (
 	reasonDrained  = "its node is draining"
+	reasonInPlace  = "its node is in maintenance, and no other node can run it"
 	reasonDrainDue = "its node reached the drain deadline"
 	// drainShare limits drains of a group without a disruption budget: one in drainShare
 	// instances, but at least one, may be unavailable.
@@ -86,7 +89,8 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 	if budget > 0 && r.isGang(g) {
 		budget = len(leaving) // a gang moves as a whole
 	}
-	for _, a := range leaving {
+	stopping, moving := r.splitInPlace(leaving)
+	for _, a := range slices.Concat(stopping, moving) {
 		if r.inService(g, a) {
 			if budget <= 0 {
 				r.result.Rolling = true
@@ -95,10 +99,33 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 			}
 			budget--
 		}
+		if r.stopsInPlace(a) {
+			r.stop(g, a, reasonInPlace)
+			r.ask(g, Ask{Index: a.GetIndex(), Previous: a})
+			continue
+		}
 		r.live++
 		r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Replaces: true, Moves: true, Stays: r.notMigratedReason(g, a)})
 	}
 	return stay
+}
+
+// stopsInPlace reports whether an allocation stops without waiting for its successor to fit.
+func (r *reconciler) stopsInPlace(a *berthv1.Alloc) bool {
+	return r.draining(a) && r.Node(a.GetNodeId()).GetDrain().GetStopInPlace()
+}
+
+// splitInPlace separates the allocations that stop in place. They get the budget first, because a
+// successor that fits nowhere would hold its share indefinitely.
+func (r *reconciler) splitInPlace(list []*berthv1.Alloc) (stopping, others []*berthv1.Alloc) {
+	for _, a := range list {
+		if r.stopsInPlace(a) {
+			stopping = append(stopping, a)
+		} else {
+			others = append(others, a)
+		}
+	}
+	return stopping, others
 }
 
 // disruptable returns how many available instances a drain may stop now. Instances that are

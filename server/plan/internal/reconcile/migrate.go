@@ -17,15 +17,15 @@ import (
 // either receives the task from the source or reports a failure. After a failure, the instance
 // keeps running on the source node.
 //
-// A drain attempts a migration up to maxMigrationAttempts times before it replaces the instance.
+// A drain attempts a migration up to MaxMigrationAttempts times before it replaces the instance.
 // `berth alloc migrate` requests a migration through the plan loop.
 
 const (
 	// capabilityMigrate is the driver capability for live migration.
 	capabilityMigrate = "migrate"
-	// maxMigrationAttempts is the number of failed migrations after which a drain stops the
+	// MaxMigrationAttempts is the number of failed migrations after which a drain stops the
 	// allocation.
-	maxMigrationAttempts = 3
+	MaxMigrationAttempts = 3
 	// migrateRetry is how often a drain checks whether a VM has become migratable.
 	migrateRetry = 5 * time.Second
 	// detachedDisksLevel is the feature level from which agents migrate detached disks.
@@ -106,7 +106,7 @@ func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
 		r.result.Rolling = true
 		return true
 	}
-	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= maxMigrationAttempts || MigrationObstacle(r.Job, r.Version, g.spec, a, r.Node(a.GetNodeId())) != nil {
+	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= MaxMigrationAttempts || MigrationObstacle(r.Job, r.Version, g.spec, a, r.Node(a.GetNodeId())) != nil {
 		return false
 	}
 	if reason := DriverObstacle(a); reason != nil {
@@ -115,6 +115,9 @@ func (r *reconciler) migratesLive(g *group, a *berthv1.Alloc) bool {
 		}
 		r.wake(r.Now.Add(migrateRetry))
 		return true
+	}
+	if r.stopsInPlace(a) {
+		return false
 	}
 	r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Incoming: true})
 	return true
@@ -133,7 +136,7 @@ func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
 	if len(migratableTasks(g.spec, node)) == 0 {
 		return ""
 	}
-	if f := r.incoming.failed[a.GetId()]; f.n >= maxMigrationAttempts {
+	if f := r.incoming.failed[a.GetId()]; f.n >= MaxMigrationAttempts {
 		return fmt.Sprintf("%d live migrations failed, the last with: %s", f.n, cmp.Or(f.reason, "it was stopped"))
 	}
 	if err := MigrationObstacle(r.Job, r.Version, g.spec, a, node); err != nil {

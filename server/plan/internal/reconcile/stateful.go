@@ -189,7 +189,7 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 		if !r.draining(a) && !mayUpdate {
 			continue
 		}
-		r.ask(g, r.stopFirstAsk(g, a))
+		r.replaceOne(g, a)
 		if inOrder(g.spec) {
 			break
 		}
@@ -200,7 +200,8 @@ func (r *reconciler) replace(g *group, list []ordinal) {
 // replaceAvailable replaces available instances within a budget, in descending order within each role.
 func (r *reconciler) replaceAvailable(g *group, up []*berthv1.Alloc, budget disruptionBudget, mayUpdate bool) {
 	next := r.nextRole(g, up, budget.unavailable)
-	for _, a := range slices.Backward(up) {
+	stopping, others := r.splitInPlace(up)
+	for _, a := range slices.Backward(slices.Concat(others, stopping)) {
 		allowed := budget.update
 		switch {
 		case r.draining(a):
@@ -216,8 +217,18 @@ func (r *reconciler) replaceAvailable(g *group, up []*berthv1.Alloc, budget disr
 		}
 		budget.update--
 		budget.move--
-		r.ask(g, r.stopFirstAsk(g, a))
+		r.replaceOne(g, a)
 	}
+}
+
+// replaceOne asks for an instance's successor, or stops the instance in place.
+func (r *reconciler) replaceOne(g *group, a *berthv1.Alloc) {
+	if r.stopsInPlace(a) {
+		r.live--
+		r.stop(g, a, reasonInPlace)
+		return
+	}
+	r.ask(g, r.stopFirstAsk(g, a))
 }
 
 // needsReplacement reports whether an instance must be replaced now to reach the job's version. It

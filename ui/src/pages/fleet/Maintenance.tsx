@@ -12,6 +12,7 @@ interface Spec {
   job?: string;
   verify_job?: string;
   reboot?: boolean;
+  stop_unmovable?: boolean;
   paused?: boolean;
   cancelled?: boolean;
   skip?: string[];
@@ -109,6 +110,7 @@ export function Maintenance({ resource }: { resource: Api<"Resource"> }) {
             Rack: !status.end_time && status.rack,
             Job: jobLink(spec.job),
             Reboot: spec.reboot ? "yes" : "no",
+            "Stops in place": spec.stop_unmovable ? "instances that cannot move" : "instances with local volumes",
             "Verification job": jobLink(spec.verify_job),
             Started: time(status.start_time),
             Ended: time(status.end_time),

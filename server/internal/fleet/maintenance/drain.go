@@ -1,0 +1,152 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/plan"
+)
+
+// A drain has two phases. The first moves every allocation that can move. If all the remaining ones
+// may stop in place, the second stops them together, so they are down for as short a time as possible.
+
+const (
+	// inPlaceLevel is the feature level of Drain.StopInPlace.
+	inPlaceLevel = 4
+	// maxNamed is the number of blocking allocations that a message names.
+	maxNamed = 3
+)
+
+func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
+	d := node.GetDrain()
+	want := &berthv1.Drain{
+		StartTime: n.GetStepTime(), IgnoreSystem: r.spec.GetIgnoreSystem(), Reason: "maintenance " + r.resource.GetName(), StopInPlace: d.GetStopInPlace(),
+	}
+	if r.spec.GetForce() {
+		want.Deadline = timestamppb.New(n.GetStepTime().AsTime().Add(r.spec.GetDrainTimeout().AsDuration()))
+	}
+	switch {
+	case d.GetDoneTime() != nil:
+		return outcome{}
+	case d == nil || node.GetHold().GetDrained() && (d.GetIgnoreSystem() != want.GetIgnoreSystem() || !d.GetDeadline().AsTime().Equal(want.GetDeadline().AsTime())):
+		if err := r.setDrain(ctx, node, want); err != nil {
+			return unless(err)
+		}
+		node = r.view().Node(node.GetId())
+	}
+	if node.GetStatus() != berthv1.Node_ready {
+		return blocked("the node is %s", node.GetStatus())
+	}
+	left := r.remaining(node)
+	var blockers, stoppable []string
+	for _, a := range left {
+		if why := r.blocker(node, a); why != "" {
+			blockers = append(blockers, fmt.Sprintf("%s/%s %s", a.Alloc.GetNamespace(), a.Alloc.Name(), why))
+		} else if a.Unplaceable {
+			stoppable = append(stoppable, a.Alloc.GetId())
+		}
+	}
+	switch {
+	case len(blockers) > maxNamed:
+		return blocked("%d allocations block the drain: %s; ...", len(blockers), strings.Join(blockers[:maxNamed], "; "))
+	case len(blockers) > 0:
+		return blocked("%s", strings.Join(blockers, "; "))
+	case len(left) > 0 && len(stoppable) == len(left) && !want.GetStopInPlace():
+		want.StopInPlace, n.StoppedAllocs = true, stoppable[:min(len(stoppable), maxStopped/int(max(r.spec.GetMaxNodes(), 1)))]
+		if err := r.setDrain(ctx, node, want); err != nil {
+			return unless(err)
+		}
+		return waiting("stopping instances that cannot move: %d, including %s/%s", len(left), left[0].Alloc.GetNamespace(), left[0].Alloc.Name())
+	}
+	return r.drainProgress(node)
+}
+
+func (r *run) setDrain(ctx context.Context, node *berthv1.Node, drain *berthv1.Drain) error {
+	r.survey = nil // the drain takes a part of the budgets that the next node sees
+	return r.Ops.Drain(ctx, node.GetId(), r.owner, drain)
+}
+
+// remaining returns the allocations that the drain has yet to move or stop, except those of system jobs.
+func (r *run) remaining(node *berthv1.Node) []plan.Remaining {
+	defer func(start time.Time) { r.surveyed += time.Since(start) }(time.Now())
+	if r.survey == nil {
+		r.survey = plan.NewDrainSurvey(r.view(), r.now)
+	}
+	return r.survey.Remaining(node.GetId())
+}
+
+// blocker returns why an allocation can neither move nor stop in place, or "".
+func (r *run) blocker(node *berthv1.Node, a plan.Remaining) string {
+	cause := "fits on no other node"
+	if a.Volume != "" {
+		cause = "is bound to the node by " + a.Volume
+	}
+	switch {
+	case !a.Unplaceable:
+		return a.Waits
+	case a.Waits != "":
+		return cause + ", and " + a.Waits
+	case r.view().FeatureLevel() < inPlaceLevel:
+		return cause + " (upgrade all servers to stop it in place)"
+	case !node.GetHold().GetDrained():
+		return cause + ", and the drain is an operator's (see berth node drain -monitor " + node.GetName() + ")"
+	case a.Volume == "" && !r.spec.GetStopUnmovable():
+		return cause + " (free capacity, or set stop_unmovable)"
+	}
+	return ""
+}
+
+// drainProgress describes a drain that nothing blocks.
+func (r *run) drainProgress(node *berthv1.Node) outcome {
+	view, left, example := r.view(), 0, ""
+	for a := range view.AllocRowsByNode(node.GetId()) {
+		if !a.Terminal() && !(r.spec.GetIgnoreSystem() && view.Job(a.Namespace(), a.Job()).GetType() == berthv1.Job_system) {
+			left, example = left+1, a.Namespace()+"/"+a.Job()
+		}
+	}
+	if left > 0 {
+		return waiting("allocations left: %d, including job %s", left, example)
+	}
+	for v := range view.VolumesOn(node.GetId()) {
+		if v.GetState().GetMove() != nil {
+			return waiting("volume %s/%s is moving to another node", v.GetNamespace(), v.GetName())
+		}
+	}
+	for _, a := range lineage.NewIndex(view).Awaited(node.GetId()) {
+		return waiting("the disks of %s/%s have not arrived on another node", a.GetNamespace(), a.Name())
+	}
+	return waiting("")
+}
+
+// returnToService releases a node, and waits until the instances that were stopped in place run again.
+func (r *run) returnToService(ctx context.Context, n *berthv1.NodeMaintenance) outcome {
+	if err := r.Ops.Release(ctx, n.GetNodeId(), r.owner); err != nil {
+		return unless(err)
+	}
+	view := r.view()
+	if view.Node(n.GetNodeId()).GetEligibility() != berthv1.Node_eligible {
+		return outcome{} // an operator keeps the node out of service
+	}
+	for _, id := range n.GetStoppedAllocs() {
+		old := view.Alloc(id)
+		job := view.Job(old.GetNamespace(), old.GetJob())
+		g := job.GroupNamed(old.GetGroup())
+		if g == nil || job.GetStopped() || int(old.GetIndex()) >= scheduler.GroupCount(g) {
+			continue
+		}
+		if !slices.ContainsFunc(slices.Collect(view.AllocsByJob(old.GetNamespace(), old.GetJob())), func(a *berthv1.Alloc) bool {
+			return a.GetGroup() == old.GetGroup() && a.GetIndex() == old.GetIndex() && a.Wanted() && a.GetStatus() == berthv1.Alloc_running
+		}) {
+			return waiting("%s/%s is not running again yet; see berth explain -n %[1]s %[3]s", old.GetNamespace(), old.Name(), old.GetJob())
+		}
+	}
+	return outcome{}
+}
